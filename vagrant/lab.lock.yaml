@@ -3,8 +3,9 @@
 kubernetes: v1.37.1
 toolchain: go1.26.8
 
-# Earlier minors, to try upgrades from (`vagrant/lab build --since 1.34`): what has another version there.
+# Earlier minors, to try upgrades from (`vagrant/lab build --since 1.33`): what has another version there.
 earlier:
+  "1.33": {v1.37.1: v1.33.13, 3.10.2: 3.10.1, "37": "33", v3.7.3: v3.5.33, 3.7.3-0: 3.5.33-0}
   "1.34": {v1.37.1: v1.34.12, 3.10.2: 3.10.1, "37": "34", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
   "1.35": {v1.37.1: v1.35.12, 3.10.2: 3.10.1, "37": "35", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
   "1.36": {v1.37.1: v1.36.5, "37": "36", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}

@@ -18,6 +18,8 @@ KUBERNETES = "k8s.io/kubernetes"
 PROGRAM = Path(__file__).parent / "dump"
 _STAGED = re.compile(r"^\s*(k8s\.io/\S+) v0\.0\.0$", re.MULTILINE)
 _ENVIRONMENT = {"CGO_ENABLED": "0", "GOFLAGS": "", "GOWORK": "off", "GOOS": "linux"}
+_AS_THE_LAB = ("-trimpath", "-buildvcs=false", "-tags=netgo,osusergo", "-ldflags=-s -w")
+"""Go does not compile again what the lab has compiled with the same flags."""
 
 
 def source(version: str, module: str = KUBERNETES) -> Path:
@@ -33,9 +35,7 @@ def accepted(version: str) -> dict[str, Any]:
         top = Path(directory)
         shutil.copytree(PROGRAM, top, dirs_exist_ok=True)
         (top / "go.mod").write_text(_requirements(version, source(version) / "go.mod"))
-        _run(
-            top, "go", "build", "-mod=mod", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", "program"
-        )
+        _run(top, "go", "build", "-mod=mod", *_AS_THE_LAB, "-o", "program")
         return dict(json.loads(_run(top, "./program")))
 
 

@@ -199,6 +199,18 @@ def test_an_earlier_minor_shares_what_has_the_same_version(minor: str) -> None:
     assert {"kubelet", "etcd"} <= other and not other & {"containerd", "coredns", "flanneld", "netpol"}
 
 
+@pytest.mark.parametrize(
+    ("minor", "etcd"), [*((minor, "") for minor in lock.earlier_minors()), ("1.33", "v3.5.24")]
+)
+def test_an_earlier_version_is_built_from_a_go_mod_that_has_it(minor: str, etcd: str) -> None:
+    made = lock.load(minor=minor, etcd=etcd).executables
+    assert etcd in ("", made["etcd"].version)
+    for name, module in (("kubelet", "k8s.io/kubernetes"), ("etcd", "go.etcd.io/etcd/server/v3")):
+        recipe = made[name].recipe
+        assert isinstance(recipe, lock.GoRecipe)
+        assert f"{module} {made[name].version} " in (recipe.directory / "go.mod").read_text()
+
+
 @pytest.mark.parametrize("name", sorted(lock.load(addons=True).data["modules"]))
 def test_the_locks_versions_are_those_of_go_mod(name: str) -> None:
     fields = lock.load(addons=True).data["modules"][name]

@@ -162,10 +162,11 @@ def earlier_minors() -> tuple[str, ...]:
     return tuple(yaml.load(LOCK.read_text(), Loader=yaml.CSafeLoader)["earlier"])
 
 
-def load(path: Path = LOCK, arch: str = "", *, minor: str = "", addons: bool = False) -> Lock:
+def load(path: Path = LOCK, arch: str = "", *, minor: str = "", etcd: str = "", addons: bool = False) -> Lock:
     """Read a lock for an architecture in Go's words (default: this machine's).
 
-    `minor`: with an earlier minor of Kubernetes. `addons`: with the images of addons.
+    `minor`: with an earlier minor of Kubernetes. `etcd`: and with this version of etcd, which has a directory
+    of its own in components/. `addons`: with the images of addons.
     """
     arch = arch or _ARCHES.get(platform.machine(), platform.machine())
     data = yaml.load(path.read_text(), Loader=yaml.CSafeLoader)
@@ -175,7 +176,8 @@ def load(path: Path = LOCK, arch: str = "", *, minor: str = "", addons: bool = F
         data |= {section: {**data.get(section, {}), **entries} for section, entries in more.items()}
     same: Mapping[str, Executable] = {}
     if minor:
-        data = _with_versions(data, earlier[minor])
+        other_etcd = {data["modules"]["etcd"]["version"]: etcd} if etcd else {}
+        data = _with_versions(data, {**earlier[minor], **other_etcd})
         same = load(path, arch, addons=addons).executables
     made = {each.name: each for each in (*_go(data, arch), *_c(data, arch), *_wheels(data, arch))}
     return Lock(
@@ -207,10 +209,10 @@ def _with_versions(value: Any, versions: Mapping[str, str]) -> Any:  # noqa: ANN
 
 
 def _directory(name: str, module: Module) -> Path:
-    """Where a module's go.mod is: that of an earlier minor has the minor in its name."""
-    minor = module.version.removeprefix("v").rpartition(".")[0]
-    earlier = COMPONENTS / f"{name}-{minor}"
-    return earlier if earlier.is_dir() else COMPONENTS / (module.directory or name)
+    """Where a module's go.mod is: that of an earlier version has the version, or its minor, in its name."""
+    number = module.version.removeprefix("v")
+    earlier = (COMPONENTS / f"{name}-{each}" for each in (number, number.rpartition(".")[0]))
+    return next(filter(Path.is_dir, earlier), COMPONENTS / (module.directory or name))
 
 
 def _go(data: Mapping[str, Any], arch: str) -> list[Executable]:
