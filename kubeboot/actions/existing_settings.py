@@ -24,7 +24,7 @@ from kubeboot.host.model import Facts
 from kubeboot.kube import cluster
 from kubeboot.kube.api import Api
 from kubeboot.kube.cluster import NodeInfo
-from kubeboot.pki import addresses
+from kubeboot.pki import addresses, profiles
 from kubeboot.plans.node_settings import CONTROL_PLANE_TAINT
 from kubeboot.steps import restarts
 
@@ -47,6 +47,11 @@ def read_cluster_spec(host: HostView, apis: Iterable[Api]) -> ClusterSpec | None
     return batch_reads.fetch_and_read(
         host, lambda: cluster_description.read_description(host) or _spec_from_manifests(host)
     )
+
+
+def has_authority(host: HostView) -> bool:
+    """Whether the machine has the certificate of a cluster's authority."""
+    return host.stat(f"{profiles.PKI_DIRECTORY}/ca.crt") is not None
 
 
 def local_api_server(host: HostView) -> str | None:

@@ -116,6 +116,7 @@ def _merge_existing_settings(
         spec = kubelet_verification.decide(spec, host, own_node, nodes, emit)
     else:
         existing_cluster.require_no_default_conflicts(options.doubts)
+        new_cluster.require_version(spec, lambda: existing_settings.has_authority(host))
         spec = new_cluster.with_defaults(spec, options.skip)
     membership.require_same_name(member, options.spec.node.name)
     single = existing.single if existing else spec.single

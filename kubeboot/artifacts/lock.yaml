@@ -54,7 +54,7 @@ images:
     {project: kube-network-policies, name: "registry.k8s.io/networking/kube-network-policies:{version}", optional: true}
 
 # Versions by Kubernetes minor; coredns and pause as kubeadm of that patch pairs them, and etcd's minor. etcd can only
-# be upgraded to 3.7 from 3.6.11 or later.
+# be upgraded to 3.6 from 3.5.32 or later, and to 3.7 from 3.6.11 or later.
 # haproxy is the series that the configuration is tested with.
 releases:
   "1.37": &newest
@@ -87,6 +87,12 @@ releases:
     etcd: 3.6.16-0
     coredns: v1.12.1
     pause: "3.10.1"
+  "1.33":
+    <<: *newest
+    kubernetes: v1.33.13
+    etcd: 3.5.32-0
+    coredns: v1.12.0
+    pause: "3.10"
 
 # What is known of the bytes, in the form of a user's own lock. What is not here is asked of the upstream once, over
 # verified TLS, and kept in the user's own lock.

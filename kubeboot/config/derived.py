@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from kubeboot.config import component_schema, security
+from kubeboot.config import component_schema, etcd_flags, security
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec, Component, Etcd, HostPathMount
 
 AUDIT_POLICY = "/etc/kubernetes/audit/policy.yaml"
@@ -54,11 +54,13 @@ def scheduler(spec: ClusterSpec) -> Component:
 
 
 def etcd(spec: ClusterSpec) -> Etcd:
-    """`etcd` with its own feature gates as a flag; the shared ones are Kubernetes'."""
-    if not spec.etcd.feature_gates:
-        return spec.etcd
-    flags = (("feature-gates", format_gates({**ETCD_GATES, **spec.etcd.feature_gates})),)
-    return spec.etcd.model_copy(update={"extra_args": _prepend(flags, spec.etcd)})
+    """`etcd` with its own feature gates, not Kubernetes', among its flags, all as its version calls them."""
+    gates = spec.etcd.feature_gates
+    own = (("feature-gates", format_gates({**ETCD_GATES, **gates})),) if gates else ()
+    given = (*own, *((each.name, each.value) for each in spec.etcd.extra_args))
+    flags = etcd_flags.spell(given, spec.kubernetes_version)
+    arguments = tuple(Argument.model_construct(name=name, value=value) for name, value in flags)
+    return spec.etcd.model_copy(update={"extra_args": arguments})
 
 
 def format_gates(enabled: Mapping[str, bool]) -> str:

@@ -1,11 +1,11 @@
-"""Flags that etcd no longer has. It exits when it finds one of them.
+"""etcd's flags that differ between its minors. It exits when it finds one that it does not have.
 
-From the upgrade guides of etcd.io, compared with the flags in etcd's source at v3.6.16 and v3.7.3.
+From the upgrade guides of etcd.io, compared with the flags in etcd's source at v3.5.33, v3.6.16 and v3.7.3.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot.config import versions
 
@@ -25,14 +25,36 @@ _GATES = {
     "stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
     "txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
 }
+_GATE_FLAGS = {gate: f"experimental-{name}" for name, gate in _GATES.items()}
+_ADDED_IN_3_6 = ("log-format", "max-learners", "warning-unary-request-duration")
+_VERSION_2 = (
+    "enable-v2", "experimental-enable-v2v3", "proxy", "proxy-dial-timeout", "proxy-failure-wait",
+    "proxy-read-timeout", "proxy-refresh-interval", "proxy-write-timeout",
+)  # fmt: skip
+_WITHOUT_VERSION_2 = dict.fromkeys(_VERSION_2, "remove it: Kubernetes does not use etcd's API of version 2")
+_NEW_NAMES = {
+    **{f"experimental-{name}": f"use `{name}`" for name in _RENAMED},
+    **{flag: f"use etcd.featureGates.{gate}" for gate, flag in _GATE_FLAGS.items()},
+}
+WITHOUT_GATES = "3.5"
+"""The minor that has flags called `experimental-…` in the place of feature gates and of later flags."""
 REMOVED: Mapping[str, Mapping[str, str]] = {
+    "3.5": dict.fromkeys((*_ADDED_IN_3_6, "experimental-warning-unary-request-duration"), "remove it"),
+    "3.6": _WITHOUT_VERSION_2,
     "3.7": {
-        **{f"experimental-{name}": f"use `{name}`" for name in _RENAMED},
-        **{f"experimental-{name}": f"use etcd.featureGates.{gate}" for name, gate in _GATES.items()},
+        **_WITHOUT_VERSION_2,
+        **_NEW_NAMES,
         **dict.fromkeys(("discovery", "discovery-proxy"), "remove it: a cluster that exists does not use it"),
+    },
+}
+"""By etcd's minor, the flags that it lacks, and what to do instead. The minor before accepts that too."""
+DOUBLED: Mapping[str, Mapping[str, str]] = {
+    "3.6": {
+        name: _NEW_NAMES[name]
+        for name in ("experimental-initial-corrupt-check", "experimental-watch-progress-notify-interval")
     }
 }
-"""By etcd's minor, what to do instead. The minor before has the new names too."""
+"""The same for flags that it refuses beside their new names, which every member is started with."""
 
 
 def etcd_minor(kubernetes_version: str) -> str:
@@ -40,3 +62,28 @@ def etcd_minor(kubernetes_version: str) -> str:
     version = versions.parse(kubernetes_version)
     release = versions.RELEASES.get(version.minor) if version else None
     return (release or versions.RELEASES[versions.NEWEST]).etcd
+
+
+def spell(flags: Iterable[tuple[str, str]], kubernetes_version: str) -> tuple[tuple[str, str], ...]:
+    """The flags as the etcd of this Kubernetes version calls them: one configuration fits all minors."""
+    if etcd_minor(kubernetes_version) != WITHOUT_GATES:
+        return tuple(flags)
+    return tuple(each for name, value in flags for each in _as_experimental(name, value))
+
+
+def _as_experimental(name: str, value: str) -> Iterator[tuple[str, str]]:
+    if name == "feature-gates":
+        yield from ((_GATE_FLAGS[gate], is_on) for gate, is_on in read_gates(value) if gate in _GATE_FLAGS)
+    else:
+        yield f"experimental-{name}" if name in _RENAMED else name, value
+
+
+def read_gates(value: str) -> Iterator[tuple[str, str]]:
+    """Each gate in a value of `--feature-gates`, and its value."""
+    items = (item.partition("=") for item in value.split(",") if item)
+    return ((gate.strip(), is_on.strip()) for gate, _, is_on in items)
+
+
+def lacks_gate(name: str, kubernetes_version: str) -> bool:
+    """Whether the etcd of this Kubernetes version has no feature gates, and no flag for this one either."""
+    return etcd_minor(kubernetes_version) == WITHOUT_GATES and name not in _GATE_FLAGS

@@ -1,4 +1,4 @@
-"""The defaults that only a new cluster gets.
+"""The defaults that only a new cluster gets, and the versions that it can have.
 
 The defaults of the model are those of a cluster that has no such field in its stored configuration. A field
 whose default for new clusters differs is set when the cluster is created, and then stored like any other: no
@@ -7,9 +7,10 @@ later version changes it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
-from kubeboot.config import derived
+from kubeboot import errors
+from kubeboot.config import derived, versions
 from kubeboot.config.security import NEW_CLUSTER_PROFILE
 from kubeboot.config.spec import ClusterSpec
 
@@ -45,3 +46,18 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
         "network_policies": policies,
     }
     return spec.model_copy(update=updates)
+
+
+def require_version(spec: ClusterSpec, has_authority: Callable[[], bool]) -> None:
+    """ConfigInvalid (KB_VERSION) for a version that only existing clusters can have.
+
+    `has_authority`: whether the first machine was given a cluster's keys, as it is for a restore.
+    """
+    oldest = versions.OLDEST_FOR_NEW_CLUSTER
+    if versions.is_before(spec.kubernetes_version, oldest) and not has_authority():
+        raise errors.ConfigInvalid(
+            f"a new cluster cannot have Kubernetes {spec.kubernetes_version}: kubeboot has that version only"
+            " for clusters that exist, to adopt and upgrade them",
+            hint=f"set kubernetesVersion to 1.{oldest} or later, or leave it out for 1.{versions.NEWEST}",
+            reason="KB_VERSION",
+        )

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import render
+from kubeboot.config import versions
 from kubeboot.config.spec import Admission, ClusterSpec, Component
 
 Flags = tuple[tuple[str, str], ...]
@@ -53,6 +54,8 @@ _EVENT_LIMITS = (
 )
 _AUDIT_FLAGS = frozenset({"audit-policy-file", "audit-log-path"})
 _AUTHENTICATION_FLAGS = frozenset({"authentication-config", "anonymous-auth"})
+_AUTHENTICATION_V1 = 34
+"""The minor from which the AuthenticationConfiguration has version v1."""
 
 
 def is_on(spec: ClusterSpec) -> bool:
@@ -102,8 +105,9 @@ def authentication_config(spec: ClusterSpec) -> Mapping[str, Any]:
     flags = _flag_names(spec.api_server)
     if not is_on(spec) or flags & _AUTHENTICATION_FLAGS or any(name.startswith("oidc-") for name in flags):
         return {}
+    version = "v1beta1" if versions.is_before(spec.kubernetes_version, _AUTHENTICATION_V1) else "v1"
     return {
-        "apiVersion": "apiserver.config.k8s.io/v1",
+        "apiVersion": f"apiserver.config.k8s.io/{version}",
         "kind": "AuthenticationConfiguration",
         "anonymous": {"enabled": True, "conditions": [{"path": path} for path in ANONYMOUS_PATHS]},
     }

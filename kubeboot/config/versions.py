@@ -16,6 +16,7 @@ class Release:
 
 
 RELEASES: Mapping[int, Release] = {
+    33: Release("v1.33.13", etcd="3.5"),
     34: Release("v1.34.12", etcd="3.6"),
     35: Release("v1.35.12", etcd="3.6"),
     36: Release("v1.36.5", etcd="3.6"),
@@ -24,6 +25,8 @@ RELEASES: Mapping[int, Release] = {
 """By minor."""
 
 OLDEST, NEWEST = min(RELEASES), max(RELEASES)
+OLDEST_FOR_NEW_CLUSTER = 34
+"""Earlier minors are for clusters that exist: to adopt them, to run them, and to upgrade them."""
 MAX_KUBELET_SKEW = 3
 MAX_CONTROL_PLANE_SKEW = 1
 OLDEST_CONTAINERD = (2, 0)
@@ -66,6 +69,12 @@ def is_other_minor(running: str, target: str) -> bool:
     """Whether both are versions, of different minors."""
     old, new = parse(running), parse(target)
     return old is not None and new is not None and old.minor != new.minor
+
+
+def is_before(text: str, minor: int) -> bool:
+    """Whether this is a version of an earlier minor."""
+    version = parse(text)
+    return version is not None and version.minor < minor
 
 
 def upgrade_path(source: Version, target: Version) -> tuple[Version, ...]:

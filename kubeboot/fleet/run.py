@@ -118,6 +118,7 @@ def _merge_settings(request: Request, found: Discovery, *, adds_ipv6: bool) -> F
     existing = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(found.lead.host, ())
     if existing is None:
         existing_cluster.require_no_default_conflicts(options.doubts)
+        new_cluster.require_version(options.spec, lambda: existing_settings.has_authority(found.lead.host))
         return dataclasses.replace(options, spec=new_cluster.with_defaults(options.spec, options.skip))
     if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
         balancer = existing_cluster.merge(existing.load_balancer, options.spec.load_balancer)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import render
-from kubeboot.config import derived, security
+from kubeboot.config import derived, security, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.api import Object
 from kubeboot.kube.environment import without_values
@@ -36,6 +36,8 @@ _STORED_ELSEWHERE: Mapping[str, Any] = {
 }
 """Fields about machines, and addons, which have ConfigMaps of their own (kube/addons.py)."""
 _EMPTY: tuple[object, ...] = ((), [], {}, None, "")
+_KNOWS_P384, _KNOWS_HTTP_ENDPOINTS = 34, 35
+"""The minors from which kubeadm reads these in its configuration."""
 
 
 def kubeadm_config(spec: ClusterSpec, control_plane: str) -> Object:
@@ -68,7 +70,7 @@ def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, An
         "controlPlaneEndpoint": control_plane,
         "controllerManager": _without_empty(_component(controller_manager, derived.CONTROLLER_MANAGER_FLAGS)),
         "dns": {"disabled": True},
-        "encryptionAlgorithm": certificates.algorithm,
+        "encryptionAlgorithm": _algorithm(spec),
         "etcd": _etcd(spec),
         "imageRepository": spec.artifacts.image_repository,
         "kind": "ClusterConfiguration",
@@ -131,9 +133,19 @@ def _component(component: Component, defaults: Iterable[tuple[str, str]] = ()) -
     }
 
 
+def _algorithm(spec: ClusterSpec) -> str:
+    """For the keys that kubeadm makes itself."""
+    algorithm = spec.certificates.algorithm
+    is_unknown = algorithm == "ECDSA-P384" and versions.is_before(spec.kubernetes_version, _KNOWS_P384)
+    return "ECDSA-P256" if is_unknown else algorithm
+
+
 def _etcd(spec: ClusterSpec) -> dict[str, Any]:
     if spec.etcd.external is not None:
-        return {"external": _without_empty(spec.etcd.external.model_dump(mode="json", by_alias=True))}
+        lacks_field = versions.is_before(spec.kubernetes_version, _KNOWS_HTTP_ENDPOINTS)
+        unknown = {"http_endpoints"} if lacks_field else set()
+        fields = spec.etcd.external.model_dump(mode="json", by_alias=True, exclude=unknown)
+        return {"external": _without_empty(fields)}
     return {"local": _without_empty(_local_etcd(spec))}
 
 

@@ -61,19 +61,21 @@ class SpaceUsage:
         return self.objects < _WORTHWHILE * self.quota
 
 
-def read(ask: Ask, prefix: str) -> SpaceUsage:
-    """One member's usage. `prefix`: of the API servers' keys, with a slash at its end."""
+def read(ask: Ask, prefix: str, configured: int = 0) -> SpaceUsage:
+    """One member's usage. `prefix`: of the API servers' keys, with a slash at its end.
+
+    `configured`: as of `quota_of`.
+    """
     status = ask("/v3/maintenance/status", {})
     found = (kind for kind in _kinds(ask, prefix.encode()) if kind.count)
     kinds = sorted(found, key=lambda kind: kind.size, reverse=True)
-    return SpaceUsage(
-        int(status.get("dbSize", 0)), int(status.get("dbSizeInUse", 0)), quota_of(status), tuple(kinds)
-    )
+    size, in_use = int(status.get("dbSize", 0)), int(status.get("dbSizeInUse", 0))
+    return SpaceUsage(size, in_use, quota_of(status, configured), tuple(kinds))
 
 
-def quota_of(status: Mapping[str, Any]) -> int:
-    """The quota that a member reports; etcd before 3.6 reports none."""
-    return int(status.get("dbSizeQuota", 0)) or DEFAULT_QUOTA
+def quota_of(status: Mapping[str, Any], configured: int = 0) -> int:
+    """The quota that a member reports. etcd before 3.6 reports none: it has the `configured` one, if any."""
+    return int(status.get("dbSizeQuota", 0)) or configured or DEFAULT_QUOTA
 
 
 def _kinds(ask: Ask, prefix: bytes) -> Iterator[KindUsage]:

@@ -50,7 +50,7 @@ def find_configuration_problems(
             continue
         field, name = format_path(problem.path), "RemovedSetting"
         how = f"with another {field}"
-        if "featureGates" in problem.path[:-1]:
+        if "featureGates" in problem.path[:-1] and problem.path[0] != "etcd":
             default = _default(str(problem.path[-1]), change)
             name, how = "RemovedGate", f"with {field}: {default}, which is its default"
         elif "extraArgs" in problem.path:

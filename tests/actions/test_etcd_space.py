@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot.actions.doctor import control_plane as doctor_checks
 from kubeboot.actions.etcd import space, status
 from kubeboot.actions.etcd.space import RoomAdvice
 from kubeboot.config.spec import Argument, ClusterSpec, Etcd
@@ -105,6 +106,18 @@ def test_etcd_status_tells_it_too() -> None:
         shown, said = run("etcd", "status").out, json.loads(run("etcd", "status", "-o", "json").out)
     assert "MiB for 53 configmaps (most in default)" in shown and "&& e alarm disarm" in shown
     assert said["space"]["compactionHelps"] is False and said["space"]["kinds"][0]["kind"] == "configmaps"
+
+
+def test_an_etcd_that_reports_no_quota_has_that_of_its_manifest() -> None:
+    """etcd 3.5, with 3 of 8 GiB: more than the default quota."""
+    host = a_cluster("etcd: {extraArgs: [{name: quota-backend-bytes, value: '8589934592'}]}").host
+    answer: dict[str, Any] = {**SAID, "dbSize": str(3 << 30), "dbSizeQuota": "0"}
+    reported = status.read_status(Told(THREE[0], m1=answer))  # type: ignore[arg-type]
+    (member,) = status._with_quota(reported, space.read_quota(host)).members
+    assert member.db_quota == 8 << 30 and not member.is_nearly_full
+    advice, ask = space.advise(host, "192.0.2.11", 1), Store({}, dbSize=3 << 30, leader=1).ask
+    assert advice.read_usage(ask).quota == 8 << 30
+    assert list(doctor_checks._size(answer, ask, advice)) == []
 
 
 def test_an_etcd_with_room_is_not_measured() -> None:

@@ -74,6 +74,26 @@ def unchanged(world: World, type_it: Callable[[], Any]) -> errors.KubebootError:
     return caught.value
 
 
+def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted() -> None:
+    world = World("cp-1")
+    error = unchanged(world, lambda: type_init(world, "kubernetesVersion: v1.33.13"))
+    assert (error.reason, error.exit_code) == ("KB_VERSION", 4)
+    assert "a new cluster cannot have Kubernetes v1.33.13" in error.message
+    assert "1.34 or later" in str(error.hint)
+    assert type_init(world, "kubernetesVersion: v1.34.12").changed > 0
+
+
+def test_a_machine_with_the_keys_of_such_a_cluster_gets_its_version_for_a_restore() -> None:
+    world, lost = World("cp-1"), a_cluster().host
+    for path in ("/etc/kubernetes", "/etc/kubernetes/pki"):
+        world.host.mkdir(path, 0o755)
+    for path in ("/etc/kubernetes/pki/ca.crt", "/etc/kubernetes/pki/ca.key"):
+        world.host.files[path] = lost.files[path]
+    type_init(world, "kubernetesVersion: v1.33.13")
+    assert "--experimental-initial-corrupt-check=true" in flags(world, "etcd")
+    assert type_init(world).changed == 0
+
+
 def test_a_bare_init_changes_nothing_that_an_earlier_one_was_told() -> None:
     world = a_cluster()
     before = essence(world)

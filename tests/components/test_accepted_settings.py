@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterator
 
 import pytest
 
 from kubeboot import render
 from kubeboot.components import control_plane, kube_proxy
+from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.kubelet import config as kubelet
 from kubeboot.components.static_pod import EnsureStaticPod
-from kubeboot.config import command_line, component_schema, versions
+from kubeboot.config import command_line, component_schema, security, versions
 from kubeboot.config.component_schema import Schema
 from kubeboot.config.rules import control_plane as flag_rules
 from kubeboot.config.rules import field_types
 from kubeboot.config.spec import Argument, ClusterSpec
+from kubeboot.kube import configmaps
 from tests.components.test_control_plane import CATALOG, NODE
 from tests.config.support import load
 
@@ -46,8 +49,7 @@ def flag_problems(component: str, words: list[str], schema: Schema) -> Iterator[
 @pytest.mark.parametrize("text", PROFILES)
 def test_flags_and_files_are_known_to_the_components(minor: int, text: str) -> None:
     version = versions.RELEASES[minor].version
-    head = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "kubernetesVersion": version}
-    spec = load(render.dump({**head, **render.load(text)})).spec
+    spec = spec_of(version, text)
     schema, found = component_schema.for_version(version), dict(commands(spec))
     assert {*found} == {"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"}
     problems = [each for name, words in found.items() for each in flag_problems(name, words, schema)]
@@ -69,3 +71,58 @@ def without_head(fields: dict[str, object]) -> dict[str, object]:
 def test_a_kubelet_that_refuses_a_limit_for_restarts_gets_none() -> None:
     assert "crashLoopBackOff" in kubelet.node_config(NODE, {}, "v1.35.0")
     assert "crashLoopBackOff" not in kubelet.node_config(NODE, {}, "v1.34.0")
+
+
+def spec_of(version: str, text: str = "{}") -> ClusterSpec:
+    head = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "kubernetesVersion": version}
+    return load(render.dump({**head, **render.load(text)})).spec
+
+
+TUNED_ETCD = """
+etcd:
+  featureGates: {CompactHashCheck: true}
+  extraArgs: [{name: watch-progress-notify-interval, value: 9s}, {name: heartbeat-interval, value: "200"}]
+"""
+
+
+@pytest.mark.parametrize(
+    ("version", "text", "expected"),
+    [
+        ("1.33", "{}", "experimental-initial-corrupt-check=true"
+         " experimental-watch-progress-notify-interval=5s"),
+        ("1.34", "{}", "feature-gates=InitialCorruptCheck=true watch-progress-notify-interval=5s"),
+        ("1.33", TUNED_ETCD, "experimental-compact-hash-check-enabled=true"
+         " experimental-initial-corrupt-check=true"
+         " experimental-watch-progress-notify-interval=9s heartbeat-interval=200"),
+        ("1.34", TUNED_ETCD, "feature-gates=CompactHashCheck=true,InitialCorruptCheck=true"
+         " watch-progress-notify-interval=9s heartbeat-interval=200"),
+    ],
+)  # fmt: skip
+def test_etcd_gets_the_same_settings_by_the_names_of_its_minor(
+    version: str, text: str, expected: str
+) -> None:
+    command = stacked_etcd.pod(spec_of(version, text), NODE, "etcd").command
+    words = [word for word in command if re.match("--(experimental|feature|watch|heartbeat)", word)]
+    assert words == [f"--{word}" for word in expected.split()]
+
+
+@pytest.mark.parametrize(("version", "api"), [("1.33", "v1beta1"), ("1.34", "v1")])
+def test_authentication_is_configured_in_a_version_that_the_api_server_reads(version: str, api: str) -> None:
+    written = security.authentication_config(spec_of(version, "{profile: default}"))
+    assert written["apiVersion"] == f"apiserver.config.k8s.io/{api}"
+
+
+NEW_TO_KUBEADM = """
+certificates: {algorithm: ECDSA-P384}
+etcd: {external: {endpoints: ["https://192.0.2.1:2379"], httpEndpoints: ["https://192.0.2.1:2382"]}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("version", "algorithm", "has_urls"),
+    [("1.33", "ECDSA-P256", False), ("1.34", "ECDSA-P384", False), ("1.35", "ECDSA-P384", True)],
+)
+def test_kubeadm_finds_only_what_it_knows(version: str, algorithm: str, has_urls: bool) -> None:
+    written = configmaps.cluster_configuration(spec_of(version, NEW_TO_KUBEADM), "192.0.2.11:8443")
+    assert written["encryptionAlgorithm"] == algorithm
+    assert ("httpEndpoints" in written["etcd"]["external"]) == has_urls

@@ -270,3 +270,14 @@ def test_a_plan_lets_a_machine_have_the_address_of_one_that_leaves(
     left = Machine("w-1", frozenset({"worker"}), address=taken)
     monkeypatch.setattr(remove, "find_removed", lambda *_: (left,))
     assert world.states(world.plan("cp-1", "w-9"))["w-9"] != "failed"
+
+
+@pytest.mark.parametrize("command", [up.up, plan.plan])
+def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted(
+    world: World, command: Callable[..., FleetResult]
+) -> None:
+    asked = world.options(PLANES, ())
+    spec = asked.spec.model_copy(update={"kubernetes_version": "v1.33.13"})
+    with pytest.raises(errors.ConfigInvalid, match="a new cluster cannot have") as raised:
+        command(dataclasses.replace(asked, spec=spec), world.told.append, world._open)
+    assert (raised.value.reason, world.worked) == ("KB_VERSION", [])

@@ -109,7 +109,7 @@ def _leader(status: Mapping[str, Any]) -> Iterable[Finding]:
 
 
 def _size(status: Mapping[str, Any], ask: Ask, advice: RoomAdvice) -> Iterable[Finding]:
-    size, quota = int(status.get("dbSize", 0)), etcd_usage.quota_of(status)
+    size, quota = int(status.get("dbSize", 0)), etcd_usage.quota_of(status, advice.quota)
     if size > etcd_usage.NEARLY_FULL * quota:
         usage = advice.read_usage(ask)
         yield Finding(

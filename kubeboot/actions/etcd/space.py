@@ -6,7 +6,7 @@ import dataclasses
 import json
 
 from kubeboot.actions import membership
-from kubeboot.components.etcd import snapshots
+from kubeboot.components.etcd import local_member, snapshots
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd import CLIENT_PORT
@@ -38,10 +38,12 @@ class RoomAdvice:
     function: str
     spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
     command: str = ""
+    quota: int = 0
+    """The one in the manifest of this machine's member, if it has one."""
 
     def read_usage(self, ask: Ask) -> SpaceUsage:
         """What takes the space of a member."""
-        return read(ask, external_etcd.prefix(self.spec))
+        return read(ask, external_etcd.prefix(self.spec), self.quota)
 
     def hint(self, usage: SpaceUsage, *, alarmed: bool) -> str:
         """The commands. `alarmed`: etcd accepts no writes until the alarm is cleared."""
@@ -74,7 +76,15 @@ def advise(host: HostView, address: str, members: int) -> RoomAdvice:
     own = membership.find(host)
     commands = {"control_plane": "kubeboot init", "etcd": "kubeboot etcd init"}
     command = commands.get(own.role, "") if own and own.founded and members == 1 else ""
-    return RoomAdvice(etcdctl(address), snapshots.find_spec(host) or ClusterSpec(), command)
+    return RoomAdvice(etcdctl(address), snapshots.find_spec(host) or ClusterSpec(), command, read_quota(host))
+
+
+def read_quota(host: HostView) -> int:
+    """The quota that this machine's member is started with; 0 if it is etcd's default."""
+    value = local_member.manifest_flags(local_member.read_manifest(host, local_member.ETCD)).get(
+        QUOTA_FLAG, ""
+    )
+    return int(value) if value.isdecimal() else 0
 
 
 def etcdctl(address: str) -> str:

@@ -86,7 +86,7 @@ def status() -> EtcdStatus:
     host = LocalView()
     etcd, missing = local.connect(host), data.find_missing(host)
     if missing is None:
-        return _with_usage(host, etcd, read_status(etcd))
+        return _with_usage(host, etcd, _with_quota(read_status(etcd), space.read_quota(host)))
     try:
         members = read_status(etcd).members
     except EtcdUnavailable as error:
@@ -96,6 +96,15 @@ def status() -> EtcdStatus:
     return EtcdStatus(
         tuple(dataclasses.replace(each, problem=problem) if each.name == own else each for each in members)
     )
+
+
+def _with_quota(found: EtcdStatus, configured: int) -> EtcdStatus:
+    """Members of etcd 3.5 report no quota: they have that of this machine's."""
+    members = (
+        dataclasses.replace(each, db_quota=each.db_quota or configured) if each.version else each
+        for each in found.members
+    )
+    return dataclasses.replace(found, members=tuple(members))
 
 
 def _with_usage(host: HostView, etcd: Client, found: EtcdStatus) -> EtcdStatus:

@@ -9,7 +9,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components import static_pod
 from kubeboot.components.etcd import data
 from kubeboot.components.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
-from kubeboot.config import derived
+from kubeboot.config import derived, etcd_flags
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, StepRef, Target, View
@@ -151,10 +151,11 @@ def data_dir_step(
 def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
     """etcd on this machine, as the first member of its cluster."""
     component = derived.etcd(spec)
+    flags = etcd_flags.spell(_flags(spec, node), spec.kubernetes_version)
     etcd = StaticPod(
         name="etcd",
         image=image,
-        command=static_pod.build_command("etcd", _flags(spec, node), component.extra_args),
+        command=static_pod.build_command("etcd", flags, component.extra_args),
         port=METRICS_PORT,
         probes=static_pod.build_probes("/livez", "/readyz", "/readyz"),
         volumes=_volumes(spec),

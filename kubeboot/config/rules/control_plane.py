@@ -233,7 +233,7 @@ def _kubelet_flags(spec: ClusterSpec) -> Iterator[Problem]:
 def check_flag(path: FieldPath, component: str, argument: Argument, schema: Schema) -> Iterator[Problem]:
     """Problems of a flag with which a component does not start."""
     if component == "etcd":
-        yield from _etcd_flag(path, argument.name, schema)
+        yield from _etcd_flag(path, argument, schema)
         return
     name, value = argument.name, argument.value
     known = schema.flags[component]
@@ -254,10 +254,16 @@ def check_flag(path: FieldPath, component: str, argument: Argument, schema: Sche
                 yield Problem((*path, "value"), message, fix)
 
 
-def _etcd_flag(path: FieldPath, name: str, schema: Schema) -> Iterator[Problem]:
-    minor = etcd_flags.etcd_minor(schema.version)
+def _etcd_flag(path: FieldPath, argument: Argument, schema: Schema) -> Iterator[Problem]:
+    name, minor = argument.name, etcd_flags.etcd_minor(schema.version)
     if instead := etcd_flags.REMOVED.get(minor, {}).get(name):
         yield Problem((*path, "name"), f"etcd {minor} has no flag --{name}", instead)
+    elif instead := etcd_flags.DOUBLED.get(minor, {}).get(name):
+        yield Problem((*path, "name"), f"etcd {minor} refuses --{name} beside its new name", instead)
+    elif name == "feature-gates":
+        for gate, _ in etcd_flags.read_gates(argument.value):
+            if etcd_flags.lacks_gate(gate, schema.version):
+                yield Problem((*path, "value"), f"etcd {minor} has no setting like {gate}", "remove it")
 
 
 def _runtime_config(path: FieldPath, value: str, schema: Schema) -> Iterator[Problem]:

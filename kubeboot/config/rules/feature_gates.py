@@ -6,7 +6,7 @@ import dataclasses
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from kubeboot.config import component_schema
+from kubeboot.config import component_schema, etcd_flags
 from kubeboot.config.component_schema import Schema
 from kubeboot.config.problems import FieldPath, Problem, Suggestion
 from kubeboot.config.spec import Argument, ClusterSpec
@@ -55,7 +55,14 @@ def _gates(spec: ClusterSpec) -> Iterator[Problem]:
         if gates:
             yield from _check_dependencies(path, {**spec.feature_gates, **gates}, gates, schema)
     for name in spec.etcd.feature_gates:
-        yield from _check_name(("etcd", "featureGates", name), name)
+        yield from _check_etcd_gate(("etcd", "featureGates", name), name, spec.kubernetes_version)
+
+
+def _check_etcd_gate(path: FieldPath, name: str, version: str) -> Iterator[Problem]:
+    if invalid := list(_check_name(path, name)):
+        yield from invalid
+    elif etcd_flags.lacks_gate(name, version):
+        yield Problem(path, f"etcd {etcd_flags.WITHOUT_GATES} has no such setting", "remove the line")
 
 
 def _sections(spec: ClusterSpec) -> Iterator[tuple[FieldPath, Gates]]:
