@@ -13,8 +13,9 @@ from kubeboot.preflight import admission, evictions
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
 
-OLDEST_ETCD: Mapping[tuple[int, ...], tuple[int, ...]] = {(3, 7): (3, 6, 11)}
-"""The patch that all members need before this minor: older ones do not understand its data."""
+OLDEST_ETCD: Mapping[tuple[int, ...], tuple[int, ...]] = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
+"""The patch that all members need before this minor. After an older one of 3.5, members that were removed
+long ago can return; an older one of 3.6 does not understand the data of 3.7."""
 
 
 Check = Callable[[UpgradeContext], Iterable[Finding]]
@@ -91,20 +92,27 @@ def _etcd(context: UpgradeContext) -> Iterator[Finding]:
 
 def _etcd_step(context: UpgradeContext, member: str, running: str) -> Iterator[Finding]:
     target = context.etcd_version
-    current, wanted = etcd_version.minor(running), etcd_version.minor(target)
-    oldest = OLDEST_ETCD.get(wanted, ())
-    patch = tuple(int(part) for part in running.split(".") if part.isdigit())
-    if not current or not wanted or current >= wanted:
+    needed = missed_etcd_stop(running, target)
+    if needed is None:
         return
-    if current < (wanted[0], wanted[1] - 1):
-        message = f"etcd member {member} runs {running}, and {target} needs the minor before it"
-        yield Finding("EtcdTooOld", message, "upgrade etcd one minor at a time")
-    elif oldest and patch < oldest:
-        needed = ".".join(map(str, oldest))
-        yield Finding(
-            "EtcdTooOld", f"etcd member {member} runs {running}, and {target} needs {needed} or later first",
-            f"{context.correction.hint()}: the cluster gets the newest patch of its etcd",
-        )  # fmt: skip
+    is_patch = etcd_version.minor(needed) == etcd_version.minor(running)
+    yield Finding(
+        "EtcdTooOld",
+        f"etcd member {member} runs {running}, and {target} needs {needed} or later first",
+        f"{context.correction.hint()}: the cluster gets the newest patch of its etcd"
+        if is_patch
+        else "upgrade etcd one minor at a time",
+    )
+
+
+def missed_etcd_stop(running: str, target: str) -> str | None:
+    """The oldest etcd from which members can get the target, if the running one is older than that."""
+    current, wanted = etcd_version.minor(running), etcd_version.minor(target)
+    if not current or not wanted or current >= wanted:
+        return None
+    oldest = OLDEST_ETCD.get(wanted, (wanted[0], wanted[1] - 1, 0))
+    patch = tuple(int(part) for part in running.split(".") if part.isdigit())
+    return ".".join(map(str, oldest)) if patch < oldest else None
 
 
 # What the new version no longer has.
@@ -131,12 +139,12 @@ def removed_resources(source: str, target: str) -> tuple[tuple[str, str], ...]:
     An object is stored in one of the versions that the source has of its resource.
     """
     old, new = component_schema.for_version(source).apis, component_schema.for_version(target).apis
-    readable = {(_group(name), each) for name in old.keys() & new.keys() for each in new[name]}
+    readable = {(_group(name), each) for name in old for each in old[name] if each in new.get(name, ())}
     return tuple(
         (name, resource)
         for name, resources in sorted(old.items())
         for resource in resources
-        if name not in new and (_group(name), resource) not in readable
+        if (_group(name), resource) not in readable
     )
 
 

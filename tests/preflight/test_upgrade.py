@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
+import itertools
 from typing import Any
 
 import pytest
 
+from kubeboot.artifacts import releases
+from kubeboot.components.etcd import etcd_version
+from kubeboot.config import versions
 from kubeboot.preflight import upgrade
 from kubeboot.preflight.upgrade_context import Correction
 from tests.fakes.api import FakeApi
@@ -92,6 +97,50 @@ def test_etcd_needs_a_patch_that_can_be_upgraded(version: str, names: set[str]) 
     etcd = FakeEtcd(member(1))
     etcd.versions = {"cp-1": version}
     assert set(found(etcd=etcd)) == names
+
+
+@pytest.mark.parametrize(
+    ("running", "target", "needed"),
+    [
+        ("3.5.24", "3.6.16", "3.5.32"),
+        ("3.5.32", "3.6.16", None),
+        ("3.4.37", "3.6.16", "3.5.32"),
+        ("3.5.32", "3.7.0", "3.6.11"),
+        ("3.5.24", "3.5.32", None),
+        ("3.6.16", "3.5.32", None),
+    ],
+)
+def test_the_stops_of_etcd(running: str, target: str, needed: str | None) -> None:
+    assert upgrade.missed_etcd_stop(running, target) == needed
+
+
+def test_an_old_patch_of_etcd_3_5_is_replaced_before_the_upgrade() -> None:
+    etcd = FakeEtcd(member(1))
+    etcd.versions = {"cp-1": "3.5.24"}
+    (finding,) = upgrade.find_problems(dataclasses.replace(context(etcd=etcd), etcd_version="3.6.16"))
+    assert finding.message == "etcd member cp-1 runs 3.5.24, and 3.6.16 needs 3.5.32 or later first"
+    assert finding.hint.startswith("run `kubeboot up`")
+
+
+def test_the_releases_of_this_kubeboot_make_every_stop_of_etcd() -> None:
+    found = (releases.find_release(each.version, "amd64") for each in versions.RELEASES.values())
+    images = (image.name for release in found for image in release.images if image.component == "etcd")
+    way = itertools.pairwise(map(etcd_version.version_of_image, images))
+    assert {upgrade.missed_etcd_stop(*step) for step in way} == {None}
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "resources"),
+    [
+        ("1.33", "1.34", set()),
+        ("1.34", "1.35", {"podcertificaterequests", "storageversionmigrations"}),
+        ("1.35", "1.36", {"workloads"}),
+        ("1.36", "1.37", {"podgroups", "workloads"}),
+        ("1.35", "1.34", {"podcertificaterequests", "storageversionmigrations", "workloads"}),
+    ],
+)
+def test_objects_that_the_other_minor_cannot_read(source: str, target: str, resources: set[str]) -> None:
+    assert {resource for _, resource in upgrade.removed_resources(source, target)} == resources
 
 
 def test_a_sick_member_of_etcd_stops_it() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
@@ -25,6 +25,8 @@ class NextUpgrade:
 
     record: Upgrade
     later: tuple[str, ...] = ()
+    etcd: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The version of etcd that comes with each one, before an upgrade over several minors begins."""
 
 
 def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
@@ -38,11 +40,10 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     first, *others = _find_way(target, cluster)
     source, later = cluster.facts.spec.kubernetes_version, tuple(map(str, others))
     use_version(run, str(first), dry_run=dry_run)
-    if later:
-        later_minors.require_artifacts(run, later, dry_run=dry_run)
+    etcd = later_minors.require_artifacts(run, later, dry_run=dry_run) if later else {}
     if current is not None and current.destination == source == str(first):
         return NextUpgrade(dataclasses.replace(current, finished=False))  # machines that were off then
-    return NextUpgrade(Upgrade(source, str(first), *started_now()), later)
+    return NextUpgrade(Upgrade(source, str(first), *started_now()), later, etcd)
 
 
 def begin_return(run: FleetRun) -> NextUpgrade:

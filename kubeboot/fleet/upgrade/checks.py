@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator
 from kubeboot import render
 from kubeboot.actions import preflight, status
 from kubeboot.components.addons import WORKLOADS
-from kubeboot.components.etcd import etcd_version
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.optional_addons.enabled_addons import RequireImages
 from kubeboot.components.static_pod import EnsureStaticPod, StaticPod
@@ -86,7 +85,7 @@ def find_problems(
         change.source,
         change.target,
         health.find_etcd(run, cluster),
-        _etcd_version(run, cluster),
+        _etcd_version(run),
         frozenset(nodes if options.drains else ()),
         options.drain_seconds,
         any(task.machine.facts.selinux == "enforcing" for task in tasks),
@@ -102,6 +101,7 @@ def find_problems(
         *checks.find_problems(context),
         *component_flags.find_configuration_problems(spec, change, correction),
         *later_minors.find_problems(spec, context, upgrade.later),
+        *(later_minors.find_missed_etcd_stops(upgrade.etcd) if context.etcd else ()),
         *(finding for findings in by_machine.values() for finding in findings),
         *_addon_problems(tasks, cluster),
         *_edited_objects(tasks, cluster),
@@ -113,12 +113,11 @@ def find_problems(
 def find_snapshot_place(run: FleetRun, cluster: Cluster, tasks: Iterable[Task]) -> SnapshotPlace | None:
     """Where etcd's data are saved before the first member changes; None if no member will."""
     etcd = health.find_etcd(run, cluster)
-    return snapshot_place.find_place(tasks, cluster.lead.name, etcd, _etcd_version(run, cluster))
+    return snapshot_place.find_place(tasks, cluster.lead.name, etcd, _etcd_version(run))
 
 
-def _etcd_version(run: FleetRun, cluster: Cluster) -> str:
-    catalog = run.factory.sources.source_for(cluster.lead).catalog()
-    return etcd_version.version_of_image(catalog.image("etcd").name)
+def _etcd_version(run: FleetRun) -> str:
+    return later_minors.read_etcd_version(run, run.factory.sources)
 
 
 def _addon_problems(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding]:

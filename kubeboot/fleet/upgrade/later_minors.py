@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from kubeboot import errors
+from kubeboot.components.etcd import etcd_version
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.delivery import ArtifactSources
 from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.staged_run import require_cluster
 from kubeboot.preflight import component_flags
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.component_flags import Change
@@ -33,8 +35,29 @@ def find_problems(spec: ClusterSpec, context: UpgradeContext, later: Sequence[st
         yield from component_flags.find_configuration_problems(spec, change, context.correction)
 
 
-def require_artifacts(run: FleetRun, later: Sequence[str], *, dry_run: bool) -> None:
-    """ConfigInvalid (KB_ARTIFACT) unless all versions, the first included, have binaries and images."""
+def find_missed_etcd_stops(etcd: Mapping[str, str]) -> Iterator[Finding]:
+    """Findings for versions whose etcd is too old for the next one's. `etcd`: by each version on the way."""
+    for (source, running), (target, wanted) in itertools.pairwise(etcd.items()):
+        if needed := checks.missed_etcd_stop(running, wanted):
+            yield Finding(
+                "EtcdTooOld",
+                f"{source} comes with etcd {running}, and etcd {wanted} of {target} needs {needed} or later"
+                " first",
+                f"make the bundle again with this kubeboot: {_bundle_command(tuple(etcd))}",
+            )
+
+
+def _bundle_command(way: Sequence[str]) -> str:
+    *between, newest = way
+    also = " ".join(f"--also-version {version}" for version in between)
+    return f"`kubeboot bundle create --kubernetes-version {newest} {also}`"
+
+
+def require_artifacts(run: FleetRun, later: Sequence[str], *, dry_run: bool) -> Mapping[str, str]:
+    """ConfigInvalid (KB_ARTIFACT) unless all versions, the first included, have binaries and images.
+
+    The version of etcd that comes with each of them.
+    """
     first = run.factory.spec.kubernetes_version
     sources = [run.factory.sources, *(open_sources(run, version, dry_run=dry_run) for version in later)]
     try:
@@ -44,10 +67,17 @@ def require_artifacts(run: FleetRun, later: Sequence[str], *, dry_run: bool) -> 
     except errors.ConfigInvalid as error:
         if run.factory.spec.artifacts.bundle is None:
             raise
-        *between, newest = (first, *later)
-        also = " ".join(f"--also-version {version}" for version in between)
-        hint = f"`kubeboot bundle create --kubernetes-version {newest} {also}` makes one for the whole way"
+        hint = f"{_bundle_command((first, *later))} makes one for the whole way"
         raise errors.ConfigInvalid(error.message, hint=hint, reason=error.reason) from error
+    return {
+        version: read_etcd_version(run, each) for version, each in zip((first, *later), sources, strict=True)
+    }
+
+
+def read_etcd_version(run: FleetRun, sources: ArtifactSources) -> str:
+    """The version of etcd that these sources install."""
+    catalog = sources.source_for(require_cluster(run).lead).catalog()
+    return etcd_version.version_of_image(catalog.image("etcd").name)
 
 
 def open_sources(run: FleetRun, version: str, *, dry_run: bool) -> ArtifactSources:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+import hashlib
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +13,9 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions import artifact_source
+from kubeboot.artifacts.api import Source
+from kubeboot.artifacts.http import HttpClient
 from kubeboot.config.spec import Artifacts
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
@@ -21,6 +26,7 @@ from kubeboot.fleet.upgrade import apply as upgrade
 from kubeboot.fleet.upgrade import begin, checks
 from kubeboot.fleet.upgrade import stages as upgrade_stages
 from kubeboot.kube.upgrade_record import Upgrade
+from tests.fakes import internet
 from tests.fakes.api import FakeApi
 from tests.fakes.fleet import PLANES, World
 
@@ -28,6 +34,8 @@ pytestmark = pytest.mark.sim
 
 NAMES = (*PLANES, "w-1", "w-2", "w-3")
 Command = Callable[..., FleetResult]
+SOURCE_FOR = ArtifactSources.source_for
+UNKNOWN_PATCH = "v1.37.42"
 
 
 class _Plans:
@@ -242,6 +250,19 @@ def test_an_upgrade_over_two_minors_is_two_upgrades(fleet: World, two_minors: li
     assert set(fleet.states(result).values()) == {"changed"}
 
 
+def test_the_checks_know_the_etcd_of_each_minor_on_the_way(
+    fleet: World, two_minors: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def source_for(sources: ArtifactSources, machine: object) -> Source:
+        return artifact_source.open_source(sources._spec, "amd64", fleet.told.append, dry=True)
+
+    checked: list[begin.NextUpgrade] = []
+    monkeypatch.setattr(ArtifactSources, "source_for", source_for)
+    monkeypatch.setattr(checks, "require_ready", lambda run, cluster, tasks, made, _: checked.append(made))
+    upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
+    assert checked[0].etcd == {"v1.36.5": "3.6.16", "v1.37.1": "3.7.0"}
+
+
 def test_the_second_minor_does_not_begin_after_a_failure(fleet: World, two_minors: list[str]) -> None:
     fleet.failing.add("w-2")
     result = upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
@@ -307,6 +328,57 @@ def test_an_upgrade_to_a_minor_on_the_way_is_continued(
     else:
         with pytest.raises(errors.Occupied, match="has not ended"):
             upgrade.apply(made, asked, fleet.told.append, fleet._open)
+
+
+@pytest.fixture
+def published(fleet: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[internet.Internet]:
+    """Upstream has a patch that is newer than this kubeboot, which keeps its connections until it ends."""
+    create = HttpClient.__init__
+
+    def create_and_close_later(client: HttpClient, *given: Any, **more: Any) -> None:
+        create(client, *given, **more)
+        clients.callback(client.close)
+
+    monkeypatch.setattr(HttpClient, "__init__", create_and_close_later)
+    monkeypatch.setattr(ArtifactSources, "source_for", SOURCE_FOR)
+    with internet.Internet(internet.a_release(UNKNOWN_PATCH)).running() as upstream, ExitStack() as clients:
+        yield upstream
+
+
+def apply_unknown_patch(world: World, upstream: internet.Internet, authority: str, home: Path) -> FleetResult:
+    artifacts = Artifacts(
+        mirrors=dict(upstream.mirrors().table),
+        ca_file=authority,
+        cache_dir=str(home / "cache"),
+        lock_file=str(home / "lock.yaml"),
+    )
+    asked = options(world)
+    spec = asked.fleet.spec.model_copy(update={"artifacts": artifacts})
+    made = dataclasses.replace(asked, fleet=dataclasses.replace(asked.fleet, spec=spec))
+    return upgrade.apply(made, UNKNOWN_PATCH, world.told.append, world._open)
+
+
+def test_a_patch_that_this_kubeboot_does_not_know_is_installed_by_its_published_sums(
+    fleet: World, published: internet.Internet, authority: str, tmp_path: Path
+) -> None:
+    result = apply_unknown_patch(fleet, published, authority, tmp_path)
+    assert set(fleet.states(result).values()) == {"changed"}
+    kubelet = next(each for each in published.release.executables if each.name == "kubelet")
+    locked = (tmp_path / "lock.yaml").read_text()
+    assert hashlib.sha256(internet.content(kubelet)).hexdigest() in locked
+    assert f"registry.k8s.io/kube-apiserver:{UNKNOWN_PATCH}" in locked
+
+
+@pytest.mark.parametrize("sums", [None, b"0" * 64], ids=["none", "others"])
+def test_such_a_patch_is_refused_before_anything_happens_unless_its_sums_are_right(
+    fleet: World, published: internet.Internet, authority: str, tmp_path: Path, sums: bytes | None
+) -> None:
+    place = f"/dl.k8s.io/release/{UNKNOWN_PATCH}/bin/linux/amd64/kubelet.sha256"
+    del published.files[place]
+    published.files |= {place: sums} if sums else {}
+    with pytest.raises(errors.KubebootError, match="kubelet"):
+        apply_unknown_patch(fleet, published, authority, tmp_path)
+    assert fleet.worked == []
 
 
 @pytest.mark.parametrize(("share", "at_once"), [("10%", 1), ("50%", 5), ("3", 3), ("1%", 1)])

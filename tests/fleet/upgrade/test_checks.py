@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any
 
@@ -29,6 +30,7 @@ from kubeboot.steps.objects import ensure_object
 from tests.components.test_control_plane import CATALOG, MANIFEST, NODE, machine
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import File
+from tests.fakes.etcd import FakeEtcd, member
 from tests.preflight.cluster import node, pod
 
 pytestmark = pytest.mark.sim
@@ -52,6 +54,7 @@ class Cluster:
                 step.apply(Target(self.host, NoApi()), Values())
         self.emitted: list[Any] = []
         self.current: Upgrade | None = None
+        self.etcd: FakeEtcd | None = None
 
     def edit(self, old: str, new: str) -> None:
         """Change the API server's manifest by hand."""
@@ -64,9 +67,10 @@ class Cluster:
         record: Upgrade = APPLY,
         ignored: frozenset[str] = frozenset(),
         later: tuple[str, ...] = (),
+        etcd: Mapping[str, str] | None = None,
         **options: Any,
     ) -> tuple[Finding, ...]:
-        return checks.find_problems(*self._given(NextUpgrade(record, later), ignored, options))
+        return checks.find_problems(*self._given(NextUpgrade(record, later, etcd or {}), ignored, options))
 
     def require_ready(self, ignored: frozenset[str] = frozenset()) -> None:
         checks.require_ready(*self._given(NextUpgrade(APPLY), ignored, {}))
@@ -80,12 +84,12 @@ class Cluster:
         source = SimpleNamespace(source_for=lambda machine: SimpleNamespace(catalog=lambda: CATALOG))
         run = SimpleNamespace(
             factory=SimpleNamespace(spec=self.spec, ignored=ignored, sources=source),
-            etcd=SimpleNamespace(access=SimpleNamespace(etcd=None)),
+            etcd=SimpleNamespace(access=SimpleNamespace(etcd=self.etcd)),
             results=SimpleNamespace(fail=lambda failed: self.emitted.extend(failed.values())),
             runner=SimpleNamespace(emit=self.emitted.append),
         )
         facts = SimpleNamespace(spec=self.spec, upgrade=self.current)
-        cluster = SimpleNamespace(api=self.api, facts=facts, lead=reached)
+        run.cluster = cluster = SimpleNamespace(api=self.api, facts=facts, lead=reached)
         given = FleetOptions(self.spec, Inventory("hosts", ()))
         return run, cluster, (task,), upgrade, UpgradeOptions(given, **options)
 
@@ -116,6 +120,45 @@ def test_what_a_later_minor_refuses_is_found_before_the_first_one_begins() -> No
     assert cluster.check(first) == ()
     (finding,) = cluster.check(first, later=("v1.37.1",))
     assert finding.name == "RemovedFlag" and "etcd 3.7 has no flag" in finding.message
+
+
+def test_a_stop_of_etcd_that_a_later_minor_would_skip_is_found_before_the_first_one_begins() -> None:
+    cluster = Cluster("{kubernetesVersion: v1.36.5}")
+    cluster.etcd = FakeEtcd(member(1))
+    first, later = Upgrade("v1.35.12", "v1.36.5"), ("v1.37.1",)
+    assert cluster.check(first, later=later, etcd={"v1.36.5": "3.6.11", "v1.37.1": "3.7.0"}) == ()
+    (finding,) = cluster.check(first, later=later, etcd={"v1.36.5": "3.6.8", "v1.37.1": "3.7.0"})
+    assert (finding.name, finding.level) == ("EtcdTooOld", "error")
+    assert "v1.36.5 comes with etcd 3.6.8, and etcd 3.7.0 of v1.37.1 needs 3.6.11" in finding.message
+    assert "bundle create --kubernetes-version v1.37.1 --also-version v1.36.5" in finding.hint
+
+
+@pytest.mark.parametrize(
+    ("name", "instead"),
+    [
+        ("enable-v2", "remove it"),
+        ("experimental-initial-corrupt-check", "use etcd.featureGates.InitialCorruptCheck"),
+        ("experimental-watch-progress-notify-interval", "use `watch-progress-notify-interval`"),
+    ],
+)
+def test_flags_with_which_etcd_3_6_would_not_start(name: str, instead: str) -> None:
+    cluster = Cluster(f"{{kubernetesVersion: v1.34.12, etcd: {{extraArgs: [{{name: {name}, value: a}}]}}}}")
+    (finding,) = cluster.check(Upgrade("v1.33.13", "v1.34.12"))
+    assert finding.name == "RemovedFlag" and f"--{name}" in finding.message and instead in finding.hint
+
+
+@pytest.mark.parametrize(
+    "etcd",
+    [
+        "{extraArgs: [{name: max-learners, value: '2'}]}",
+        "{featureGates: {SetMemberLocalAddr: true}}",
+        "{extraArgs: [{name: feature-gates, value: SetMemberLocalAddr=true}]}",
+    ],
+)
+def test_settings_that_etcd_3_5_lacks_stop_the_way_back(etcd: str) -> None:
+    cluster = Cluster(f"{{kubernetesVersion: v1.33.13, etcd: {etcd}}}")
+    (finding,) = cluster.check(Upgrade("v1.33.13", "v1.34.12", aborted=True))
+    assert finding.level == "error" and "etcd 3.5 has no " in finding.message
 
 
 def test_who_ignores_an_edit_is_still_told_what_is_lost() -> None:
