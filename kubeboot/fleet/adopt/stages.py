@@ -82,6 +82,8 @@ class ClusterAdoption(StagedRun):
         member = batch_reads.fetch_and_read(view, lambda: local_member.find_member(view))
         if member is None or self._etcd() is None:
             return
+        catalog = self._run.factory.sources.source_for(lead.machine).catalog()
+        member = dataclasses.replace(member, image=catalog.image("etcd").name)  # kubeadm's may lack etcdutl
         directory = self._spec.etcd.snapshots.directory
         self._replace(lead, plan_snapshot(lead.on, member, directory, plans.PHASE), "saving etcd's data")
         path = upgrade_snapshot.path(directory, plans.PHASE)
