@@ -152,6 +152,8 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 def corefile(spec: ClusterSpec) -> str:
     """CoreDNS's configuration."""
+    if spec.dns.corefile:
+        return spec.dns.corefile
     text = render.template(
         "coredns/Corefile.j2",
         domain=spec.networking.dns_domain,

@@ -223,6 +223,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Dns.replicas": "number of pods",
     "Dns.upstream": "addresses of name servers for all other names; by default those of the machine",
     "Dns.extraCorefile": "server blocks that are added to the Corefile",
+    "Dns.corefile": "the whole Corefile, instead of kubeboot's",
     "NetworkPolicies.enforced": "whether they are enforced; false where another component does it, "
     "which is the default of a new cluster with `podNetwork: none`",
     "NetworkPolicies.whenDown": "they are refused, or allowed whatever the policies say",

@@ -288,12 +288,13 @@ class LoadBalancer(Model):
 class Dns(Model):
     """CoreDNS. `upstream`: name servers for names outside of the cluster, instead of the machine's own.
 
-    `extraCorefile`: more server blocks for the Corefile.
+    `extraCorefile`: more server blocks for the Corefile. `corefile`: a whole one, instead of kubeboot's.
     """
 
     replicas: Annotated[int, Field(ge=1, le=100)] = 2
     upstream: tuple[str, ...] = ()
     extra_corefile: str = ""
+    corefile: str = ""
 
 
 class NetworkPolicies(Model):

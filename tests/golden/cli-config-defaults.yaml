@@ -65,6 +65,7 @@ dns:
   replicas: 2
   upstream: []
   extraCorefile: ''
+  corefile: ''
 networkPolicies:
   enforced: true
   whenDown: refuse

@@ -41,13 +41,23 @@ def _split(server: str) -> tuple[str, str, str]:
 
 
 def _corefile(spec: ClusterSpec) -> Iterator[Problem]:
+    dns = spec.dns
+    for field, text in (("extraCorefile", dns.extra_corefile), ("corefile", dns.corefile)):
+        if not _braces_match(text):
+            yield Problem(("dns", field), "its braces do not match", "put spaces around each brace")
+    for field, value in (("upstream", dns.upstream), ("extraCorefile", dns.extra_corefile)):
+        if value and dns.corefile:
+            fix = 'write it into that, or set `corefile: ""`'
+            yield Problem(("dns", field), "has no effect: dns.corefile is the whole Corefile", fix)
+
+
+def _braces_match(text: str) -> bool:
     depth = 0
-    for word in _TOKENS.findall(spec.dns.extra_corefile):
+    for word in _TOKENS.findall(text):
         depth += {"{": 1, "}": -1}.get(word, 0)
         if depth < 0:
             break
-    if depth:
-        yield Problem(("dns", "extraCorefile"), "its braces do not match", "put spaces around each brace")
+    return depth == 0
 
 
 DNS_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (_upstream, _corefile)
