@@ -1,7 +1,7 @@
 #!/bin/sh
 # Written by kubeboot. Renews this machine's certificates in the last third of their life, with the authorities'
 # keys on it, and needs neither the API nor etcd. Key, subject, names and usages stay, so that one file changes
-# and no process restarts. One that is not valid yet, because a clock was ahead when it was signed, is replaced too.
+# and no component restarts. One that is not valid yet, because a clock was ahead when it was signed, is replaced too.
 set -u
 umask 077
 LC_ALL=C
@@ -170,6 +170,17 @@ renew_kubeconfig() { # with certificates and keys in it
   done
 }
 
+restart_readers() { # static pods such as kube-vip that have mounted an earlier file of this kubeconfig
+  grep -qsF "$1" "$etc"/manifests/* || return 0
+  for mounts in $(grep -lsF "/${1##*/}//deleted " /proc/[0-9]*/mountinfo); do
+    process=${mounts%/*}
+    if grep -qsE 'pod[0-9a-f]{32}' "$process/cgroup"; then # the uids of other pods have separators
+      echo "restarting $(cat "$process/comm"), which has an earlier $1"
+      kill "${process##*/}" 2>/dev/null
+    fi
+  done
+}
+
 renew_kubelet() { # the kubelet renews it itself, unless it is not valid now: then the API refuses the kubelet
   file=$(readlink -f "$kubelet")
   if ! read_dates "$file"; then
@@ -240,6 +251,7 @@ for certificate in "$pki"/*.crt "$pki"/*/*.crt; do
 done
 for conf in "$etc/admin.conf" "$etc/super-admin.conf"; do
   [ ! -e "$conf" ] || renew_kubeconfig "$conf"
+  restart_readers "$conf"
 done
 if [ -e "$kubelet" ] || [ -L "$kubelet" ]; then
   renew_kubelet
