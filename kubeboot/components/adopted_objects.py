@@ -9,6 +9,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.components.kubelet.config import ADDRESS, IPV6_ADDRESS, LOCAL_LB
 from kubeboot.config.derived import deep_merge
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -156,3 +157,22 @@ class DeleteNewObject(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         target.api.delete(*self.key)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveOwnLabels(Step):
+    """A Node that is kubeadm's again has none of kubeboot's labels: they say that it runs haproxy."""
+
+    node: str
+
+    def check(self, view: View, values: Values) -> Check:
+        labels = self._labels(view.api)
+        return Drift(f"remove {', '.join(labels)} from {self.node}", "remove") if labels else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        patch = {"metadata": {"labels": dict.fromkeys(self._labels(target.api))}}
+        target.api.patch_merge("v1", "Node", self.node, patch)
+
+    def _labels(self, api: ApiView) -> list[str]:
+        labels = (api.get("v1", "Node", self.node) or {}).get("metadata", {}).get("labels") or {}
+        return [name for name in (LOCAL_LB[0], ADDRESS, IPV6_ADDRESS) if name in labels]

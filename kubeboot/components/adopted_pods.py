@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
 from typing import Any
 
 from kubeboot import render
 from kubeboot.components import static_pod
 from kubeboot.components.static_pod import StaticPod
+from kubeboot.config.patches import merge_patch
 from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch, Variable
+from kubeboot.steps.files import digest
 
 _ATTRIBUTES = {
     "kube-apiserver": "api_server",
@@ -24,6 +28,24 @@ _POD_FIELDS = frozenset(
     {"containers", "hostNetwork", "priority", "priorityClassName", "securityContext", "volumes"}
 )
 """The fields of the pods that kubeadm writes."""
+_PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
+_CONTAINER_FIELDS = frozenset(
+    {
+        "name",
+        "image",
+        "imagePullPolicy",
+        "command",
+        "args",
+        "env",
+        "ports",
+        "resources",
+        "volumeMounts",
+        *_PROBES,
+    }
+)
+"""Those of their containers."""
+_OF_ONE_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
+"""etcd's flags that count for its first start alone, and the one that has a field of its own."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -35,66 +57,161 @@ class PodSettings:
     volumes: tuple[HostPathMount, ...] = ()
     patch: str = ""
     """Everything else, as a strategic merge patch in JSON."""
+    data_dir: str = ""
+    """Where the machine has etcd's data."""
 
     def describe(self) -> dict[str, str]:
         """Each setting's value by its name, to compare machines."""
-        flags = {f"--{name}": value for name, value in self.arguments}
+        flags = {f"--{name}": " and ".join(values) for name, values in _by_name(self.arguments).items()}
         volumes = {f"volume {each.name}": each.host_path for each in self.volumes}
-        return {**flags, **dict(self.variables), **volumes, **({"patch": self.patch} if self.patch else {})}
+        variables = {name: f"a value with the sum {digest(value)[:8]}" for name, value in self.variables}
+        return {**flags, **variables, **volumes, **({"patch": self.patch} if self.patch else {})}
 
 
 def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
     """The settings in a manifest that `pod` lacks; ValueError for a damaged one."""
     try:
-        found = render.load_untrusted(manifest)
-        container = found["spec"]["containers"][0]
+        spec = render.load_untrusted(manifest)["spec"]
+        container = next(each for each in spec["containers"] if each["name"] == pod.name)
+        flags = _by_name(_flags((*container["command"][1:], *(container.get("args") or ()))))
+        mounts = tuple(_mounts(spec, container))
+        data, data_dir = _find_data(flags["data-dir"][-1], mounts) if pod.name == "etcd" else (None, "")
+        variables = (each for each in container.get("env") or () if "valueFrom" not in each)
         return PodSettings(
-            tuple(_arguments(static_pod.read_flags(container), pod.command)),
-            tuple((str(each["name"]), str(each["value"])) for each in container.get("env") or ()),
-            tuple(_volumes(found["spec"], container, pod)),
-            _patch(found["spec"], container, pod),
+            tuple(_arguments(flags, pod)),
+            tuple((str(each["name"]), str(each.get("value", ""))) for each in variables),
+            tuple(_volumes([mount for mount in mounts if mount is not data], pod)),
+            _patch(spec, container, pod),
+            data_dir,
         )
-    except (LookupError, TypeError, AttributeError) as error:
-        raise ValueError(f"{pod.path} is damaged") from error
+    except (LookupError, TypeError, AttributeError, ValueError, StopIteration) as error:
+        raise ValueError(f"{pod.path} is missing or damaged") from error
 
 
-def _arguments(words: Iterable[str], wanted: Sequence[str]) -> Iterator[tuple[str, str]]:
-    for word in words:
-        name, _, value = word.removeprefix("--").partition("=")
-        if word not in wanted:
-            yield name, value
+def _flags(words: Iterable[object]) -> Iterator[tuple[str, str]]:
+    """Name and value of `--name=value`, `--name value` and `--name`."""
+    texts = [static_pod.unescape(str(word)) for word in words]
+    for word, following in zip(texts, (*texts[1:], "-"), strict=True):
+        name, has_value, value = word.lstrip("-").partition("=")
+        if word.startswith("-"):
+            yield name, value if has_value else "true" if following.startswith("-") else following
 
 
-def _volumes(
-    spec: Mapping[str, Any], container: Mapping[str, Any], pod: StaticPod
-) -> Iterator[HostPathMount]:
-    known = {volume.mount_path for volume in pod.volumes}
-    paths = {each["name"]: each.get("hostPath") or {} for each in spec.get("volumes") or ()}
+def _by_name(flags: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    grouped: dict[str, list[str]] = {}
+    for name, value in flags:
+        grouped.setdefault(name, []).append(value)
+    return grouped
+
+
+def _arguments(found: Mapping[str, Sequence[str]], pod: StaticPod) -> Iterator[tuple[str, str]]:
+    """A flag that is repeated keeps all of its values: the first extra one would replace kubeboot's."""
+    wanted = _by_name(_flags(pod.command[1:]))
+    for name, values in found.items():
+        if values != wanted.get(name) and not (pod.name == "etcd" and name in _OF_ONE_MEMBER):
+            yield from ((name, value) for value in values)
+
+
+def _mounts(spec: Mapping[str, Any], container: Mapping[str, Any]) -> Iterator[HostPathMount]:
+    paths = {each["name"]: each.get("hostPath") for each in spec.get("volumes") or ()}
     for mount in container.get("volumeMounts") or ():
-        source = paths.get(mount["name"]) or {}
-        if mount["mountPath"] not in known and source:
+        if source := paths.get(mount["name"]):
             yield HostPathMount(
                 name=mount["name"],
-                host_path=source["path"],
-                mount_path=mount["mountPath"],
+                host_path=posixpath.normpath(posixpath.join(source["path"], mount.get("subPath", ""))),
+                mount_path=posixpath.normpath(mount["mountPath"]),
                 read_only=bool(mount.get("readOnly")),
-                path_type=source.get("type") or "",
+                path_type="" if "subPath" in mount else source.get("type") or "",
             )
 
 
+def _find_data(path: str, mounts: Iterable[HostPathMount]) -> tuple[HostPathMount, str]:
+    """The mount that has etcd's data, and their directory on the machine: a restore often leaves another."""
+    directory = PurePosixPath(path)
+    around = (mount for mount in mounts if directory.is_relative_to(mount.mount_path))
+    mount = max(around, key=lambda each: len(each.mount_path))
+    return mount, str(mount.host_path / directory.relative_to(mount.mount_path))
+
+
+def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPathMount]:
+    """Further ones, and those with another source, which take the name and the place of kubeboot's."""
+    own = {volume.mount_path: volume for volume in pod.volumes}
+    for mount in mounts:
+        known = own.get(mount.mount_path)
+        if known is None:
+            yield mount
+        elif known.path != mount.host_path:
+            yield mount.model_copy(update={"name": known.name})
+
+
 def _patch(spec: Mapping[str, Any], container: Mapping[str, Any], pod: StaticPod) -> str:
-    """Resources that differ from kubeadm's, and fields that its pods do not have."""
+    """What has no field in the configuration, and differs from the pods that kubeadm writes."""
+    usual = static_pod.read_container(pod.render("").encode())
+    added = container.keys() - _CONTAINER_FIELDS
+    own = {name: container[name] for name in added if container[name] != usual.get(name)}
     resources = container.get("resources") or {}
+    own |= merge_patch.between({"resources": {"requests": dict(pod.requests)}}, {"resources": resources})
+    own |= _probes(container, pod)
+    own |= _unless_empty("env", [each for each in container.get("env") or () if "valueFrom" in each])
+    sidecars = [each for each in spec["containers"] if each is not container]
+    others = (*sidecars, *(spec.get("initContainers") or ()))
+    shared = {mount["name"] for each in others for mount in each.get("volumeMounts") or ()}
+    volumes = [each for each in spec.get("volumes") or () if "hostPath" not in each or each["name"] in shared]
+    in_pod = {each["name"] for each in volumes if "hostPath" not in each}
+    mounts = container.get("volumeMounts") or ()
+    own |= _unless_empty("volumeMounts", [each for each in mounts if each["name"] in in_pod])
     fields = {name: value for name, value in spec.items() if name not in _POD_FIELDS}
-    sidecars = list(spec["containers"][1:])
-    if resources != {"requests": dict(pod.requests)}:
-        sidecars.insert(0, {"name": pod.name, "resources": resources})
-    patched = {**fields, **({"containers": sidecars} if sidecars else {})}
-    return json.dumps({"spec": patched}, sort_keys=True) if patched else ""
+    fields |= _unless_empty("containers", [*([{"name": pod.name, **own}] if own else []), *sidecars])
+    fields |= _unless_empty("volumes", volumes)
+    return json.dumps({"spec": fields}, sort_keys=True) if fields else ""
+
+
+def _probes(container: Mapping[str, Any], pod: StaticPod) -> dict[str, Any]:
+    """Those that were removed, or ask in another way, as where an API server refuses anonymous requests."""
+    found = {name: container.get(name) for name in (f"{probe.kind}Probe" for probe in pod.probes)}
+    return {
+        name: probe and {**probe, "httpGet": None}
+        for name, probe in found.items()
+        if "httpGet" not in (probe or {})
+    }
+
+
+def _unless_empty(name: str, items: Sequence[object]) -> dict[str, Any]:
+    return {name: items} if items else {}
+
+
+def without_settings(spec: ClusterSpec) -> ClusterSpec:
+    """The configuration without flags, variables and volumes: kubeadm's record of them may be stale."""
+    nothing: dict[str, object] = {"extra_args": (), "extra_envs": (), "extra_volumes": ()}
+    sections = {name: getattr(spec, name).model_copy(update=nothing) for name in _ATTRIBUTES.values()}
+    return spec.model_copy(update=sections)
+
+
+def undecided(found: Mapping[str, PodSettings], spec: ClusterSpec) -> dict[str, PodSettings]:
+    """The settings of each component, without those for which the configuration has a value itself."""
+    patched = {patch.target for patch in spec.patches.inline}
+    return {
+        name: _undecided(settings, getattr(spec, _ATTRIBUTES[name]), is_patched=name in patched)
+        for name, settings in found.items()
+    }
+
+
+def _undecided(settings: PodSettings, section: Component, *, is_patched: bool) -> PodSettings:
+    flags, variables, volumes = (
+        {each.name for each in items}
+        for items in (section.extra_args, section.extra_envs, section.extra_volumes)
+    )
+    return dataclasses.replace(
+        settings,
+        arguments=tuple(each for each in settings.arguments if each[0] not in flags),
+        variables=tuple(each for each in settings.variables if each[0] not in variables),
+        volumes=tuple(each for each in settings.volumes if each.name not in volumes),
+        patch="" if is_patched else settings.patch,
+    )
 
 
 def with_settings(spec: ClusterSpec, found: Mapping[str, PodSettings]) -> ClusterSpec:
-    """The configuration with these settings of each component, by its name; what it says itself wins."""
+    """The configuration with these settings of each component, by its name."""
     updates: dict[str, object] = {
         _ATTRIBUTES[name]: _add(getattr(spec, _ATTRIBUTES[name]), settings)
         for name, settings in found.items()
@@ -109,18 +226,14 @@ def with_settings(spec: ClusterSpec, found: Mapping[str, PodSettings]) -> Cluste
 
 
 def _add(section: Component, settings: PodSettings) -> Component:
-    flags, variables, volumes = (
-        {each.name for each in items}
-        for items in (section.extra_args, section.extra_envs, section.extra_volumes)
-    )
-    arguments = (Argument(name=n, value=v) for n, v in settings.arguments if n not in flags)
-    environment = (Variable(name=n, value=v) for n, v in settings.variables if n not in variables)
-    mounts = (each for each in settings.volumes if each.name not in volumes)
+    arguments = (Argument(name=name, value=value) for name, value in settings.arguments)
+    variables = (Variable(name=name, value=value) for name, value in settings.variables)
     return section.model_copy(
         update={
             "extra_args": (*section.extra_args, *arguments),
-            "extra_envs": (*section.extra_envs, *environment),
-            "extra_volumes": (*section.extra_volumes, *mounts),
+            "extra_envs": (*section.extra_envs, *variables),
+            "extra_volumes": (*section.extra_volumes, *settings.volumes),
+            **({"data_dir": settings.data_dir} if settings.data_dir else {}),
         }
     )
 

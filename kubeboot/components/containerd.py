@@ -11,7 +11,7 @@ from kubeboot.artifacts.api import Catalog, Image, Source
 from kubeboot.components import addons, network_policies
 from kubeboot.config import endpoint
 from kubeboot.config.addons import IMAGE_PREFIX
-from kubeboot.config.containerd import CONFIG, CONFIG_DIR, UNIT
+from kubeboot.config.containerd import CONFIG, CONFIG_DIR, KEPT, UNIT
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Registry
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
@@ -29,6 +29,14 @@ killed: after 90 s by default. 30 s is the default of pods (terminationGracePeri
 BINARIES = ("containerd", "containerd-shim-runc-v2", "ctr", "runc")
 PLUGINS = ("bridge", "loopback", "portmap", "host-local", "flannel")
 SERVICE = "runtime/service"
+CLIENT = "runtime/binary-ctr"
+KEPT_STEP = "runtime/kept"
+_KEPT_TEXT = """\
+{until}
+# Written by `kubeboot adopt`. config.toml is yours: kubeboot does not change it. While the first line is a
+# version of Kubernetes, containerd is yours too; the upgrade to the next minor installs kubeboot's.
+# Without this file, the next `kubeboot up` replaces both.
+"""
 
 
 def config(node: NodeSettings, catalog: Catalog) -> str:
@@ -56,14 +64,16 @@ def unit(node: NodeSettings, catalog: Catalog) -> str:
 
 def input_digest(node: NodeSettings, catalog: Catalog) -> str:
     """The digest of containerd's inputs. Shims and runc are no part of it: every pod starts them again."""
-    return file_steps.digest(config(node, catalog), unit(node, catalog), catalog.binary("containerd").sha256)
+    settings = "" if node.keeps_containerd_config else config(node, catalog)
+    return file_steps.digest(settings, unit(node, catalog), catalog.binary("containerd").sha256)
 
 
 def _plugin_steps(
     spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source
 ) -> tuple[Step, ...]:
     """The CNI plugins. Other pod networks install most of them too, in versions of their own."""
-    is_shared, unused = not spec.networking.has_flannel, endpoint.unused_components(spec)
+    is_shared = node.keeps_containerd or not spec.networking.has_flannel
+    unused = endpoint.unused_components(spec)
     return tuple(
         artifacts.binary_step(f"runtime/{name}", node, catalog, source, name, is_shared=is_shared)
         for name in (f"cni-{plugin}" for plugin in PLUGINS)
@@ -73,31 +83,76 @@ def _plugin_steps(
 
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
     """Binaries, files, service. The service does not wait for the CNI plugins, which only pods need."""
-    binaries = tuple(f"runtime/binary-{name}" for name in BINARIES)
-    files = ("runtime/config", "runtime/unit", "runtime/inputs", "runtime/shutdown")
+    plugins = _plugin_steps(spec, node, catalog, source)
+    if node.keeps_containerd:
+        return (*plugins, *_kept_steps(spec, node, catalog, source))
     reader = units.UnitReader(UNIT, input_digest(node, catalog))
     readers = {"containerd": reader}
+    binaries = tuple(
+        artifacts.binary_step(f"runtime/binary-{n}", node, catalog, source, n, readers.get(n))
+        for n in BINARIES
+    )
+    files = _files(node, catalog, reader)
+    ids = frozenset(step.id for step in (*binaries, *files))
+    service = units.EnsureUnit(
+        id=SERVICE,
+        title="Run containerd",
+        on=node.name,
+        requires=ids | {"kernel/module-overlay"},
+        triggered_by=ids & {"runtime/binary-containerd", "runtime/unit", "runtime/config"},
+        unit=UNIT,
+        digest=reader.digest,
+    )
+    return (*binaries, *plugins, *files, service)
+
+
+def _kept_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
+    """containerd of the machine's owner. The client is kubeboot's: older ones lack options that it uses."""
+    service = units.EnsureRunning(
+        id=SERVICE, title="Run containerd", on=node.name, requires=frozenset({CLIENT, KEPT_STEP}), unit=UNIT
+    )
+    client = artifacts.binary_step(CLIENT, node, catalog, source, "ctr")
     return (
-        *(
-            artifacts.binary_step(f"runtime/binary-{n}", node, catalog, source, n, readers.get(n))
-            for n in BINARIES
-        ),
-        *_plugin_steps(spec, node, catalog, source),
-        *_files(node, catalog, reader),
-        units.EnsureUnit(
-            id=SERVICE,
-            title="Run containerd",
-            on=node.name,
-            requires=frozenset({*binaries, *files, "kernel/module-overlay"}),
-            triggered_by=frozenset({"runtime/binary-containerd", "runtime/unit", "runtime/config"}),
-            unit=UNIT,
-            digest=reader.digest,
-        ),
+        client,
+        _kept_file(node, spec.kubernetes_version, "trees/"),
+        _shutdown_file(node, "trees/"),
+        service,
+    )
+
+
+def _kept_file(node: NodeSettings, until: str, requires: str) -> Step:
+    return file_steps.EnsureFile(
+        id=KEPT_STEP,
+        title="Record what is kept of containerd",
+        on=node.name,
+        requires=frozenset({requires}),
+        path=KEPT,
+        data=_KEPT_TEXT.format(until=until).encode(),
+    )
+
+
+def _shutdown_file(node: NodeSettings, requires: str) -> Step:
+    return file_steps.EnsureFile(
+        id="runtime/shutdown",
+        title="Limit how long containers delay a shutdown",
+        on=node.name,
+        requires=frozenset({requires}),
+        path=SHUTDOWN,
+        data=SHUTDOWN_TEXT.encode(),
     )
 
 
 def _files(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) -> tuple[Step, ...]:
     needs_unit = frozenset({"runtime/unit"})
+    own_config = file_steps.EnsureFile(
+        id="runtime/config",
+        title="Write containerd's configuration",
+        on=node.name,
+        requires=needs_unit,
+        path=CONFIG,
+        data=config(node, catalog).encode(),
+        reader=reader,
+    )
     return (
         file_steps.EnsureUnitFile(
             id="runtime/unit",
@@ -109,23 +164,8 @@ def _files(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) -> tu
             unit=UNIT,
             reader=reader,
         ),
-        file_steps.EnsureFile(
-            id="runtime/config",
-            title="Write containerd's configuration",
-            on=node.name,
-            requires=needs_unit,
-            path=CONFIG,
-            data=config(node, catalog).encode(),
-            reader=reader,
-        ),
-        file_steps.EnsureFile(
-            id="runtime/shutdown",
-            title="Limit how long containers delay a shutdown",
-            on=node.name,
-            requires=needs_unit,
-            path=SHUTDOWN,
-            data=SHUTDOWN_TEXT.encode(),
-        ),
+        _kept_file(node, "config.toml", "runtime/unit") if node.keeps_containerd_config else own_config,
+        _shutdown_file(node, "runtime/unit"),
         artifacts.inputs_step("runtime/inputs", node, UNIT, reader.digest, needs_unit),
     )
 

@@ -6,6 +6,8 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot import render
+from kubeboot.components import kube_proxy
+from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, View
@@ -61,6 +63,8 @@ SETTINGS = (
     Setting("fs.inotify.max_user_watches", 1_048_576, _INOTIFY, minimum=True),
 )
 IPV6 = Setting("net.ipv6.conf.all.forwarding", 1, "pods are routed")
+LOOPBACK = Setting("net.ipv4.conf.all.route_localnet", 1, "NodePorts on 127.0.0.1, for kube-proxy")
+_LOOPBACK_FIELD = "iptables.localhostNodePorts"
 _ADVERTISED = "a machine that forwards IPv6 loses its default route otherwise"
 
 
@@ -76,7 +80,8 @@ def settings(spec: ClusterSpec, cpus: int) -> tuple[Setting, ...]:
         optional=True,
     )
     ranges = spec.networking.pod_subnet + spec.networking.service_subnet
-    return (*SETTINGS, conntrack, *((IPV6,) if ":" in ranges else ()))
+    on_loopback = kube_proxy.mode(spec) == "iptables" and derived.value_at(spec.kube_proxy, _LOOPBACK_FIELD)
+    return (*SETTINGS, conntrack, *((IPV6,) if ":" in ranges else ()), *((LOOPBACK,) if on_loopback else ()))
 
 
 def router_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[Setting, ...]:

@@ -12,7 +12,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.api import ApiView, Object
 from kubeboot.kube.cluster import without_images
 from kubeboot.kube.names import shortened
-from kubeboot.kube.selectors import selects_labels
+from kubeboot.kube.selectors import selects_node
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -46,7 +46,8 @@ def claims_on(api: ApiView, node: str) -> Sequence[str]:
     return [
         f"{volume['spec']['claimRef']['namespace']}/{volume['spec']['claimRef']['name']}"
         for volume in volumes
-        if (terms := _terms(volume)) and [name for name in nodes if _fits(terms, nodes[name])] == [node]
+        if (terms := _terms(volume))
+        and [name for name in nodes if selects_node(terms, nodes[name])] == [node]
     ]
 
 
@@ -57,14 +58,3 @@ def _is_bound(volume: Object) -> bool:
 def _terms(volume: Object) -> Sequence[Mapping[str, Any]]:
     required = (volume["spec"].get("nodeAffinity") or {}).get("required") or {}
     return required.get("nodeSelectorTerms") or ()
-
-
-def _fits(terms: Sequence[Mapping[str, Any]], node: Object) -> bool:
-    """One of the terms must hold, with all that it says."""
-    meta = node["metadata"]
-    fields = {"metadata.name": meta["name"]}
-    return any(
-        selects_labels({"matchExpressions": term.get("matchExpressions")}, meta.get("labels") or {})
-        and selects_labels({"matchExpressions": term.get("matchFields")}, fields)
-        for term in terms
-    )

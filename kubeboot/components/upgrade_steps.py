@@ -5,10 +5,12 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
+import re
 from collections.abc import Iterator, Mapping
 
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.components import addons, drain
+from kubeboot.config import containerd
 from kubeboot.engine import last_working
 from kubeboot.engine.last_working import STAGED_DIR
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -62,12 +64,14 @@ def _encode(catalog: Catalog) -> str:
 def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
     """The executables and images of `version` that the machine has, where `wanted` has others.
 
-    Images of both versions may be there already, so the wanted one counts only where there is no other.
+    Images of both versions may be there already, so the wanted one counts only where there is no other. So
+    does an executable: an adopted machine has containerd elsewhere.
     """
     binaries = tuple(
         Binary(binary.name, version, sha256, stat.size, binary.path)
-        for binary in wanted.binaries
         if (sha256 := host.sha256(binary.path)) and (stat := host.stat(binary.path))
+        else binary
+        for binary in wanted.binaries
     )
     found = host.images()
     images = []
@@ -151,11 +155,14 @@ class UnpinImages(Step):
             target.host.pin_image(name, pinned=False)
 
     def _old(self, host: HostView) -> tuple[str, ...]:
+        """Without the pause image that the configuration of an adopted machine's containerd names."""
         repositories = {_repository(name) for name in self.images}
+        kept = re.findall(r"[^'\"\s]+", host.runtime_config()) if host.stat(containerd.KEPT) else ()
+        used = {*self.images, *kept}
         return tuple(
             image.name
             for image in host.images()
-            if image.pinned and image.name not in self.images and _repository(image.name) in repositories
+            if image.pinned and image.name not in used and _repository(image.name) in repositories
         )
 
 

@@ -3,6 +3,9 @@
 UNIT = "containerd.service"
 CONFIG_DIR = "/etc/containerd"
 CONFIG = f"{CONFIG_DIR}/config.toml"
+KEPT = f"{CONFIG_DIR}/kept-by-kubeboot"
+"""On an adopted machine: config.toml is its owner's. If its first line is a version of Kubernetes, so is
+containerd itself, until the machine gets another minor."""
 DATA_DIR = "/var/lib/containerd"
 RUN_DIR = "/run/containerd"
 OPT_DIR = "/opt/containerd"

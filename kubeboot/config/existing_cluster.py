@@ -117,6 +117,25 @@ def with_added_ipv6(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
     return existing.model_copy(update={"networking": own.model_copy(update=ranges)})
 
 
+def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
+    """A kubeadm cluster's spec with what its owner can choose until it is adopted.
+
+    These are the load balancer, which nobody uses yet, and to keep the pod network or kube-proxy.
+    """
+    asked = merge(existing.networking, requested.networking)
+    kept = {
+        **({} if asked.has_flannel else {"pod_network": "none"}),
+        **({} if asked.kube_proxy else {"kube_proxy": False}),
+    }
+    return existing.model_copy(
+        update={
+            "load_balancer": merge(existing.load_balancer, requested.load_balancer),
+            "networking": existing.networking.model_copy(update=kept),
+            "kube_proxy": existing.kube_proxy if asked.kube_proxy else {},
+        }
+    )
+
+
 def without_version(requested: ClusterSpec) -> ClusterSpec:
     """The spec as if no Kubernetes version had been set in it."""
     fields = requested.model_fields_set - {"kubernetes_version"}

@@ -57,6 +57,10 @@ class NodeSettings:
     signs_serving_certificate: bool = False
     """Its kubelet signs its serving certificate itself: a cloud's names for it are on no record, or it lacks
     the feature gate to ask for one."""
+    keeps_containerd: bool = False
+    """containerd, its shim and runc are those that the machine had before it was adopted."""
+    keeps_containerd_config: bool = False
+    """The same for containerd's config.toml."""
     proxy_variables: tuple[tuple[str, str], ...] = ()
     """Environment variables of containerd."""
     timeout_scale: float = 1.0

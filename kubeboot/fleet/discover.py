@@ -30,7 +30,7 @@ from kubeboot.fleet.machine_state import (
     role_in_cluster,
 )
 from kubeboot.fleet.moved_together import moved_addresses
-from kubeboot.host import model
+from kubeboot.host import batch_reads, model
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube import cluster
@@ -160,8 +160,18 @@ def _evaluate(
 def _require_answer(states: Iterable[ControlPlaneState]) -> None:
     """Why the cluster of another installer cannot be read, although it may be adopted."""
     foreign = [state for state in states if state.foreign is not None]
-    for state in foreign:
-        is_external = external_etcd.read_manifest(state.machine.view()) is not None
+    require_signing_keys(foreign)
+    if foreign:
+        raise existing_cluster_error(state.machine.name for state in foreign)
+
+
+def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
+    """ConfigInvalid (KB_CA_KEY_MISSING) if a control plane of another installer lacks a shared file."""
+    for state in (state for state in states if state.foreign is not None):
+        view = state.machine.view()
+        is_external = (
+            batch_reads.fetch_and_read(view, functools.partial(external_etcd.read_manifest, view)) is not None
+        )
         missing = [name for name in sealed.shared_files(is_external) if name not in state.shared_files]
         if missing:
             raise errors.ConfigInvalid(
@@ -170,8 +180,6 @@ def _require_answer(states: Iterable[ControlPlaneState]) -> None:
                 hint="put the files back from where they are kept, then run the same command again",
                 reason="KB_CA_KEY_MISSING",
             )
-    if foreign:
-        raise existing_cluster_error(state.machine.name for state in foreign)
 
 
 def _existing(

@@ -15,7 +15,7 @@ from kubeboot.components import api_server_pause, foreign_cluster, other_pod_net
 from kubeboot.engine.events import Notice
 from kubeboot.fleet import connect
 from kubeboot.fleet.connect import ConnectedMachine, Connector
-from kubeboot.fleet.discover import Cluster, ReadForeign, first_ready_api
+from kubeboot.fleet.discover import Cluster, ReadForeign, first_ready_api, require_signing_keys
 from kubeboot.fleet.execute import TaskRunner
 from kubeboot.fleet.machine_state import read_control_plane
 from kubeboot.fleet.run import FleetRun, Request
@@ -139,7 +139,10 @@ def wait_for_api(
 
 
 def _answers(planes: Iterable[ConnectedMachine], read_foreign: ReadForeign | None) -> bool:
-    return first_ready_api([read_control_plane(machine) for machine in planes], read_foreign) is not None
+    states = [read_control_plane(machine) for machine in planes]
+    if read_foreign is not None:
+        require_signing_keys(states)
+    return first_ready_api(states, read_foreign) is not None
 
 
 @dataclasses.dataclass(frozen=True)

@@ -121,8 +121,7 @@ def _merge_settings(request: Request, found: Discovery, *, adds_ipv6: bool) -> F
         new_cluster.require_version(options.spec, lambda: existing_settings.has_authority(found.lead.host))
         return dataclasses.replace(options, spec=new_cluster.with_defaults(options.spec, options.skip))
     if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
-        balancer = existing_cluster.merge(existing.load_balancer, options.spec.load_balancer)
-        existing = existing.model_copy(update={"load_balancer": balancer})  # nobody uses it yet
+        existing = existing_cluster.with_adoption_choices(existing, options.spec)
     existing = existing_settings.with_current_endpoint(existing, moves.current_addresses(existing, found))
     base = _with_ipv6(existing, options.spec, cluster) if cluster and adds_ipv6 else existing
     spec = existing_cluster.apply_changes(base, options.spec)

@@ -256,6 +256,8 @@ class Facts:
     user: str = "root"
     joined: bool = False
     """The kubelet has a kubeconfig."""
+    kept_containerd: str = ""
+    """The first line of `config.containerd.KEPT`."""
 
     @property
     def may_lower_oom_score(self) -> bool:
@@ -329,6 +331,7 @@ def _facts(fields: _Fields) -> Facts:
         user=_last(fields, "user"),
         cgroup_v2="cgroup_v2" in fields,
         joined="joined" in fields,
+        kept_containerd=_last(fields, "kept_containerd"),
         init=_last(fields, "init"),
         swap=tuple(line.split()[0] for line in fields.get("swap", ())),
         nics=nics,

@@ -24,6 +24,11 @@ class Adoption(ChangeRecord):
     finished: bool = False
 
     @property
+    def is_under_way(self) -> bool:
+        """Whether it has begun, and not ended."""
+        return bool(self.started_at) and not self.finished
+
+    @property
     def sentence(self) -> str:
         """`the adoption of this cluster, which alice@ws1 started at …`."""
         what = "the return of this cluster to kubeadm" if self.undone else "the adoption of this cluster"

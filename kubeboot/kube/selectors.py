@@ -27,6 +27,17 @@ def selects_labels(selector: Mapping[str, Any] | None, labels: Mapping[str, str]
     return all(_matches(expression, labels) for expression in selector.get("matchExpressions") or ())
 
 
+def selects_node(terms: Iterable[Mapping[str, Any]], node: Object) -> bool:
+    """Whether one of a node affinity's terms holds, with all that it says."""
+    meta = node["metadata"]
+    fields = {"metadata.name": meta["name"]}
+    return any(
+        selects_labels({"matchExpressions": term.get("matchExpressions")}, meta.get("labels") or {})
+        and selects_labels({"matchExpressions": term.get("matchFields")}, fields)
+        for term in terms
+    )
+
+
 def _matches(expression: Mapping[str, Any], labels: Mapping[str, str]) -> bool:
     key, values = expression["key"], expression.get("values") or ()
     match expression["operator"]:

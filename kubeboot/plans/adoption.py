@@ -13,9 +13,11 @@ from kubeboot.components import (
     cleanup,
     control_plane,
     haproxy_kubeadm_nodes,
+    held_endpoints,
     kubeconfigs,
     upgrade_steps,
 )
+from kubeboot.components import containerd as runtime_steps
 from kubeboot.components.adopted_objects import (
     SECRET,
     DeleteNewObject,
@@ -23,20 +25,22 @@ from kubeboot.components.adopted_objects import (
     KeepObjects,
     OwnFields,
     RecordAdoption,
+    RemoveOwnLabels,
 )
 from kubeboot.config import containerd, endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step, StepRef
+from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostView
 from kubeboot.kube import configmaps
 from kubeboot.kube.adoption_record import Adoption
+from kubeboot.kube.environment import ENVIRONMENT_SECRET
 from kubeboot.kube.rbac import KUBE_SYSTEM
 from kubeboot.plans import upgrade
-from kubeboot.plans.pause import Pause
+from kubeboot.plans.pause import Pause, with_order
 from kubeboot.steps import restarts, undo, waits
 from kubeboot.steps.objects import EnsureObject, describe_object, object_key
 from kubeboot.steps.restarts import KUBELET_UNIT
@@ -68,10 +72,14 @@ class AdoptedMachine:
     node: NodeSettings
     spec: ClusterSpec
     founded: bool = False
+    first_steps: tuple[Step, ...] = ()
+    """Those of `adopted_machine`, which come before the kubelet changes."""
 
     def prepare(self, source: Source) -> Plan:
         """Copy images and executables; nothing is restarted."""
-        return self._adopt(upgrade.plan_preparation(self.plan, self.node, source))
+        runtime = (runtime_steps.CLIENT, runtime_steps.KEPT_STEP, runtime_steps.SERVICE)
+        also = runtime if self.node.keeps_containerd else ()
+        return self._adopt(upgrade.plan_preparation(self.plan, self.node, source, also))
 
     def approve_kubelets(self) -> Plan:
         """Run what approves kubelets' certificates, before the first kubelet asks for one."""
@@ -79,10 +87,14 @@ class AdoptedMachine:
         return self._adopt(kept)
 
     def replace_kubelet(self) -> Plan:
-        """Replace the kubelet and containerd under running pods, and everything else but the static pods."""
+        """Replace the kubelet under running pods, and everything else but the static pods."""
         version, port = self.spec.kubernetes_version, self._port
         plan = self.plan.without(upgrade.CLIENT_STEPS)
-        return self._adopt(upgrade.plan_machine(plan, self.node, version, port, phase=PHASE))
+        part = upgrade.plan_machine(plan, self.node, version, port, phase=PHASE)
+        steps = with_order(
+            part.steps, dict.fromkeys(("kubelet/unit", "kubeconfig/kubelet"), self.first_steps)
+        )
+        return self._adopt(dataclasses.replace(part, steps=(*self.first_steps, *steps)))
 
     def replace_pods(self) -> Plan:
         """Replace the API server, the controller manager and the scheduler."""
@@ -122,7 +134,10 @@ class AdoptedMachine:
 
 
 def plan_record(host: str, plan: Plan, record: Adoption) -> Plan:
-    """Keep the cluster's objects as they are, and record the adoption. `plan`: that of the lead."""
+    """Keep the cluster's objects as they are, and record the adoption. `plan`: that of the lead.
+
+    The record has the configuration from which later runs go on, and a Secret has its variables' values.
+    """
     steps = tuple(_object_steps(plan))
     description = next(step.obj for step in steps if step.obj["metadata"]["name"] == configmaps.KUBEBOOT)
     keep = KeepObjects(
@@ -131,15 +146,31 @@ def plan_record(host: str, plan: Plan, record: Adoption) -> Plan:
         on=CLUSTER,
         objects=tuple(object_key(step.obj) for step in steps),
     )
+    variables = tuple(
+        dataclasses.replace(step, requires=frozenset({keep.id}), after=frozenset())
+        for step in steps
+        if step.obj["metadata"]["name"] == ENVIRONMENT_SECRET and not record.undone
+    )
     recorded = RecordAdoption(
         id=f"{PHASE}/record",
         title="Record the adoption",
         on=CLUSTER,
-        requires=frozenset({keep.id}),
+        requires=frozenset(step.id for step in (keep, *variables)),
         description=description,
         record=record,
     )
-    return Plan(PHASE, record.sentence, (keep, recorded), {host: "control_plane"})
+    return Plan(PHASE, record.sentence, (keep, *variables, recorded), {host: "control_plane"})
+
+
+def plan_endpoints(host: str, services: frozenset[str]) -> Plan:
+    """Let these Services, and no others, keep their endpoints while a kubelet starts."""
+    step = held_endpoints.HoldEndpoints(
+        id=f"{PHASE}/endpoints",
+        title="Keep the endpoints of Services" if services else "Let Services follow their pods again",
+        on=CLUSTER,
+        services=services,
+    )
+    return Plan(PHASE, "the endpoints of Services", (step,), {host: "control_plane"})
 
 
 def plan_rights(plan: Plan) -> Plan:
@@ -217,58 +248,56 @@ def _object_steps(plan: Plan) -> Iterable[EnsureObject]:
 # The way back.
 
 
-def plan_return(
-    host: str,
-    node: NodeSettings,
-    port: int,
-    undo_list: tuple[tuple[str, Undo], ...],
-    *,
-    is_last: bool = False,
-) -> Plan:
+def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple[str, Undo], ...]) -> Plan:
     """Give a machine back to kubeadm: each change from the newest, then the services as they were started.
 
-    `is_last`: the cluster's records of kubeboot go too. No steps for a machine that is kubeadm's already.
+    What the adoption has not reached is not restarted.
     """
-    title = f"{host}: give it back to kubeadm"
-    if not undo_list:
-        return Plan("reset", title, (), {host: node.role})
+    title, changed = f"{host}: give it back to kubeadm", {step for step, _ in undo_list}
     pause, adopted, ended = Pause(PHASE, node, port), _Adopted(), tuple[Step, ...]()
-    if node.role == "control_plane":  # else kubeadm's static pods start beside these, which have the ports
+    if node.role == "control_plane" and has_own_kubelet(undo_list):
+        # else kubeadm's static pods start beside these, which have the ports
         stop, end = pause.stop(adopted, after=(), kubelet_stays=False)
         ended = (stop, end, pause.end_pods(adopted, end))
     changes = undo.undo_steps(host, undo_list, frozenset(step.id for step in ended))
-    runtime = RestartUnit(
-        id=f"{PHASE}/containerd",
-        title="Run the containerd that was here before",
-        on=host,
-        requires=frozenset({"undo/"}),
-        unit=containerd.UNIT,
-    )
-    kubelet = RestartUnit(
-        id=f"{PHASE}/kubelet",
-        title="Run the kubelet that was here before",
-        on=host,
-        requires=frozenset({runtime.id}),
-        unit=KUBELET_UNIT,
-    )
-    resumed = (pause.resume(kubelet.id),) if ended else ()
+    restarted: tuple[Step, ...] = ()
+    if "runtime/unit" in changed:
+        restarted += (_restart(host, containerd.UNIT, restarted),)
+    if has_own_kubelet(undo_list):
+        restarted += (_restart(host, KUBELET_UNIT, restarted),)
+    resumed = (pause.resume(restarted[-1].id),) if ended else ()
     ready = waits.Await(
         id=f"{PHASE}/node",
         title=f"Wait for {node.name} to be Ready",
         on=host,
-        requires=frozenset({kubelet.id, *(step.id for step in resumed)}),
+        requires=frozenset({"undo/", *(step.id for step in (*restarted, *resumed))}),
         condition=waits.NodeReady(node.name),
     )
-    forgotten = _forget(ready.id) if is_last else ()
     remove_journal = cleanup.EnsureAbsent(
         id=f"{PHASE}/journal",
         title="Remove the journal",
         on=host,
-        requires=frozenset({ready.id, *(step.id for step in forgotten)}),
+        requires=frozenset({ready.id}),
         path=journal.STATE_DIR,
     )
-    steps = (*ended, *changes, runtime, kubelet, *resumed, ready, *forgotten, remove_journal)
+    steps = (*ended, *changes, *restarted, *resumed, ready, remove_journal)
     return Plan("reset", title, steps, {host: node.role})
+
+
+def has_own_kubelet(undo_list: Iterable[tuple[str, Undo]]) -> bool:
+    """Whether the adoption has come to the kubelet of the machine with this journal."""
+    return any(step.startswith("kubelet/") for step, _ in undo_list)
+
+
+def _restart(host: str, unit: str, after: Iterable[Step]) -> Step:
+    name = unit.removesuffix(".service")
+    return RestartUnit(
+        id=f"{PHASE}/{name}",
+        title=f"Run the {name} that was here before",
+        on=host,
+        requires=frozenset({"undo/", *(step.id for step in after)}),
+        unit=unit,
+    )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -279,14 +308,19 @@ class _Adopted:
         return host.stat(journal.PATH) is None
 
 
-def _forget(after: StepRef) -> tuple[Step, ...]:
-    """Delete what only kubeboot reads, its record last."""
+def plan_end_of_return(host: str, nodes: Iterable[str]) -> Plan:
+    """Remove what only kubeboot reads: the labels of Nodes, and its objects, the record last."""
+    labels = (
+        RemoveOwnLabels(
+            id=f"{PHASE}/labels-{node}", title=f"Remove kubeboot's labels from {node}", on=CLUSTER, node=node
+        )
+        for node in nodes
+    )
     fleet, kept, record = (
         DeleteNewObject(
             id=f"{PHASE}/forget-{name}",
             title=f"Delete {kind} {name}",
             on=CLUSTER,
-            requires=frozenset({after}),
             key=("v1", kind, name, KUBE_SYSTEM),
         )
         for kind, name in (
@@ -295,4 +329,6 @@ def _forget(after: StepRef) -> tuple[Step, ...]:
             ("ConfigMap", configmaps.KUBEBOOT),
         )
     )
-    return (fleet, kept, dataclasses.replace(record, requires=frozenset({fleet.id, kept.id})))
+    before = (*labels, fleet, kept)
+    last = dataclasses.replace(record, requires=frozenset(step.id for step in before))
+    return Plan(PHASE, "kubeboot's records in the cluster", (*before, last), {host: "control_plane"})

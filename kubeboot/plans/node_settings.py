@@ -7,7 +7,7 @@ import ipaddress
 import re
 
 from kubeboot import errors
-from kubeboot.config import derived, endpoint, node_cidrs
+from kubeboot.config import derived, endpoint, node_cidrs, versions
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
@@ -60,10 +60,19 @@ def derive(
         keeps_taints=keeps_taints,
         former_taints=former_taints,
         runs_haproxy=endpoint.runs_haproxy(spec, role),
+        keeps_containerd=_keeps_containerd(spec, facts),
+        keeps_containerd_config=bool(facts.kept_containerd),
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeout_scale,
     )
+
+
+def _keeps_containerd(spec: ClusterSpec, facts: Facts) -> bool:
+    """Until the next minor: only then is the machine drained."""
+    adopted_with = facts.kept_containerd
+    is_version = versions.parse(adopted_with) is not None
+    return is_version and not versions.is_other_minor(adopted_with, spec.kubernetes_version)
 
 
 def _has_default_route(spec: ClusterSpec, facts: Facts, address: str) -> bool:

@@ -7,7 +7,7 @@ Each stage's steps are the same as there, so a machine that has passed all of th
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components import addons, control_plane, drain, upgrade_steps
@@ -52,12 +52,14 @@ def is_cluster_object(step: Step) -> bool:
     return step.on == CLUSTER or _group(step) in {*addons.PHASES} - {"load-balancer"}
 
 
-def plan_preparation(plan: Plan, node: NodeSettings, source: Source) -> Plan:
-    """Import the images, and copy the executables beside the old ones."""
+def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Container[str] = ()) -> Plan:
+    """Import the images, and copy the executables beside the old ones. `also`: ids of further steps."""
     binaries = tuple(
-        step.binary for step in plan.steps if isinstance(step, EnsureBinary) and not step.is_shared
+        step.binary
+        for step in plan.steps
+        if isinstance(step, EnsureBinary) and not step.is_shared and step.id not in also
     )
-    kept = plan.only(lambda step: _group(step) in PREPARED)
+    kept = plan.only(lambda step: _group(step) in PREPARED or step.id in also)
     stage = upgrade_steps.StageBinaries(
         id="upgrade/binaries",
         title="Copy the executables beside the old ones",

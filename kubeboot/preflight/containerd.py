@@ -8,6 +8,7 @@ import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from kubeboot.components.containerd import CERTS
 from kubeboot.config import containerd
 from kubeboot.config.versions import OLDEST_CONTAINERD
 from kubeboot.preflight.model import Finding, PreflightContext
@@ -65,6 +66,20 @@ def config(context: PreflightContext) -> Iterable[Finding]:
             "CgroupDriver",
             f"containerd uses the cgroup driver cgroupfs, and the kubelet uses systemd: {_REPLACED}",
             f"set SystemdCgroup = true for runc in {containerd.CONFIG}",
+            "warning",
+        )
+
+
+def kept_config(context: PreflightContext) -> Iterable[Finding]:
+    """On an adopted machine config.toml is its owner's, and may not lead to kubeboot's registries."""
+    if not (context.node.keeps_containerd_config and context.spec.registries):
+        return
+    paths = ":".join(map(str, _find_values(_effective_config(context), "config_path"))).split(":")
+    if CERTS not in paths:
+        yield Finding(
+            "ContainerdRegistries",
+            f"`registries` has no effect: {containerd.CONFIG}, which is yours, does not name {CERTS}",
+            f'set config_path = "{CERTS}" in its section `registry`, then: systemctl restart containerd',
             "warning",
         )
 
@@ -138,5 +153,5 @@ def containers(context: PreflightContext) -> Iterable[Finding]:
 
 
 CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
-    versions, config, running_cgroups, containers,
+    versions, config, kept_config, running_cgroups, containers,
 )  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
+from kubeboot import render
 from kubeboot.components import foreign_cluster, other_pod_network
 from kubeboot.components.cleanup import NFT_TABLES
 from kubeboot.config import containerd
@@ -184,17 +185,35 @@ IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
 IPTABLES_TABLES = ("filter", "nat", "mangle", "raw", "security")
 
 
+STATIC_PODS = frozenset(
+    {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "haproxy", "keepalived"}
+)
+
+
 def manifests(context: PreflightContext) -> Iterable[Finding]:
-    """The kubelet runs every file in the directory that does not begin with a dot."""
-    ours = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "haproxy", "keepalived"}
-    for name in context.host.listdir(MANIFEST_DIR):
-        stem = name.removesuffix(".yaml")
-        if not name.startswith(".") and not (context.is_managed and stem in ours and name.endswith(".yaml")):
-            yield Finding(
-                f"FileAvailable--etc-kubernetes-manifests-{name}",
-                f"{MANIFEST_DIR}/{name} exists, and the kubelet would start it as a static pod",
-                f"move it elsewhere: mv {MANIFEST_DIR}/{name} /root/",
-            )
+    """The kubelet runs every file in the directory that does not begin with a dot.
+
+    A machine of the cluster may have pods of its owner, such as kube-vip, but no copy of one of kubeboot's.
+    """
+    names = [name for name in context.host.listdir(MANIFEST_DIR) if not name.startswith(".")]
+    if context.is_managed:
+        others = [name for name in names if name not in {f"{pod}.yaml" for pod in STATIC_PODS}]
+        texts = context.texts(f"{MANIFEST_DIR}/{name}" for name in others)
+        names = [name for name in others if not _is_owners_pod(texts[f"{MANIFEST_DIR}/{name}"])]
+    for name in names:
+        yield Finding(
+            f"FileAvailable--etc-kubernetes-manifests-{name}",
+            f"{MANIFEST_DIR}/{name} exists, and the kubelet would start it as a static pod",
+            f"move it elsewhere: mv {MANIFEST_DIR}/{name} /root/",
+        )
+
+
+def _is_owners_pod(manifest: str) -> bool:
+    try:
+        pod = render.load_untrusted(manifest.encode())
+        return bool(pod["kind"] == "Pod" and pod["metadata"]["name"] not in STATIC_PODS)
+    except (ValueError, LookupError, TypeError):
+        return False
 
 
 def files(context: PreflightContext) -> Iterable[Finding]:

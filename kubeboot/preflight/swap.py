@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
+from kubeboot.components.kubelet import kubelet_service
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -21,6 +22,8 @@ _ZRAM_UNITS = re.compile(
 SWAP_UNITS = ("dphys-swapfile.service", "swapspace.service")
 """Services that create swap files."""
 _SWAPON = re.compile(r"^[^#\n]*\bswapon\b", re.MULTILINE)
+_ALLOWED = re.compile(r"^[^#\n]*(failSwapOn: false|--fail-swap-on=false)", re.MULTILINE)
+_KUBELET_FILES = (kubelet_service.ADOPTED_CONFIG, kubelet_service.CONFIG, *kubelet_service.ENVIRONMENT_FILES)
 GENERATOR_DIR = "/run/systemd/generator.late"
 """Has units for the swap partitions that systemd finds at boot by their GPT type."""
 
@@ -123,13 +126,22 @@ def _swap_units(context: PreflightContext, directory: str) -> list[str]:
     return [name for name in context.host.listdir(directory) if name.endswith(".swap")]
 
 
+def _is_allowed(context: PreflightContext) -> bool:
+    """By the shared configuration, or on an adopted machine by its own settings or flags."""
+    if context.spec.kubelet.get("failSwapOn") is False:
+        return True
+    own = context.texts(_KUBELET_FILES).values() if context.is_managed else ()
+    return any(map(_ALLOWED.search, own))
+
+
 def _unless_allowed(
     check: Callable[[PreflightContext], Iterable[Finding]],
 ) -> Callable[[PreflightContext], Iterable[Finding]]:
-    """Skip a check if the kubelets may run with swap."""
+    """Skip a check if the machine's kubelet may run with swap."""
 
     def found(context: PreflightContext) -> Iterable[Finding]:
-        return () if context.spec.kubelet.get("failSwapOn") is False else check(context)
+        findings = tuple(check(context))
+        return () if findings and _is_allowed(context) else findings
 
     return found
 

@@ -60,6 +60,19 @@ class EnsureEnabled(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureRunning(Step):
+    """An active unit whose files are somebody else's: it is never restarted."""
+
+    unit: str
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok() if view.host.unit(self.unit).active == "active" else Drift(f"start {self.unit}")
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.start(self.unit)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDisabled(Step):
     """A unit that neither runs nor starts at boot; its files stay."""
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
+from typing import Any
 
 import pytest
 import yaml
 
 from kubeboot.components import adopted_pods, control_plane
 from kubeboot.components.adopted_pods import PodSettings
+from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.static_pod import StaticPod
+from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, HostPathMount
 
 IMAGE = "registry.k8s.io/kube-scheduler:v1.36.5"
@@ -69,7 +72,7 @@ def test_a_mounted_file_is_found() -> None:
 def test_what_the_configuration_says_itself_wins() -> None:
     asked = ClusterSpec.model_validate({"scheduler": {"extra_args": ({"name": "v", "value": "2"},)}})
     found = PodSettings(arguments=(("v", "4"), ("profiling", "false")))
-    spec = adopted_pods.with_settings(asked, {"kube-scheduler": found})
+    spec = adopted_pods.with_settings(asked, adopted_pods.undecided({"kube-scheduler": found}, asked))
     assert {each.name: each.value for each in spec.scheduler.extra_args} == {"v": "2", "profiling": "false"}
 
 
@@ -85,3 +88,91 @@ def test_control_planes_that_differ_are_named_with_both_values() -> None:
 def test_a_damaged_manifest_is_an_error_and_not_empty(text: bytes) -> None:
     with pytest.raises(ValueError, match="damaged"):
         adopted_pods.read_settings(pod(), text)
+
+
+def adopted(changed: bytes) -> Any:
+    """The pod that kubeboot writes for a scheduler with this manifest."""
+    spec = adopted_pods.with_settings(
+        ClusterSpec(), {"kube-scheduler": adopted_pods.read_settings(pod(), changed)}
+    )
+    made = control_plane.static_pod.with_patches(control_plane.scheduler_pod(spec, IMAGE), spec)
+    return yaml.safe_load(made.render(""))["spec"]
+
+
+def test_flags_are_read_in_every_notation() -> None:
+    changed = manifest(command=[*pod().command, "--profiling", "--v", "4"], args=["-secure-port=10259"])
+    found = adopted_pods.read_settings(pod(), changed).arguments
+    assert found == (("profiling", "true"), ("v", "4"), ("secure-port", "10259"))
+
+
+def test_a_repeated_flag_keeps_kubeadms_value_too() -> None:
+    command = adopted(manifest(command=[*pod().command, "--bind-address=::1"]))["containers"][0]["command"]
+    assert [word for word in command if "bind-address" in word] == [
+        "--bind-address=127.0.0.1",
+        "--bind-address=::1",
+    ]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"livenessProbe": {"tcpSocket": {"port": 10259}}},
+        {"resources": {"limits": {"memory": "1Gi"}}},
+        {"env": [{"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}]},
+        {"workingDir": "/srv"},
+    ],
+)
+def test_other_changes_of_the_container_are_kept(changes: dict[str, Any]) -> None:
+    ((name, value),) = changes.items()
+    kept = adopted(manifest(**changes))["containers"][0][name]
+    assert (
+        "httpGet" not in kept and kept["tcpSocket"] == value["tcpSocket"]
+        if "Probe" in name
+        else kept == value
+    )
+
+
+def test_a_sidecar_keeps_its_volume() -> None:
+    data = yaml.safe_load(manifest())
+    sidecar = {"name": "kms", "image": "kms", "volumeMounts": [{"name": "keys", "mountPath": "/keys"}]}
+    data["spec"]["containers"].append(sidecar)
+    data["spec"]["volumes"].append({"name": "keys", "hostPath": {"path": "/srv/keys"}})
+    kept = adopted(yaml.safe_dump(data).encode())
+    assert sidecar in kept["containers"] and data["spec"]["volumes"][-1] in kept["volumes"]
+
+
+def test_a_mount_of_kubeadms_with_another_source_keeps_it() -> None:
+    changed = manifest().replace(b"path: /etc/kubernetes/scheduler.conf", b"path: /srv/scheduler.conf")
+    sources = {each["name"]: each["hostPath"]["path"] for each in adopted(changed)["volumes"]}
+    assert sources["kubeconfig"] == "/srv/scheduler.conf"
+
+
+@pytest.mark.parametrize(
+    ("flag", "mount", "source", "wanted"),
+    [
+        ("/var/lib/etcd", "/var/lib/etcd", "/var/lib/etcd", "/var/lib/etcd"),
+        ("/var/lib/etcd", "/var/lib/etcd", "/var/lib/etcd-restored", "/var/lib/etcd-restored"),
+        ("/var/lib/etcd/new/", "/var/lib/etcd", "/data", "/data/new"),
+        ("/srv/etcd", "/srv/etcd", "/srv/etcd", "/srv/etcd"),
+    ],
+)
+def test_etcds_data_are_found_where_the_machine_has_them(
+    flag: str, mount: str, source: str, wanted: str
+) -> None:
+    etcd = stacked_etcd.pod(ClusterSpec(), NodeSettings("cp-1", "192.0.2.11", "control_plane"), "etcd")
+    text = etcd.render("").replace("--data-dir=/var/lib/etcd", f"--data-dir={flag}")
+    data = yaml.safe_load(text)
+    next(each for each in data["spec"]["volumes"] if each["name"] == "etcd-data")["hostPath"]["path"] = source
+    mounts = data["spec"]["containers"][0]["volumeMounts"]
+    next(each for each in mounts if each["name"] == "etcd-data")["mountPath"] = mount
+    found = adopted_pods.read_settings(etcd, yaml.safe_dump(data).encode())
+    assert found == PodSettings(data_dir=wanted)
+    assert adopted_pods.with_settings(ClusterSpec(), {"etcd": found}).etcd.data_dir == wanted
+
+
+def test_values_of_variables_are_not_shown() -> None:
+    values = {
+        name: {"etcd": PodSettings(variables=(("KEY", f"secret-{name}"),))} for name in ("cp-1", "cp-2")
+    }
+    (difference,) = adopted_pods.differences(values)
+    assert "KEY" in difference and "secret" not in difference

@@ -21,11 +21,12 @@ from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import Step, Target
 from kubeboot.host.model import Mount
 from kubeboot.kube.api import NoApi
-from kubeboot.plans import leave
+from kubeboot.plans import leave, node_settings
 from kubeboot.steps import artifacts, files
 from tests.fakes.entries import Dir, File
 from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
+from tests.preflight import seeds
 
 pytestmark = pytest.mark.sim
 
@@ -331,3 +332,24 @@ def test_a_users_labels_reach_the_kubelet_unless_it_would_refuse_them() -> None:
     go(host, FakeSource(), dataclasses.replace(NODE, labels=tuple(labels.items()))).raise_for_failure()
     flags = host.files[kubelet_service.FLAGS].data.decode()
     assert "--node-labels=kubeboot.io/local-lb=static,disk=ssd,topology.kubernetes.io/zone=a" in flags
+
+
+def test_an_adopted_machine_keeps_its_containerd_until_the_next_minor() -> None:
+    host, source, theirs = FakeHost(), FakeSource(), b"version = 2\n"
+    host.write("/usr/lib/systemd/system/containerd.service", b"[Service]\nExecStart=/usr/bin/containerd\n")
+    host.write(containerd.CONFIG, theirs)
+    host.start(containerd.UNIT)
+
+    def adopted(version: str, kept: str = "") -> NodeSettings:
+        first_line = kept or host.read(containerd.KEPT).decode().partition("\n")[0]
+        facts = dataclasses.replace(seeds.FIT, kept_containerd=first_line)
+        return node_settings.derive(ClusterSpec(kubernetes_version=version), facts, "control_plane")
+
+    pid = host.unit(containerd.UNIT).pid
+    go(host, source, adopted("v1.37.1", kept="v1.37.1")).raise_for_failure()
+    assert host.unit(containerd.UNIT).pid == pid and host.stat("/usr/local/bin/containerd") is None
+    assert adopted("v1.37.3").keeps_containerd
+    go(host, source, adopted("v1.38.0")).raise_for_failure()
+    assert host.unit(containerd.UNIT).pid != pid and host.stat("/usr/local/bin/containerd") is not None
+    assert host.read(containerd.CONFIG) == theirs
+    assert not adopted("v1.37.1").keeps_containerd, "after `upgrade abort`"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot.config.spec import Argument, NodeOptions
+from kubeboot.config.spec import Argument, NodeOptions, Registry
 from kubeboot.host.model import Mount, Rule
 from tests.preflight.seeds import UNITS, Fault, all_of, facts, host, link_to, listen, mount, put, run, spec
 
@@ -133,6 +133,13 @@ FAULTS = (
         "warning",
         "/etc/containerd/config.toml",
         put("/etc/containerd/config.toml", "version = = 3\n"),
+    ),
+    Fault(
+        "-",
+        "ContainerdRegistries",
+        "warning",
+        "/etc/containerd/config.toml",
+        all_of(facts(kept_containerd="config.toml"), spec(registries=(Registry(host="docker.io"),))),
     ),
     Fault(
         "2",

@@ -74,7 +74,9 @@ def _plan_text(found: AdoptionPlan) -> str:
     """A Cluster file, in which everything else is a comment."""
     from kubeboot import render
 
-    lines = ["what `kubeboot adopt` does, in this order:"]
+    lines = [
+        "what `kubeboot adopt` does, in this order:" if found.stages else "this cluster is adopted already"
+    ]
     lines += [f"  {n}. {s.title}: {', '.join(s.machines)}" for n, s in enumerate(found.stages, 1)]
     for finding in found.findings:
         lines += ["", f"{finding.host + ': ' if finding.host else ''}{finding}", f"    fix: {finding.hint}"]

@@ -10,7 +10,7 @@ import ipaddress
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot.config import syntax
+from kubeboot.config import derived, syntax
 from kubeboot.config.problems import Problem
 from kubeboot.config.rules.settings import ComponentSettings, Rule, check
 
@@ -25,7 +25,7 @@ _CHOICES: Mapping[str, tuple[str, ...]] = {
     "logging.format": ("text", "json"),
 }
 _NODE_PORT_WORDS = ("primary", "localhost", "all")
-_KUBEBOOT_DEFAULTS = {"nodePortAddresses": ["primary"]}
+_KUBEBOOT_DEFAULTS = {"nodePortAddresses": ["primary"], "iptables": {"localhostNodePorts": None}}
 """Defaults of kubeboot that differ from kube-proxy's, and that a rule checks."""
 _LOOPBACK = ipaddress.ip_network("127.0.0.0/8")
 
@@ -46,8 +46,8 @@ def _is_range(text: str) -> bool:
 
 
 def _is_allowed(texts: Sequence[str] | None, mode: str, on_loopback: object) -> bool:
-    """In iptables mode NodePorts on loopback addresses need a sysctl, which kube-proxy may not set."""
-    return mode != "iptables" or on_loopback is False or not (not texts or any(map(_has_loopback, texts)))
+    """In iptables mode NodePorts on loopback addresses need a sysctl, which is set only if that is asked."""
+    return mode != "iptables" or on_loopback is not None or not (not texts or any(map(_has_loopback, texts)))
 
 
 def _has_loopback(text: str) -> bool:
@@ -82,7 +82,7 @@ _RULES = (
          f"must be ranges like 10.0.0.0/24, or {', '.join(_NODE_PORT_WORDS)}"),
     Rule(("nodePortAddresses", "mode", "iptables.localhostNodePorts"), _is_allowed,
          "contains loopback addresses, for which kube-proxy would have to set route_localnet",
-         "leave it out, or add `iptables: {localhostNodePorts: false}`"),
+         "leave it out, or add `iptables: {localhostNodePorts: false}`; with `true` kubeboot sets it"),
     Rule(("detectLocalMode", "detectLocal.bridgeInterface"),
          lambda mode, name: mode != "BridgeInterface" or name,
          "BridgeInterface needs detectLocal.bridgeInterface"),
@@ -94,5 +94,7 @@ _RULES = (
 
 def problems(settings: ComponentSettings, broken: Collection[str]) -> Iterator[Problem]:
     """What keeps kube-proxy from starting. Fields in `broken` are reported already."""
-    settings = dataclasses.replace(settings, defaults={**settings.defaults, **_KUBEBOOT_DEFAULTS})
+    settings = dataclasses.replace(
+        settings, defaults=derived.deep_merge(settings.defaults, _KUBEBOOT_DEFAULTS)
+    )
     yield from check(settings, _RULES, _RANGES, _CHOICES, {}, broken)

@@ -18,22 +18,23 @@ from kubeboot.kube.change_record import started_now
 def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
     """Take the cluster over, machine by machine; what an earlier run finished changes nothing.
 
+    Machines that were left out, or that `kubeadm join` has added since, are adopted by a later run.
     Raises before any change if something of the cluster could not be kept.
     """
 
     def change(run: FleetRun, locks: Locks) -> None:
         run.connect_pending()
         record = begin.require_foreign(run)
-        if record.finished:
+        found = begin.read_cluster(run, record)
+        if record.finished and not found.foreign:
             emit(Notice("info", "this cluster is adopted already; `kubeboot up` changes it"))
-            for name in run.selected:
+            for name in run.results.without_failed(run.selected):
                 run.results.add(HostFinished(name, "ok"))
             return
-        tasks, found = begin.plan_tasks(run)
-        if not record.started_at:
-            checks.require_ready(run, tasks, found)
+        if not record.is_under_way:
+            checks.require_ready(run, found)
             record = Adoption(*started_now())
-        with ClusterAdoption(run, tasks, dataclasses.replace(record, undone=False)) as adoption:
+        with ClusterAdoption(run, found, dataclasses.replace(record, undone=False)) as adoption:
             adoption.lock_machines(locks)
             for stage in adoption.stages():
                 stage.run()

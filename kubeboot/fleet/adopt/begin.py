@@ -2,21 +2,51 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any
 
-from kubeboot import errors
-from kubeboot.components import adopted_pods, foreign_cluster
+from kubeboot import errors, render
+from kubeboot.actions import existing_settings
+from kubeboot.components import adopted_machine, adopted_pods, certificates, foreign_cluster
 from kubeboot.components.adopted_pods import PodSettings
+from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.config import containerd
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet import connect, staged_run
+from kubeboot.fleet.adopt import network_addons, settings
+from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.staged_run import node_of
 from kubeboot.fleet.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.adoption_record import Adoption
+from kubeboot.pki import inspect, pem, profiles
 from kubeboot.preflight.model import read_each
+from kubeboot.steps.files import EnsureFile
 
-Settings = Mapping[str, Mapping[str, PodSettings]]
-"""What people have added to each control plane's static pods: by machine and component."""
+_WRITTEN_BY_KUBEBOOT = b"# Written by kubeboot"
+_NAMED = {
+    "apiserver": ("api_server", "cert_sans"),
+    "etcd-server": ("etcd", "server_cert_sans"),
+    "etcd-peer": ("etcd", "peer_cert_sans"),
+}
+"""Certificates that may have further names, with the section and the field for these."""
+
+
+@dataclasses.dataclass(frozen=True)
+class FoundCluster:
+    """The machines as an adoption finds them, and what it makes of them."""
+
+    tasks: Mapping[str, Task]
+    """The plan of each machine, as `up` would change it."""
+    foreign: frozenset[str] = frozenset()
+    """The machines whose kubelet is still kubeadm's."""
+    pods: Mapping[str, Mapping[str, PodSettings]] = dataclasses.field(default_factory=dict)
+    """What people have added to static pods: by control plane, the lead first, and by component."""
+    kubelets: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
+    """The settings that only one machine's kubelet has."""
 
 
 def require_foreign(run: FleetRun) -> Adoption:
@@ -31,37 +61,114 @@ def require_foreign(run: FleetRun) -> Adoption:
     return record
 
 
-def plan_tasks(run: FleetRun) -> tuple[dict[str, Task], Settings]:
-    """The plan of each machine, with what people have added to static pods, as `up` would change it."""
-    staged_run.use_spec(run, run.factory.spec)
-    tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
-    found = _read_settings(run, tasks)
-    if not found:
-        return tasks, found
-    first = next(iter(found.values()))
-    staged_run.use_spec(run, adopted_pods.with_settings(run.factory.spec, first))
-    return staged_run.plan_tasks(run, "KB_ADOPTION"), found
-
-
-def _read_settings(run: FleetRun, tasks: Mapping[str, Task]) -> Settings:
-    """Of control planes that still are as kubeadm has made them; the lead's comes first."""
-    lead = staged_run.require_cluster(run).lead.name
-    planes = {name: task for name, task in tasks.items() if task.is_control_plane}
-    found, failed = connect.map_parallel(planes, _read_pods)
+def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
+    """Read all machines. Until the adoption is recorded, the run's configuration gets what they have."""
+    api = staged_run.require_cluster(run).api
+    if record.started_at:
+        use_recorded_spec(run)
+    else:
+        staged_run.use_spec(run, network_addons.with_dns_edits(api, run.factory.spec))
+    foreign = _find_foreign(run)
+    tasks, pods = staged_run.plan_tasks(run, "KB_ADOPTION"), dict[str, Mapping[str, PodSettings]]()
+    if not record.started_at:
+        pods = _use_control_planes(run, tasks)
+        tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
+    spec = run.factory.spec
+    stored = settings.read_shared_kubelet(api, spec)
+    kubelets, failed = connect.map_parallel(
+        {name: tasks[name] for name in foreign & tasks.keys()}, lambda task: _read_kubelet(task, stored, spec)
+    )
     run.results.fail(failed)
-    return {name: found[name] for name in sorted(found, key=lambda name: name != lead) if found[name]}
+    return FoundCluster(tasks, foreign, pods, kubelets)
+
+
+def use_recorded_spec(run: FleetRun) -> None:
+    """A list in --config has been merged with what was found; given again, it would replace the result."""
+    kept = {name: getattr(run.factory.spec, name) for name in staged_run.KEPT}
+    staged_run.use_spec(run, staged_run.require_cluster(run).facts.spec.model_copy(update=kept))
+
+
+def _find_foreign(run: FleetRun) -> frozenset[str]:
+    """The machines that are still kubeadm's; the run takes them for machines that keep their containerd."""
+    found, failed = connect.map_parallel(run.selected, _read_owners)
+    run.results.fail(failed)
+    for name, (kubelet, runtime) in found.items():
+        machine = run.selected[name]
+        if kubelet and runtime and not machine.facts.kept_containerd:
+            facts = dataclasses.replace(machine.facts, kept_containerd=run.factory.spec.kubernetes_version)
+            run.selected[name] = dataclasses.replace(machine, facts=facts)
+    return frozenset(name for name, (kubelet, _) in found.items() if kubelet)
+
+
+def _read_owners(machine: ConnectedMachine) -> tuple[bool, bool]:
+    """Whether the kubelet is somebody else's, and whether containerd is."""
+    view, paths = machine.view(), (kubelet_service.FLAGS, kubelet_service.NODE_CONFIG, containerd.CONFIG)
+    flags, drop_in, config = batch_reads.fetch_and_read(view, lambda: read_each(view.read, paths)).values()
+    is_own = foreign_cluster.is_own(flags or b"") or drop_in is not None
+    return machine.facts.joined and not is_own, not (config or b"").startswith(_WRITTEN_BY_KUBEBOOT)
+
+
+def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, Mapping[str, PodSettings]]:
+    """Give the run the settings of the lead's static pods, and the names in all servers' certificates."""
+    lead, spec = staged_run.require_cluster(run).lead.name, run.factory.spec
+    planes = {name: task for name, task in tasks.items() if task.is_control_plane}
+    found, failed = connect.map_parallel(planes, lambda task: (_read_pods(task), _read_names(task, spec)))
+    run.results.fail(failed)
+    order = sorted(found, key=lambda name: name != lead)
+    pods: dict[str, Mapping[str, PodSettings]] = {
+        name: adopted_pods.undecided(found[name][0], spec) for name in order
+    }
+    spec = adopted_pods.with_settings(spec, pods.get(lead, {}))
+    staged_run.use_spec(run, _with_names(spec, [names for _, names in found.values()]))
+    return pods
 
 
 def _read_pods(task: Task) -> Mapping[str, PodSettings]:
     view = task.machine.view()
-    pods = {step.pod.name: step.pod for step in task.plan.steps if isinstance(step, EnsureStaticPod)}
-    names = [name for name in pods if name in adopted_pods.COMPONENTS]
-    manifests = batch_reads.fetch_and_read(
-        view,
-        lambda: read_each(view.read, [pods[name].path for name in names]),
-    )
-    return {
-        name: adopted_pods.read_settings(pods[name], manifest)
-        for name in names
-        if (manifest := manifests[pods[name].path]) is not None and not foreign_cluster.is_own(manifest)
+    steps = (step for step in task.plan.steps if isinstance(step, EnsureStaticPod))
+    pods = {step.pod.path: step.pod for step in steps if step.pod.name in adopted_pods.COMPONENTS}
+    manifests = batch_reads.fetch_and_read(view, lambda: read_each(view.read, pods))
+    try:
+        return {
+            pod.name: adopted_pods.read_settings(pod, manifests[path] or b"") for path, pod in pods.items()
+        }
+    except ValueError as error:
+        raise errors.ConfigInvalid(
+            f"{error}: nothing was changed",
+            hint="put it back as the running pod has it, then run the same command again",
+            reason="KB_ADOPTION",
+        ) from None
+
+
+def _read_names(task: Task, spec: ClusterSpec) -> Mapping[str, frozenset[str]]:
+    """The names in the machine's certificates that kubeboot would not give them by itself."""
+    view, site = task.machine.view(), certificates.site(spec, node_of(task))
+    rows = {
+        f"{profiles.PKI_DIRECTORY}/{row.file}.crt": row for row in profiles.CERTIFICATES if row.name in _NAMED
     }
+    files = batch_reads.fetch_and_read(view, lambda: read_each(view.read, rows))
+    return {row.name: _names_in(files[path]) - set(row.names(site)) for path, row in rows.items()}
+
+
+def _names_in(certificate: bytes | None) -> frozenset[str]:
+    try:
+        return inspect.alternative_names(pem.certificates(certificate or b"")[0])
+    except ValueError:
+        return frozenset()
+
+
+def _with_names(spec: ClusterSpec, found: Iterable[Mapping[str, frozenset[str]]]) -> ClusterSpec:
+    for names in found:
+        for certificate, (attribute, field) in _NAMED.items():
+            section = getattr(spec, attribute)
+            if names[certificate]:
+                together = tuple(dict.fromkeys((*getattr(section, field), *sorted(names[certificate]))))
+                spec = spec.model_copy(update={attribute: section.model_copy(update={field: together})})
+    return spec
+
+
+def _read_kubelet(task: Task, stored: Mapping[str, Any], spec: ClusterSpec) -> Mapping[str, Any]:
+    view, path = task.machine.view(), kubelet_service.CONFIG
+    planned = next((s.data for s in task.plan.steps if isinstance(s, EnsureFile) and s.path == path), b"")
+    found = existing_settings.read_fields(batch_reads.fetch_and_read(view, lambda: view.read(path)))
+    return adopted_machine.own_kubelet_settings(found, stored, render.load(planned) or {}, spec.kubelet)

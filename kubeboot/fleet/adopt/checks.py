@@ -5,58 +5,93 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot.actions import existing_settings, preflight
-from kubeboot.components import adopted_pods, coredns, foreign_cluster, haproxy
-from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config import containerd, endpoint, versions
+from kubeboot import errors
+from kubeboot.actions import preflight
+from kubeboot.components import adopted_machine, adopted_pods
+from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.config import versions
+from kubeboot.config.problems import format_path
+from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import connect, staged_run
-from kubeboot.fleet.adopt import settings
-from kubeboot.fleet.adopt.begin import Settings
+from kubeboot.fleet import connect, health, staged_run
+from kubeboot.fleet.adopt import machine_checks, network_addons, settings, workloads
+from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import node_of
 from kubeboot.fleet.tasks import Task
 from kubeboot.host import batch_reads
-from kubeboot.host.api import HostView
 from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.cluster import kubelet_version, without_images
+from kubeboot.kube.cluster import CONTROL_PLANE_LABEL, kubelet_version, node_addresses, without_images
+from kubeboot.kube.etcd import EtcdView, Member
 from kubeboot.kube.names import shortened
+from kubeboot.plans import up
 from kubeboot.preflight.checks import with_level
-from kubeboot.preflight.model import Finding
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.steps import waits
 
-_OWN_PODS = frozenset({"haproxy", "keepalived"})
-"""kubeboot's static pods that kubeadm does not have, but a cluster's owner may."""
+_KEYS = "encryption-provider-config"
+_NEVER_IGNORED = frozenset({"EtcdDataDir", "ControlPlaneMissing"})
+"""etcd would start on another directory than that of its data; a machine would be left behind half-way."""
 
 
-def require_ready(run: FleetRun, tasks: Mapping[str, Task], found: Settings) -> None:
+def require_ready(run: FleetRun, found: FoundCluster) -> None:
     """Emit all findings; PreflightFailed if something could not be kept."""
-    preflight.raise_for_findings(find_problems(run, tasks, found), run.runner.emit, emit_errors=False)
+    preflight.raise_for_findings(map(_with_machine, find_problems(run, found)), run.runner.emit)
 
 
-def find_problems(run: FleetRun, tasks: Mapping[str, Task], found: Settings) -> tuple[Finding, ...]:
+def _with_machine(finding: Finding) -> Finding:
+    """The errors of all machines are one list."""
+    is_listed = finding.level == "error" and finding.host
+    return (
+        dataclasses.replace(finding, message=f"{finding.host}: {finding.message}") if is_listed else finding
+    )
+
+
+def find_problems(run: FleetRun, found: FoundCluster) -> tuple[Finding, ...]:
     """The findings on the cluster and on its machines; ignored errors are warnings."""
-    cluster, spec = staged_run.require_cluster(run), run.factory.spec
-    by_machine, failed = connect.map_parallel(tasks, lambda task: tuple(_find_on_machine(task, spec)))
+    api, spec = staged_run.require_cluster(run).api, run.factory.spec
+    foreign = {name: task for name, task in found.tasks.items() if name in found.foreign}
+    by_machine, failed = connect.map_parallel(foreign, lambda task: _find_on_machine(task, spec, found))
     run.results.fail(failed)
+    nodes = api.list("v1", "Node", keep=without_images)
+    tasks = {node_of(task).name: task for task in foreign.values()}
+    adopted = [node for node in nodes if node["metadata"]["name"] in tasks]
     problems = (
-        *_find_in_cluster(cluster.api, spec, {node_of(task).name for task in tasks.values()}),
-        *_differences(found),
+        *_find_in_settings(spec),
+        *_find_missing(nodes, {node_of(task).name for task in found.tasks.values()}),
+        *_find_in_nodes(adopted, tasks, spec),
+        *_find_in_etcd(health.find_etcd(run, staged_run.require_cluster(run))),
+        *_find_in_addons(api, spec),
+        *_find_differences(found, spec),
+        *workloads.find_problems(api, adopted, _haproxy_requests(tasks)),
+        *workloads.find_lone_services(api, tasks, spec.kubernetes_version),
         *(finding for findings in by_machine.values() for finding in findings),
     )
-    return tuple(with_level(finding, run.factory.ignored) for finding in problems)
+    ignored = run.factory.ignored
+    return tuple(each if each.name in _NEVER_IGNORED else with_level(each, ignored) for each in problems)
 
 
-def _differences(found: Settings) -> Iterator[Finding]:
-    for text in adopted_pods.differences(found):
-        yield Finding(
-            "ControlPlanesDiffer",
-            f"{text}: kubeboot gives all control planes the same settings",
-            "make them equal, or decide with the same setting in --config FILE",
-        )
+def _find_on_machine(task: Task, spec: ClusterSpec, found: FoundCluster) -> tuple[Finding, ...]:
+    machine = task.machine
+    context = PreflightContext(
+        up.machine_spec(spec, machine.entry), node_of(task), machine.facts, machine.view(), is_managed=True
+    )
+    findings = machine_checks.find_problems(context, found.kubelets.get(task.name, {}))
+    if task.machine.role == "worker" and adopted_machine.has_haproxy_pod(task.api, context.node.name):
+        findings = tuple(finding for finding in findings if finding.name != "PortInUse")
+    return tuple(dataclasses.replace(finding, host=task.name) for finding in findings)
 
 
-def _find_in_cluster(api: ApiView, spec: ClusterSpec, known: set[str]) -> Iterator[Finding]:
+def _haproxy_requests(tasks: Mapping[str, Task]) -> dict[str, tuple[tuple[str, str], ...]]:
+    return {
+        name: step.pod.requests
+        for name, task in tasks.items()
+        for step in task.plan.steps
+        if isinstance(step, EnsureStaticPod) and step.pod.name == "haproxy"
+    }
+
+
+def _find_in_settings(spec: ClusterSpec) -> Iterator[Finding]:
     version = versions.parse(spec.kubernetes_version)
     if version is None or not versions.is_supported(version):
         yield Finding(
@@ -65,98 +100,137 @@ def _find_in_cluster(api: ApiView, spec: ClusterSpec, known: set[str]) -> Iterat
             f"{versions.list_supported()}",
             "`kubeadm upgrade` brings it there first",
         )
-    nodes = api.list("v1", "Node", keep=without_images)
-    yield from _find_versions(nodes, spec)
-    if missing := [name for node in nodes if (name := str(node["metadata"]["name"])) not in known]:
+        return
+    for problem in all_rules.check(spec):
+        yield Finding(
+            "Setting",
+            f"{format_path(problem.path)}, as `adopt --dry-run` prints it: {problem.message}",
+            f"{problem.fix or 'give it another value'}: where the cluster has it, or in --config FILE",
+        )
+
+
+def _find_missing(nodes: Iterable[Object], known: set[str]) -> Iterator[Finding]:
+    missing = [node["metadata"] for node in nodes if node["metadata"]["name"] not in known]
+    planes = [meta["name"] for meta in missing if CONTROL_PLANE_LABEL in (meta.get("labels") or {})]
+    if planes:
+        yield Finding(
+            "ControlPlaneMissing",
+            f"the control planes {shortened(planes)} are not in the inventory, or do not answer",
+            "add them to its group kube_control_plane; for one that is gone: `kubectl delete node NAME`",
+        )
+    if workers := [meta["name"] for meta in missing if meta["name"] not in planes]:
         yield Finding(
             "NodesMissing",
-            f"{shortened(missing)} are in no group of the inventory, and stay as kubeadm has made them",
-            "add them to the inventory to adopt them too",
+            f"{shortened(workers)} are in no group of the inventory, and stay as kubeadm has made them",
+            "add them to the inventory to adopt them too, now or later",
             "warning",
-        )
-    if not spec.networking.has_flannel:
-        yield Finding(
-            "PodNetwork",
-            "the pod network is not upstream's flannel with VXLAN: it stays as it is, and yours",
-            "nothing: `kubeboot upgrade` leaves it out as well",
-            "warning",
-        )
-    if not spec.networking.kube_proxy:
-        yield Finding(
-            "KubeProxy",
-            "no kube-proxy in iptables or nftables mode: what forwards Services stays as it is",
-            "nothing; after an upgrade, give a kube-proxy of kubeadm the new image",
-            "warning",
-        )
-    corefile = settings.read_corefile(api)
-    if corefile.strip() != coredns.corefile(spec).strip():
-        yield Finding(
-            "Corefile",
-            "CoreDNS's Corefile was edited in a way that kubeboot's `dns` settings cannot express",
-            "`kubectl -n kube-system edit configmap coredns`: keep only other name servers in `forward`, and "
-            "server blocks of your own after the first one",
         )
 
 
-def _find_versions(nodes: Iterable[Object], spec: ClusterSpec) -> Iterator[Finding]:
+def _find_in_nodes(
+    nodes: Iterable[Object], tasks: Mapping[str, Task], spec: ClusterSpec
+) -> Iterator[Finding]:
     """A kubelet of another version would restart containers, or is a sign of an unfinished upgrade."""
-    others = {str(node["metadata"]["name"]): kubelet_version(node) for node in nodes}
-    behind = [f"{name} ({found})" for name, found in others.items() if found != spec.kubernetes_version]
-    if behind:
+    named = {str(node["metadata"]["name"]): node for node in nodes}
+    found = {name: kubelet_version(node) for name, node in named.items()}
+    if behind := [f"{name} ({each})" for name, each in found.items() if each != spec.kubernetes_version]:
         yield Finding(
             "NodeVersions",
             f"not every kubelet has the cluster's version {spec.kubernetes_version}: {shortened(behind)}",
             "finish the upgrade: `kubeadm upgrade node` there, then the same version of the kubelet",
         )
-
-
-def _find_on_machine(task: Task, spec: ClusterSpec) -> tuple[Finding, ...]:
-    view = task.machine.view()
-
-    def read() -> tuple[Finding, ...]:
-        return (*_find_kubelet_problems(view), *_find_port_problems(task, view, spec))
-
-    found = batch_reads.fetch_and_read(view, read)
-    return tuple(dataclasses.replace(finding, host=task.name) for finding in found)
-
-
-def _find_kubelet_problems(view: HostView) -> Iterator[Finding]:
-    config = existing_settings.read_fields(view.read(kubelet_service.CONFIG))
-    if config.get("cgroupDriver") == "cgroupfs":
+    if unready := [name for name, node in named.items() if not waits.is_ready(node)]:
         yield Finding(
-            "CgroupDriver",
-            "the kubelet uses the cgroup driver cgroupfs: one with systemd would end all of its pods",
-            "drain the machine, change both drivers to systemd as Kubernetes' documentation says; then adopt",
+            "NodeReady",
+            f"not Ready: {shortened(unready)}",
+            "`kubectl describe node NAME` says why; or leave a worker out of the inventory for now",
         )
-    flags = (view.read(kubelet_service.FLAGS) or b"").decode(errors="replace")
-    words = (word.strip('"') for word in flags.split())
-    given = [word.partition("=")[2] for word in words if "container-runtime-endpoint=" in word]
-    runtime = next(filter(None, (*given, config.get("containerRuntimeEndpoint"))), containerd.ENDPOINT)
-    if runtime not in containerd.ENDPOINTS and runtime != containerd.SOCKET:
-        yield Finding(
-            "ContainerRuntime",
-            f"the kubelet uses {runtime}, and kubeboot's machines run containerd",
-            "drain the machine, install containerd there as Kubernetes' documentation says, and adopt it",
-        )
-
-
-def _find_port_problems(task: Task, view: HostView, spec: ClusterSpec) -> Iterator[Finding]:
-    """Whether haproxy's port and its manifest's name are free."""
-    if not endpoint.runs_haproxy(spec, node_of(task).role):
-        return
-    for name in sorted(_OWN_PODS & {name.removesuffix(".yaml") for name in view.listdir(MANIFEST_DIR)}):
-        manifest = view.read(f"{MANIFEST_DIR}/{name}.yaml") or b""
-        if not foreign_cluster.is_own(manifest):
+    for name, node in named.items():
+        now, planned = node_addresses(node), node_of(tasks[name]).address
+        if now and planned not in now:
             yield Finding(
-                "StaticPod",
-                f"{MANIFEST_DIR}/{name}.yaml is a static pod of yours, and kubeboot's has the same name",
-                "adopt the cluster with `loadBalancer: {mode: external}` in --config FILE, which leaves it, "
-                "or give it another name",
+                "NodeAddressChanges",
+                f"Node {name} has the address {now[0]}, and gets {planned}",
+                f"nothing, if that is meant; else give the machine `ip={now[0]}` in the inventory",
+                "warning",
             )
-    ports = {spec.load_balancer.port, haproxy.health_port(spec)}
-    for port in sorted(ports & {each.port for each in view.listeners() if each.protocol == "tcp"}):
+
+
+def _find_in_etcd(etcd: EtcdView | None) -> Iterator[Finding]:
+    """Each member restarts, which only a whole etcd can bear."""
+    try:
+        problems = [(each, _member_problem(etcd, each)) for each in etcd.members()] if etcd else []
+    except errors.KubebootError as error:
+        yield Finding("EtcdHealth", error.message, "see its log: /var/log/pods/kube-system_etcd-*")
+        return
+    for member, problem in problems:
+        if problem:
+            fix = f"repair it; if its machine is gone for good: `etcdctl member remove {member.id}`"
+            yield Finding("EtcdHealth", f"etcd's member {member.label}: {problem}", fix)
+
+
+def _member_problem(etcd: EtcdView, member: Member) -> str | None:
+    if member.learner:
+        return "it is a learner, whose `kubeadm join` has not ended"
+    return etcd.health_problem(member) or ", ".join(etcd.member_status(member).problems) or None
+
+
+def _find_in_addons(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
+    if not spec.networking.has_flannel:
+        why = network_addons.flannel_difference(api, spec.networking.pod_subnet) or "you have chosen that"
         yield Finding(
-            "PortInUse",
-            f"another program listens on port {port}, which haproxy needs",
-            "choose another one with `loadBalancer: {port: …}` in --config FILE: later it cannot be changed",
+            "PodNetwork",
+            f"the pod network stays as it is, and yours: {why}",
+            "nothing: `kubeboot upgrade` leaves it out as well",
+            "warning",
         )
+    if not spec.networking.kube_proxy:
+        why = settings.proxy_difference(api, spec) or "you have chosen that"
+        yield Finding(
+            "KubeProxy",
+            f"what forwards Services stays as it is, and yours: {why}",
+            "nothing; after an upgrade, give a kube-proxy of kubeadm the new image",
+            "warning",
+        )
+    files = network_addons.read_dns_files(api)
+    if "Corefile" not in files:
+        yield Finding(
+            "CoreDNS",
+            "the cluster has no ConfigMap kube-system/coredns with a Corefile, and kubeboot installs CoreDNS",
+            "if that may take over Service kube-dns: --ignore-preflight-errors CoreDNS",
+        )
+    if others := sorted(files.keys() - {"Corefile", "Corefile-backup"}):
+        yield Finding(
+            "Corefile",
+            f"ConfigMap kube-system/coredns has {', '.join(others)}, and kubeboot's has the Corefile alone",
+            "move them to a ConfigMap of your own, and mount it in the Deployment: that is kept",
+        )
+
+
+def _find_differences(found: FoundCluster, spec: ClusterSpec) -> Iterator[Finding]:
+    for text in adopted_pods.differences(found.pods):
+        yield Finding(
+            "ControlPlanesDiffer",
+            f"{text}: kubeboot gives all control planes the same settings",
+            "make them equal, or decide with the same setting in --config FILE",
+        )
+    places = {name: pods["etcd"].data_dir for name, pods in found.pods.items() if "etcd" in pods}
+    if len(set(places.values())) > 1:
+        yield Finding(
+            "EtcdDataDir",
+            f"etcd's data are in different places: {', '.join(f'{at} on {n}' for n, at in places.items())}",
+            "on one machine at a time: stop its etcd, move the directory, and correct etcd.yaml",
+        )
+    keys = next((each.value for each in spec.api_server.extra_args if each.name == _KEYS), None)
+    digests = {name: _digest(found.tasks[name], keys) for name in found.pods} if keys else {}
+    if len(set(digests.values())) > 1:
+        yield Finding(
+            "EncryptionKeys",
+            f"{keys} differs between {', '.join(digests)}: an API server may not read all Secrets",
+            "give all control planes the same file, with every key that is in use",
+        )
+
+
+def _digest(task: Task, path: str) -> str | None:
+    view = task.machine.view()
+    return batch_reads.fetch_and_read(view, lambda: view.sha256(path))

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot.config.spec import API_VERSION, ClusterSpec
-from kubeboot.engine.events import Emit
+from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet import login, staged_run
 from kubeboot.fleet.adopt import begin, checks, settings
 from kubeboot.fleet.adopt.stages import ClusterAdoption
@@ -34,10 +34,17 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
     with staged_run.preview_cluster("adopt", options, emit, opener, settings.read_facts) as run:
         run.connect_pending()
         record = begin.require_foreign(run)
-        tasks, found = begin.plan_tasks(run)
-        findings = () if record.started_at else checks.find_problems(run, tasks, found)
-        stages = ClusterAdoption(run, tasks, record).stages()
+        found = begin.read_cluster(run, record)
+        findings = () if record.is_under_way else checks.find_problems(run, found)
+        is_done = record.finished and not found.foreign
+        stages = () if is_done else ClusterAdoption(run, found, record).stages()
+        failed = tuple(_as_finding(result) for result in run.final_results() if result.state == "failed")
+        findings = (*failed, *findings)
         return AdoptionPlan(record, _document(run.factory.spec), stages, findings)
+
+
+def _as_finding(result: HostFinished) -> Finding:
+    return Finding("Machine", result.message, result.hint or "", host=result.host)
 
 
 def _document(spec: ClusterSpec) -> dict[str, Any]:

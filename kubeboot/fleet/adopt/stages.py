@@ -9,28 +9,34 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot.actions import kubelet_verification
+from kubeboot.components import adopted_machine
 from kubeboot.components.etcd import local_member, upgrade_snapshot
+from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import HostFinished, Notice
+from kubeboot.engine.step import Step
 from kubeboot.fleet import discover, staged_run
+from kubeboot.fleet.adopt.begin import FoundCluster
+from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts, in_batches
 from kubeboot.fleet.machine_state import SUPER_ADMIN
 from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import Stage, StagedRun, node_of
+from kubeboot.fleet.staged_run import Stage, node_of
 from kubeboot.fleet.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.adoption_record import Adoption
+from kubeboot.pki.build import KeyPair
 from kubeboot.plans import adoption as plans
 from kubeboot.plans.adoption import AdoptedMachine
 from kubeboot.plans.upgrade import plan_snapshot
 
 
-class ClusterAdoption(StagedRun):
+class ClusterAdoption(KubeletRestarts):
     """An adoption. After a failure the remaining machines are reported as skipped."""
 
-    def __init__(self, run: FleetRun, tasks: Mapping[str, Task], record: Adoption) -> None:
-        super().__init__(run, tasks)
-        self._record = record
-        self._use_tasks(tasks)
+    def __init__(self, run: FleetRun, found: FoundCluster, record: Adoption) -> None:
+        super().__init__(run, found.tasks)
+        self._record, self._found = record, found
+        self._use_tasks(found.tasks)
 
     def _use_tasks(self, tasks: Mapping[str, Task]) -> None:
         self._tasks, self._cluster = tasks, staged_run.require_cluster(self._run)
@@ -38,7 +44,20 @@ class ClusterAdoption(StagedRun):
 
     def _adopted_machine(self, task: Task) -> AdoptedMachine:
         founded = task.is_control_plane and task.machine.host.stat(SUPER_ADMIN) is not None
-        return AdoptedMachine(task.plan, node_of(task), self._spec, founded)
+        first = self._first_steps(task) if task.name in self._found.foreign else ()
+        return AdoptedMachine(task.plan, node_of(task), self._spec, founded, first)
+
+    def _first_steps(self, task: Task) -> tuple[Step, ...]:
+        settings, has_kubeadm = (
+            self._found.kubelets.get(task.name, {}),
+            "kubeadm" in task.machine.facts.commands,
+        )
+        steps = adopted_machine.file_steps(task.on, settings, has_kubeadm=has_kubeadm)
+        if task.machine.role != "worker":
+            return steps
+        shared = self._cluster.shared_files
+        authority = KeyPair(shared["ca.crt"], shared["ca.key"])
+        return (*steps, *adopted_machine.worker_steps(self._spec, node_of(task), authority))
 
     @property
     def _spec(self) -> ClusterSpec:
@@ -57,9 +76,9 @@ class ClusterAdoption(StagedRun):
             Stage(self.prepare_machines, "copy images and executables", (*planes, *workers)),
             Stage(self.record, "save etcd's data and the objects that will change", lead),
             Stage(self.grant_rights, "apply RBAC objects, and approve kubelets' certificates", planes),
-            Stage(self.replace_kubelets, "kubelet and containerd, under running pods", (*workers, *planes)),
-            Stage(self.replace_addons, "kube-proxy, flannel, CoreDNS", lead),
-            Stage(self.replace_static_pods, "API server, its clients, etcd: one machine at a time", planes),
+            Stage(self.replace_kubelets, "restart the kubelet, under running pods", (*workers, *planes)),
+            Stage(self.replace_addons, f"restart {self._addons}, pod by pod", lead),
+            Stage(self.replace_static_pods, "restart the static pods, one machine at a time", planes),
             Stage(self.finish, "the cluster's settings", lead),
         )
 
@@ -97,18 +116,29 @@ class ClusterAdoption(StagedRun):
 
     def replace_kubelets(self) -> None:
         """Replace the kubelets of one worker, of the others, then of each control plane."""
-        self._announce("kubelets and containerd, under running pods")
-        workers = self._workers()
-        for batch in (workers[:1], workers[1:], *([task] for task in self._control_planes())):
-            if batch:
-                self._require_healthy()
+        self._announce("kubelets, under running pods")
+        for batch in (*in_batches(self._workers()), *([task] for task in self._control_planes())):
+            self._require_healthy()
+            foreign = [task for task in batch if task.name in self._found.foreign]
+            with self._keeping_endpoints(batch if self._was_interrupted else foreign):
                 self._run_all(
                     batch, "replacing the kubelet", lambda task: self._machines[task.name].replace_kubelet()
                 )
 
+    @property
+    def _was_interrupted(self) -> bool:
+        """Then a machine may have the files of kubeboot's kubelet, and still run kubeadm's."""
+        existing = self._cluster.facts.adoption
+        return existing is not None and existing.is_under_way
+
+    @property
+    def _addons(self) -> str:
+        unused = endpoint.unused_components(self._spec)
+        return ", ".join(name for name in ("kube-proxy", "flannel", "CoreDNS") if name not in unused)
+
     def replace_addons(self) -> None:
         """Replace kube-proxy, the pod network and DNS."""
-        self._announce("kube-proxy, flannel and CoreDNS")
+        self._announce(self._addons)
         self._apply_objects()
 
     def replace_static_pods(self) -> None:

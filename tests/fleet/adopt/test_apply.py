@@ -10,10 +10,11 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.config import existing_cluster
-from kubeboot.config.spec import ClusterSpec, LoadBalancer
+from kubeboot.config.spec import Argument, ClusterSpec, Component, LoadBalancer
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet import discover, health, up
-from kubeboot.fleet.adopt import apply, begin, checks, give_back, stages
+from kubeboot.fleet.adopt import apply, begin, checks, give_back, kubelet_restarts, stages
+from kubeboot.fleet.adopt.give_back import MachineJournal
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.kube.adoption_record import Adoption
 from kubeboot.kube.upgrade_record import Upgrade
@@ -38,18 +39,21 @@ class _Plans:
 def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     """A cluster of kubeadm's, of which every machine still has to be changed."""
     world.members |= {*NAMES}
-    for module in (stages, give_back):
+    for module in (stages, give_back, kubelet_restarts):
         monkeypatch.setattr(module, "plans", _Plans())
     monkeypatch.setattr(stages, "AdoptedMachine", lambda *_: _Plans())
+    monkeypatch.setattr(stages.ClusterAdoption, "_first_steps", lambda *_: ())
     monkeypatch.setattr(stages.local_member, "find_member", lambda view: None)
     monkeypatch.setattr(stages.kubelet_verification, "decide", lambda spec, *_: spec)
     monkeypatch.setattr(discover, "refresh", lambda cluster: cluster)
-    monkeypatch.setattr(begin, "_read_settings", lambda *_: {})
+    monkeypatch.setattr(begin, "_use_control_planes", lambda *_: {})
+    monkeypatch.setattr(begin, "_read_owners", lambda machine: (True, False))
+    monkeypatch.setattr(begin, "_read_kubelet", lambda *_: {})
+    monkeypatch.setattr(begin.settings, "read_shared_kubelet", lambda *_: {})
+    monkeypatch.setattr(begin.network_addons, "with_dns_edits", lambda api, spec: spec)
     monkeypatch.setattr(checks, "find_problems", lambda *_: ())
     monkeypatch.setattr(health, "_read_api_server", lambda machine, *, adopting: _Running(machine))
-    monkeypatch.setattr(
-        give_back, "_plan_return", lambda task, port, *, is_last: Plan("reset", f"{is_last}", ())
-    )
+    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(exists=True))
     return world
 
 
@@ -86,7 +90,7 @@ def test_workers_come_first_and_static_pods_last(fleet: World, monkeypatch: pyte
         "updating the cluster's objects", "replacing the API server", "replacing etcd", "finishing",
     ]  # fmt: skip
     kubelets = [name for name, stage in fleet.worked if stage == "replacing the kubelet"]
-    assert kubelets[0] == "w-1" and set(kubelets[1:3]) == {"w-2", "w-3"} and kubelets[3:] == [*PLANES]
+    assert kubelets == ["w-1", "w-2", "w-3", *PLANES]
     assert [name for name, stage in fleet.worked if stage == "replacing etcd"] == ["cp-1", "cp-2", "cp-3"]
     assert set(fleet.states(result).values()) == {"changed"}
 
@@ -116,8 +120,38 @@ def test_haproxys_port_can_be_chosen_until_it_begins(fleet: World, monkeypatch: 
 
 def test_an_adopted_cluster_is_not_adopted_again(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
+    monkeypatch.setattr(begin, "_read_owners", lambda machine: (False, False))
     assert set(fleet.states(run(fleet, apply.adopt)).values()) == {"ok"}
     assert fleet.worked == []
+
+
+def test_a_machine_that_kubeadm_joins_later_is_checked_and_adopted(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
+    monkeypatch.setattr(begin, "_read_owners", lambda machine: (machine.name == "w-3", False))
+    checked: list[frozenset[str]] = []
+    monkeypatch.setattr(checks, "find_problems", lambda run, found: checked.append(found.foreign) or ())
+    run(fleet, apply.adopt)
+    assert checked == [{"w-3"}] and ("w-3", "replacing the kubelet") in fleet.worked
+
+
+def test_a_run_that_continues_has_the_recorded_flags(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    decided, found = Argument(name="v", value="2"), Argument(name="profiling", value="false")
+    recorded = ClusterSpec(scheduler=Component(extra_args=(decided, found)))
+    be(monkeypatch, fleet, BEGUN, spec=recorded)
+    used: list[ClusterSpec] = []
+    monkeypatch.setattr(stages, "AdoptedMachine", lambda plan, node, spec, *_: used.append(spec) or _Plans())
+    run(fleet, apply.adopt, scheduler=Component(extra_args=(decided,)))
+    assert {spec.scheduler.extra_args for spec in used} == {(decided, found)}
+
+
+@pytest.mark.parametrize(
+    ("workers", "sizes"), [(0, []), (1, [1]), (3, [1, 1, 1]), (21, [1, 3, 3, 3, 3, 3, 3, 2])]
+)
+def test_one_worker_goes_first_then_a_tenth(workers: int, sizes: list[int]) -> None:
+    tasks: Any = range(workers)
+    assert [len(batch) for batch in kubelet_restarts.in_batches(tasks)] == sizes
 
 
 def test_a_cluster_of_kubeboot_is_not_adopted(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,7 +192,27 @@ def test_without_a_way_back_nothing_happens(
     upgrade: Upgrade | None,
     why: str,
 ) -> None:
+    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal())
     be(monkeypatch, fleet, adoption, upgrade=upgrade and dataclasses.replace(upgrade, finished=True))
     with pytest.raises(errors.ConfigInvalid, match=why):
+        run(fleet, give_back.undo)
+    assert fleet.worked == []
+
+
+def test_machines_that_were_only_prepared_are_given_back(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    be(monkeypatch, fleet, Adoption())
+    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(exists=task.name == "w-2"))
+    run(fleet, give_back.undo)
+    assert [name for name, stage in fleet.worked if stage.startswith(("giving", "recording"))] == ["w-2"]
+
+
+def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
+    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(True, (), task.name != "w-2"))
+    with pytest.raises(errors.ConfigInvalid, match="kubeboot has joined w-2 itself"):
         run(fleet, give_back.undo)
     assert fleet.worked == []

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import coredns
+from kubeboot.components import addons, coredns, kernel
+from kubeboot.config import existing_cluster
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.adopt import settings
+from kubeboot.fleet.adopt import network_addons, settings
 from kubeboot.kube.cluster import NOT_KUBEBOOT
 from tests.fakes.api import FakeApi
 
@@ -76,6 +77,7 @@ def cluster(
         config_map("kube-proxy", "config.conf", render.dump({**PROXY, "mode": mode})),
         config_map("coredns", "Corefile", corefile or coredns.corefile(ClusterSpec())),
         workload("Deployment", "coredns", "kube-system"),
+        workload("DaemonSet", "kube-proxy", "kube-system"),
     )
     if backend:
         api.put(config_map("kube-flannel-cfg", "net-conf.json", FLANNEL % backend, "kube-flannel"))
@@ -87,12 +89,12 @@ def test_a_cluster_with_flannel_keeps_its_ranges_and_kube_proxys_mode() -> None:
     spec = settings.read_spec(cluster({"networking": SUBNET}, backend="vxlan"))
     assert (spec.networking.pod_network, spec.networking.pod_subnet) == ("flannel", "10.42.0.0/16")
     assert spec.kubernetes_version == "v1.36.5" and spec.certificates.algorithm == "RSA-2048"
-    assert [(each.name, each.value) for each in spec.api_server.extra_args] == [("v", "3")]
+    assert spec.api_server.extra_args == (), "the manifests say which flags there are"
     assert spec.kubelet == {"maxPods": 50}
     assert spec.kube_proxy == {
         "mode": "iptables",
         "nodePortAddresses": [],
-        "iptables": {"localhostNodePorts": False},
+        "iptables": {"localhostNodePorts": True},
     }
     assert not spec.network_policies.enforced
     assert [str(problem) for problem in all_rules.check(spec)] == []
@@ -123,3 +125,93 @@ def test_without_kubeadms_description_nothing_is_guessed() -> None:
     with pytest.raises(errors.Unreachable, match="kubeadm-config") as told:
         settings.read_spec(FakeApi())
     assert told.value.reason == NOT_KUBEBOOT
+
+
+def test_any_other_corefile_is_kept_as_a_whole() -> None:
+    edited = coredns.corefile(ClusterSpec()).replace("    ready\n", "    ready\n    log\n")
+    for text in (edited, "first.org {\n}\n" + coredns.corefile(ClusterSpec())):
+        found = settings.read_spec(cluster(corefile=text))
+        assert coredns.corefile(found) == text
+        assert [str(problem) for problem in all_rules.check(found)] == []
+
+
+def test_edits_of_corednss_deployment_are_kept() -> None:
+    def deployment(spec: ClusterSpec) -> Any:
+        addon = next(addon for addon in addons.ADDONS if addon.image == "coredns")
+        return next(obj for obj in addon.objects(spec, "coredns") if obj["kind"] == "Deployment")
+
+    api, edited = cluster(), deployment(ClusterSpec())
+    api.put(edited)
+    assert network_addons.with_dns_edits(api, ClusterSpec()) == ClusterSpec()
+    pod = edited["spec"]["template"]["spec"]
+    pod["nodeSelector"], pod["containers"][0]["resources"] = {"pool": "infra"}, {"requests": {"cpu": "1"}}
+    pod["volumes"].append({"name": "zones", "configMap": {"name": "zones"}})
+    pod["containers"][0]["volumeMounts"].append({"name": "zones", "mountPath": "/zones"})
+    api.put(edited)
+    kept = deployment(network_addons.with_dns_edits(api, ClusterSpec()))["spec"]["template"]["spec"]
+    for each in (kept, pod):
+        each["volumes"].sort(key=lambda volume: volume["name"])
+        each["containers"][0]["volumeMounts"].sort(key=lambda mount: mount["name"])
+    assert kept == pod
+
+
+def test_what_no_cluster_can_share_is_left_to_each_machine() -> None:
+    api = cluster()
+    own = {
+        "cgroupDriver": "cgroupfs",
+        "clusterDNS": ["169.254.20.10"],
+        "resolvConf": "/run/systemd/resolve/resolv.conf",
+    }
+    api.put(config_map("kubelet-config", "kubelet", render.dump({**KUBELET, **own})))
+    assert settings.read_spec(api).kubelet == {"maxPods": 50}
+
+
+@pytest.mark.parametrize(
+    ("network", "why"),
+    [
+        ('{"Network": "10.42.0.0/16", "EnableNFTables": false, "Backend": {"Type": "vxlan"}}', None),
+        ('{"Network": "10.42.0.0/16", "Backend": {"Type": "vxlan", "Port": 4789}}', "Backend"),
+        ('{"Network": "10.0.0.0/8", "Backend": {"Type": "vxlan"}}', "Network"),
+        ("[]", "not valid"),
+    ],
+)
+def test_flannel_with_other_settings_stays_its_owners(network: str, why: str | None) -> None:
+    api = cluster({"networking": SUBNET}, backend="vxlan")
+    api.put(config_map("kube-flannel-cfg", "net-conf.json", network, "kube-flannel"))
+    found = network_addons.flannel_difference(api, "10.42.0.0/16")
+    assert found is None if why is None else why in str(found)
+    assert settings.read_spec(api).networking.has_flannel is (why is None)
+
+
+def test_flannel_on_another_network_than_the_nodes_stays_its_owners() -> None:
+    api = cluster({"networking": SUBNET}, backend="vxlan")
+    meta = {"name": "w-1", "annotations": {"flannel.alpha.coreos.com/public-ip": "10.9.0.2"}}
+    status = {"addresses": [{"type": "InternalIP", "address": "10.0.0.2"}]}
+    api.put({"apiVersion": "v1", "kind": "Node", "metadata": meta, "status": status})
+    assert "flannel uses 10.9.0.2 on w-1" in str(network_addons.flannel_difference(api, "10.42.0.0/16"))
+
+
+def test_a_kube_proxy_that_kubeboot_cannot_run_stays_its_owners() -> None:
+    api = cluster()
+    api.put(config_map("kube-proxy", "config.conf", render.dump({**PROXY, "conntrack": {"min": 900_000}})))
+    assert not settings.read_spec(api).networking.kube_proxy
+    assert "conntrack.min" in str(settings.proxy_difference(api, ClusterSpec()))
+    api, placed = cluster(), workload("DaemonSet", "kube-proxy", "kube-system")
+    api.put({**placed, "spec": {"template": {"spec": {"nodeSelector": {"proxy": "yes"}}}}})
+    assert not settings.read_spec(api).networking.kube_proxy
+
+
+def test_node_ports_on_the_loopback_address_get_their_sysctl() -> None:
+    assert kernel.LOOPBACK in kernel.settings(settings.read_spec(cluster()), 2)
+    assert kernel.LOOPBACK not in kernel.settings(settings.read_spec(cluster(mode="nftables")), 2)
+
+
+def test_the_owner_may_keep_flannel_and_kube_proxy_but_not_get_them() -> None:
+    asked = existing_cluster.from_data({"networking": {"podNetwork": "none", "kubeProxy": False}})
+    found = settings.read_spec(cluster({"networking": SUBNET}, backend="vxlan"))
+    chosen = existing_cluster.apply_changes(existing_cluster.with_adoption_choices(found, asked), asked)
+    assert (chosen.networking.pod_network, chosen.networking.pod_subnet) == ("none", "10.42.0.0/16")
+    assert (chosen.networking.kube_proxy, chosen.kube_proxy) == (False, {})
+    asked = existing_cluster.from_data({"networking": {"podNetwork": "flannel"}})
+    with pytest.raises(errors.ConfigInvalid, match="podNetwork"):
+        existing_cluster.apply_changes(existing_cluster.with_adoption_choices(chosen, asked), asked)

@@ -1,0 +1,75 @@
+"""Kubelets start again under running pods, on the way to kubeboot and back, and no Service notices."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from kubeboot import errors
+from kubeboot.components import held_endpoints
+from kubeboot.fleet.health import CHECK_INTERVAL, HEALTH_TIMEOUT
+from kubeboot.fleet.staged_run import RunStopped, StagedRun, node_of
+from kubeboot.fleet.tasks import Task
+from kubeboot.kube.names import shortened
+from kubeboot.plans import adoption as plans
+
+SHARE = 0.1
+"""Of the workers, whose kubelets start at the same time."""
+FIRST_REPORT = 20.0
+"""Seconds within which a kubelet reports a pod as not ready, unless its first probe comes before that."""
+
+
+def in_batches(workers: Sequence[Task]) -> Iterator[Sequence[Task]]:
+    """One worker alone, then a tenth of them at a time."""
+    size = math.ceil(len(workers) * SHARE)
+    yield from filter(None, (workers[:1],))
+    yield from (workers[start : start + size] for start in range(1, len(workers), size or 1))
+
+
+class KubeletRestarts(StagedRun):
+    """A staged run that restarts kubelets without draining their machines."""
+
+    @contextlib.contextmanager
+    def _keeping_endpoints(self, batch: Sequence[Task]) -> Iterator[None]:
+        """The kubelets of these machines start again within the block.
+
+        After a failure the Services stay as they are until the next run: the pods may not be ready yet.
+        """
+        if not held_endpoints.is_needed(self._cluster.facts.spec.kubernetes_version):
+            yield
+            return
+        api, nodes = self._cluster.api, [node_of(task).name for task in batch]
+        before = held_endpoints.read_probed_pods(api, nodes)
+        needy = {each.name for each in held_endpoints.read_services(api) if each.depends_on(before)}
+        self._hold(held_endpoints.read_held(api) | needy)
+        yield
+        self._wait_for_pods(nodes, before)
+        self._hold(frozenset())
+
+    def _hold(self, services: frozenset[str]) -> None:
+        self._run_on_lead(plans.plan_endpoints(self._lead, services), "keeping the endpoints of Services")
+
+    def _wait_for_pods(self, nodes: Collection[str], before: Mapping[str, str]) -> None:
+        """Until the new kubelets have called the pods ready that were ready before."""
+        scale, began = self._run.options.timeout_scale, time.monotonic()
+        while waiting := self._unconfirmed(nodes, before, time.monotonic() - began > FIRST_REPORT * scale):
+            is_late = time.monotonic() - began > HEALTH_TIMEOUT * scale
+            if is_late or self._run.runner.stop.wait(CHECK_INTERVAL):
+                raise RunStopped(f"not ready since their kubelet has started again: {shortened(waiting)}")
+
+    def _unconfirmed(self, nodes: Collection[str], before: Mapping[str, str], reported: bool) -> list[str]:
+        """`reported`: a pod that is still ready since the same time will stay so."""
+        api = self._cluster.api
+        try:
+            now = held_endpoints.read_probed_pods(api, nodes)
+            unready = [name for name in before.keys() - now.keys() if api.get("v1", "Pod", *_key(name))]
+        except errors.Unreachable:
+            return list(before)
+        return sorted((*unready, *(name for name in now if now[name] == before.get(name) and not reported)))
+
+
+def _key(pod: str) -> tuple[str, str]:
+    namespace, _, name = pod.partition("/")
+    return name, namespace

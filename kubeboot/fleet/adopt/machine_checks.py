@@ -1,0 +1,181 @@
+"""What an adoption could not keep on one machine, and what would stop `up` there afterwards."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from kubeboot.components import foreign_cluster, haproxy
+from kubeboot.components.etcd import local_member
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config import containerd, endpoint
+from kubeboot.fleet.adopt import settings
+from kubeboot.preflight import checks, static_pods
+from kubeboot.preflight.model import Check, Finding, PreflightContext
+from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
+
+_OWN_PODS = ("haproxy", "keepalived")
+"""kubeboot's static pods that kubeadm does not have, but a cluster's owner may."""
+_PATHS = {
+    "--bootstrap-kubeconfig": "/etc/kubernetes/bootstrap-kubelet.conf",
+    "--kubeconfig": "/etc/kubernetes/kubelet.conf",
+    "--config": kubelet_service.CONFIG,
+    "--config-dir": kubelet_service.CONFIG_DIR,
+    "--root-dir": kubelet_service.DATA_DIR,
+    "--cert-dir": f"{kubelet_service.DATA_DIR}/pki",
+}
+"""Flags of the kubelet, with the only value that each can have."""
+_DROP_INS = f"/etc/systemd/system/{kubelet_service.UNIT}.d"
+_OF_ONE_MACHINE = frozenset(
+    {"clusterDNS", "providerID", "registerWithTaints", "podCIDR", "rotateCertificates"}
+)
+"""Fields that a cluster cannot share, and a machine can keep."""
+_PACKAGES = "/var/lib/dpkg/info/kubelet.list"
+_NOT_HELD = re.compile(r"^Package: kubelet\nStatus: install ok installed$", re.MULTILINE)
+_OTHER_NETWORK = "adopt the cluster with `networking: {podNetwork: none}` in --config FILE, which leaves it"
+
+
+def find_problems(context: PreflightContext, kubelet_settings: Mapping[str, Any]) -> tuple[Finding, ...]:
+    """The findings on a machine that is still kubeadm's. `kubelet_settings`: those that only it has."""
+    own = checks.run_checks(context, _CHECKS)
+    usual = checks.run_checks(context, [each for each in checks.CHECKS if each not in static_pods.CHECKS])
+    errors = (_as_adopted(finding) for finding in usual if finding.level == "error")
+    named = (
+        dataclasses.replace(finding, host=context.node.name)
+        for finding in _kubelet_settings(context, kubelet_settings)
+    )
+    return (*own, *named, *errors)
+
+
+def _as_adopted(finding: Finding) -> Finding:
+    """The CNI configuration of a running cluster is no leftover."""
+    return (
+        dataclasses.replace(finding, hint=_OTHER_NETWORK) if finding.name.startswith("CNIConfig") else finding
+    )
+
+
+def _kubelet_settings(context: PreflightContext, own: Mapping[str, Any]) -> Iterator[Finding]:
+    refused = settings.refused_kubelet_fields(own, context.spec)
+    for name in sorted(refused.keys() - _OF_ONE_MACHINE - {"cgroupDriver"}):
+        yield Finding(
+            "KubeletSetting",
+            f"{name} in {kubelet_service.CONFIG} cannot be kept: {refused[name]}",
+            "remove it there, then: systemctl restart kubelet",
+        )
+    if "cgroupDriver" in refused or _kubelet_flags(context).get("--cgroup-driver") == "cgroupfs":
+        yield Finding(
+            "CgroupDriver",
+            "the kubelet uses the cgroup driver cgroupfs: one with systemd would end all of its pods",
+            "drain the machine, change both drivers to systemd as Kubernetes' documentation says; then adopt",
+        )
+    if kept := sorted(own.keys() - (refused.keys() - _OF_ONE_MACHINE)):
+        yield Finding(
+            "KubeletDiffers",
+            f"its kubelet has other settings than the cluster: {', '.join(kept)}",
+            f"nothing: they are kept in {kubelet_service.ADOPTED_CONFIG}, but new machines do not get them",
+            "warning",
+        )
+
+
+def _kubelet_flags(context: PreflightContext) -> dict[str, str]:
+    """Those of the running kubelet; a flag that is given twice has its last value."""
+    pid = context.host.unit(kubelet_service.UNIT).pid
+    words = next((each.cmdline[1:] for each in context.host.processes() if each.pid == pid), ())
+    return {
+        name: value for name, _, value in (word.partition("=") for word in words) if name.startswith("--")
+    }
+
+
+def _flags_that_stay(context: PreflightContext) -> str:
+    """The text of the files from which the kubelet gets flags afterwards too."""
+    names = [name for name in context.host.listdir(_DROP_INS) if name.endswith(".conf")]
+    drop_ins = [path for name in names if (path := f"{_DROP_INS}/{name}") != kubelet_service.KUBEADM_FILE]
+    paths = (kubelet_service.FLAGS, *kubelet_service.ENVIRONMENT_FILES, *drop_ins)
+    return "\n".join(context.texts(paths).values())
+
+
+def kubelet_flags(context: PreflightContext) -> Iterator[Finding]:
+    """kubeboot's unit and drop-in take the place of kubeadm's, which people add flags to."""
+    flags, staying = _kubelet_flags(context), _flags_that_stay(context)
+    for name in sorted(flags.keys() & _PATHS.keys()):
+        if flags[name].rstrip("/") not in ("", _PATHS[name]):
+            yield Finding(
+                "KubeletPath",
+                f"the kubelet runs with {name}={flags[name]}, and kubeboot's has {_PATHS[name]}",
+                "move the files there, or mount them there; remove the flag, and restart the kubelet",
+            )
+    if lost := [f"{name}={flags[name]}" for name in flags if name not in _PATHS and name not in staying]:
+        yield Finding(
+            "KubeletFlags",
+            f"the kubelet has {' '.join(lost)} from its unit or 10-kubeadm.conf, which kubeboot replaces",
+            f"add that to KUBELET_EXTRA_ARGS in {kubelet_service.ENVIRONMENT_FILES[0]}",
+        )
+    if re.search(r"^ExecStart=", staying, re.MULTILINE):
+        yield Finding(
+            "KubeletCommand",
+            f"a file in {_DROP_INS} sets ExecStart, so kubeboot's kubelet would not run",
+            f"remove these lines, and add their flags to {kubelet_service.ENVIRONMENT_FILES[0]}",
+        )
+
+
+def runtime(context: PreflightContext) -> Iterator[Finding]:
+    in_config = re.search(
+        r"^containerRuntimeEndpoint: *\"?([^\s\"]+)", context.text(kubelet_service.CONFIG), re.M
+    )
+    socket = _kubelet_flags(context).get("--container-runtime-endpoint") or (in_config and in_config[1])
+    if socket and socket not in (*containerd.ENDPOINTS, containerd.SOCKET):
+        yield Finding(
+            "ContainerRuntime",
+            f"the kubelet uses {socket}, and kubeboot's machines run containerd",
+            "drain the machine, install containerd there as Kubernetes' documentation says, and adopt it",
+        )
+
+
+def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
+    """Whether haproxy's ports and its manifest's name are free."""
+    spec, view = context.spec, context.host
+    if not endpoint.runs_haproxy(spec, context.node.role):
+        return
+    manifests = context.texts(f"{MANIFEST_DIR}/{name}.yaml" for name in _OWN_PODS)
+    others = [path for path, text in manifests.items() if text and not foreign_cluster.is_own(text.encode())]
+    ports = {spec.load_balancer.port, haproxy.health_port(spec)}
+    taken = sorted(ports & {each.port for each in view.listeners() if each.protocol == "tcp"})
+    if others:
+        using = f", and the same port, {taken[0]}" if taken else ""
+        yield Finding(
+            "StaticPod",
+            f"your static pods ({', '.join(others)}) have the names of kubeboot's{using}",
+            "adopt the cluster with `loadBalancer: {mode: external}` in --config FILE, which leaves them",
+        )
+    elif taken:
+        yield Finding(
+            "PortInUse",
+            f"another program listens on port {' and '.join(map(str, taken))}, which haproxy needs",
+            "choose another one with `loadBalancer: {port: …}` in --config FILE: later it cannot be changed",
+        )
+
+
+def address(context: PreflightContext) -> Iterator[Finding]:
+    """A machine of kubeboot has one address: for its Node, its API server and its member of etcd."""
+    announced = local_member.manifest_flags(context.host.read(API_SERVER)).get("advertise-address")
+    if announced and announced != context.node.address:
+        yield Finding(
+            "AdvertiseAddress",
+            f"its API server has the address {announced}, and its Node would have {context.node.address}",
+            f"give the machine `ip={announced}` in the inventory",
+        )
+
+
+def packages(context: PreflightContext) -> Iterator[Finding]:
+    if context.host.stat(_PACKAGES) and _NOT_HELD.search(context.text("/var/lib/dpkg/status")):
+        yield Finding(
+            "KubeletPackage",
+            "the package kubelet is not held: its removal would stop kubeboot's kubelet too",
+            "apt-mark hold kubelet",
+            "warning",
+        )
+
+
+_CHECKS: tuple[Check, ...] = (kubelet_flags, runtime, haproxy_place, address, packages)

@@ -1,0 +1,130 @@
+"""Pods that an adoption would end: a kubelet that starts examines each one, and makes room for haproxy."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from typing import Any
+
+from kubeboot.components import held_endpoints
+from kubeboot.config import syntax
+from kubeboot.kube.api import ApiView, Object
+from kubeboot.kube.names import full_name, shortened
+from kubeboot.kube.selectors import selects_labels, selects_node
+from kubeboot.preflight.model import Finding
+
+Amounts = Mapping[str, Decimal]
+"""By the name of the resource; `pods` counts them."""
+_RESOURCES = ("cpu", "memory")
+_ENDED = ("Succeeded", "Failed")
+
+
+@dataclasses.dataclass(frozen=True)
+class _Pod:
+    name: str
+    node: str
+    """Empty for a pod that has ended, or waits for a Node."""
+    requests: Amounts
+    labels: Mapping[str, str]
+    """Those that its Node must have."""
+    terms: Sequence[Mapping[str, Any]]
+    """Of its required node affinity."""
+
+    def fits(self, node: Object) -> bool:
+        labels = node["metadata"].get("labels") or {}
+        has_labels = selects_labels({"matchLabels": self.labels}, labels)
+        return has_labels and (not self.terms or selects_node(self.terms, node))
+
+
+def find_problems(
+    api: ApiView, nodes: Iterable[Object], added: Mapping[str, Sequence[tuple[str, str]]]
+) -> Iterator[Finding]:
+    """Findings on the pods of these Nodes. `added`: the requests of the static pod that a Node gets."""
+    pods: dict[str, list[_Pod]] = defaultdict(list)
+    for pod in api.list("v1", "Pod", keep=_read_pod):
+        pods[pod.node].append(pod)
+    for node in nodes:
+        name = str(node["metadata"]["name"])
+        if misfits := [pod.name for pod in pods[name] if not pod.fits(node)]:
+            yield Finding(
+                "PodAffinity",
+                f"Node {name} no longer has the labels that {shortened(misfits)} require: a kubelet that "
+                "starts ends such pods",
+                f"give it the labels again (`kubectl label node {name} KEY=VALUE`), or move the pods first",
+            )
+        needed = [pod.requests for pod in pods[name]]
+        needed += [_amounts(dict(added[name]), pods=1)] if name in added else []
+        if lacking := _lacking(node, needed):
+            beside = ", with haproxy's," if name in added else ""
+            yield Finding(
+                "NodeFull",
+                f"the pods of Node {name}{beside} request more {' and '.join(lacking)} than it has: "
+                "the kubelet would end one of them",
+                f"move a pod away, or lower its requests: `kubectl describe node {name}` lists them",
+            )
+
+
+def _lacking(node: Object, needed: Sequence[Amounts]) -> list[str]:
+    has = node.get("status", {}).get("allocatable") or {}
+    return [
+        name
+        for name in (*_RESOURCES, "pods")
+        if name in has and sum(each[name] for each in needed) > _number(has[name])
+    ]
+
+
+def _read_pod(pod: Object) -> _Pod:
+    spec = pod["spec"]
+    affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
+    required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or {}
+    return _Pod(
+        full_name(pod),
+        "" if pod.get("status", {}).get("phase") in _ENDED else spec.get("nodeName", ""),
+        _requests(spec),
+        spec.get("nodeSelector") or {},
+        required.get("nodeSelectorTerms") or (),
+    )
+
+
+def _requests(spec: Mapping[str, Any]) -> Amounts:
+    """As the kubelet counts: containers and sidecars run together, other init containers one by one."""
+    initial = spec.get("initContainers") or ()
+    sidecars = [each for each in initial if each.get("restartPolicy") == "Always"]
+    together = [_requested(each) for each in (*spec["containers"], *sidecars)]
+    alone = [_requested(each) for each in (*initial, spec)]
+    overhead = _amounts(spec.get("overhead") or {})
+    most = {
+        name: max(sum((each[name] for each in together), Decimal()), *(each[name] for each in alone))
+        for name in _RESOURCES
+    }
+    return {**{name: most[name] + overhead[name] for name in _RESOURCES}, "pods": Decimal(1)}
+
+
+def _requested(owner: Mapping[str, Any]) -> Amounts:
+    return _amounts((owner.get("resources") or {}).get("requests") or {})
+
+
+def _amounts(requests: Mapping[str, str], pods: int = 0) -> Amounts:
+    return {**{name: _number(requests.get(name, "0")) for name in _RESOURCES}, "pods": Decimal(pods)}
+
+
+def _number(quantity: str) -> Decimal:
+    return syntax.parse_quantity(str(quantity)) or Decimal()
+
+
+def find_lone_services(api: ApiView, nodes: Iterable[str], version: str) -> Iterator[Finding]:
+    """The Services that are changed for some seconds, because all of their pods are on one of these Nodes."""
+    if not held_endpoints.is_needed(version):
+        return
+    services = held_endpoints.read_services(api)
+    by_node = (held_endpoints.read_probed_pods(api, (node,)) for node in nodes)
+    if lone := sorted({each.name for pods in by_node for each in services if each.depends_on(pods)}):
+        yield Finding(
+            "ServiceOnOneNode",
+            f"a kubelet of {version} that starts calls its pods not ready until it has probed them, and "
+            f"these Services depend on one Node: {', '.join(lone)}",
+            "nothing: they get `publishNotReadyAddresses` for these seconds, and keep their endpoints",
+            "warning",
+        )

@@ -1,0 +1,115 @@
+"""What an adoption finds on one machine."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config.spec import ClusterSpec, LoadBalancer
+from kubeboot.fleet.adopt import machine_checks
+from kubeboot.host.model import Process, Unit
+from kubeboot.plans import node_settings
+from kubeboot.preflight.model import Finding, PreflightContext
+from tests.preflight import seeds
+from tests.preflight.seeds import Seed, Stage, put
+
+pytestmark = pytest.mark.sim
+
+MANIFESTS = "/etc/kubernetes/manifests"
+KUBEADMS = ("--kubeconfig=/etc/kubernetes/kubelet.conf", "--config=/var/lib/kubelet/config.yaml")
+OTHER_ADDRESS = "--advertise-address=10.9.0.1, '--etcd-servers=https://127.0.0.1:2379'"
+POD = "kind: Pod\nmetadata: {name: %s}\nspec: {containers: [{command: [x, %s]}]}\n"
+
+
+def kubelet(*flags: str) -> Seed:
+    def seed(stage: Stage) -> None:
+        stage.host.systemd.units[kubelet_service.UNIT] = Unit(kubelet_service.UNIT, active="active", pid=7)
+        stage.host.process_table[7] = Process(7, "kubelet", cmdline=("kubelet", *KUBEADMS, *flags))
+
+    return seed
+
+
+def listening(port: int) -> Seed:
+    return seeds.listen(port, process="haproxy")
+
+
+def findings(*seeded: Seed, own: Any = None, spec: ClusterSpec | None = None) -> tuple[Finding, ...]:
+    stage = Stage(seeds.fit())
+    for seed in (kubelet(), *seeded):
+        seed(stage)
+    spec = spec or ClusterSpec()
+    node = node_settings.derive(spec, stage.facts, "control_plane")
+    context = PreflightContext(spec, node, stage.facts, stage.host, is_managed=True)
+    return machine_checks.find_problems(context, own or {})
+
+
+def test_what_stays_is_no_finding() -> None:
+    assert not findings(
+        kubelet("--max-pods=43", "--node-ip=192.0.2.11", "--v=2"),
+        put("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--max-pods=43"),
+        put(kubelet_service.FLAGS, 'KUBELET_KUBEADM_ARGS="--node-ip=192.0.2.11"'),
+        put("/etc/systemd/system/kubelet.service.d/20-log.conf", "Environment=KUBELET_EXTRA_ARGS=--v=2"),
+        put(f"{MANIFESTS}/kube-vip.yaml", POD % ("kube-vip", "manager")),
+        put(kubelet_service.CONFIG, "failSwapOn: false\n"),
+        seeds.facts(swap=("/swapfile",)),
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "seeded"),
+    [
+        ("KubeletFlags", [kubelet("--max-pods=43"), put(kubelet_service.KUBEADM_FILE, "--max-pods=43")]),
+        ("KubeletPath", [kubelet("--root-dir=/data/kubelet")]),
+        (
+            "KubeletCommand",
+            [put("/etc/systemd/system/kubelet.service.d/9.conf", "ExecStart=/usr/bin/kubelet")],
+        ),
+        (
+            "ContainerRuntime",
+            [put(kubelet_service.CONFIG, "containerRuntimeEndpoint: unix:///run/crio/crio.sock")],
+        ),
+        ("PortInUse", [listening(8443)]),
+        ("StaticPod", [listening(8443), put(f"{MANIFESTS}/haproxy.yaml", POD % ("haproxy", "-f"))]),
+        (
+            "AdvertiseAddress",
+            [put(f"{MANIFESTS}/kube-apiserver.yaml", POD % ("api", OTHER_ADDRESS))],
+        ),
+        (
+            "FileAvailable--etc-kubernetes-manifests-etcd.bak",
+            [put(f"{MANIFESTS}/etcd.bak", POD % ("etcd", "-"))],
+        ),
+        ("CNIConfig-00-multus.conf", [put("/etc/cni/net.d/00-multus.conf", "{}")]),
+    ],
+)
+def test_what_would_be_lost_is_one_error(name: str, seeded: list[Seed]) -> None:
+    (finding,) = findings(*seeded)
+    assert (finding.name, finding.level) == (name, "error")
+    assert "reset" not in finding.hint and "mv /etc/cni" not in finding.hint
+
+
+def test_with_an_external_load_balancer_its_pods_stay() -> None:
+    spec = ClusterSpec(load_balancer=LoadBalancer(mode="external"), control_plane_endpoint="192.0.2.100:8443")
+    own = (listening(8443), put(f"{MANIFESTS}/haproxy.yaml", POD % ("haproxy", "-f")))
+    assert not [
+        finding for finding in findings(*own, spec=spec) if finding.name in ("StaticPod", "PortInUse")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("own", "name", "level"),
+    [
+        ({"cgroupDriver": "cgroupfs"}, "CgroupDriver", "error"),
+        ({"staticPodPath": "/srv/pods"}, "KubeletSetting", "error"),
+        ({"clusterDNS": ["169.254.20.10"], "maxPods": 42}, "KubeletDiffers", "warning"),
+    ],
+)
+def test_a_kubelets_own_settings_are_named(own: dict[str, Any], name: str, level: str) -> None:
+    assert [(finding.name, finding.level) for finding in findings(own=own)] == [(name, level)]
+
+
+@pytest.mark.parametrize(("status", "names"), [("install", ["KubeletPackage"]), ("hold", [])])
+def test_a_package_that_is_not_held_is_named(status: str, names: list[str]) -> None:
+    listed = put("/var/lib/dpkg/status", f"Package: kubelet\nStatus: {status} ok installed\n")
+    assert [finding.name for finding in findings(listed, put("/var/lib/dpkg/info/kubelet.list", ""))] == names
