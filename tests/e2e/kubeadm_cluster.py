@@ -1,69 +1,205 @@
-"""A cluster that kubeadm makes on the lab's machines, with what its documentation asks for around it."""
+"""A cluster that kubeadm makes on the lab's machines, with what its documentation asks for around it.
+
+The machines have Debian's containerd and runc, and the kubelet and kubeadm as their packages install them.
+"""
 
 from __future__ import annotations
 
-from lablib import build
+import json
+import subprocess
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
 
+import yaml
+from lablib import build, build_debian, cache, lock
+
+from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.bundle import Bundle
+from kubeboot.config.derived import deep_merge
 from tests.bench import machines, peers
 from tests.bench.machines import Machine
 from tests.e2e.harness import Lab
 
+CONFIG = "/etc/bench/kubeadm.yaml"
+CONTAINERD = "/etc/containerd/config.toml"
+RUNTIME_FILES = (
+    "usr/bin/containerd",
+    "usr/bin/containerd-shim-runc-v2",
+    "usr/bin/ctr",
+    "usr/sbin/runc",
+    "usr/lib/systemd/system/containerd.service",
+)
+RUNTIME_CONFIG = """version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+  sandbox_image = "%s"
+  restrict_oom_score_adj = true
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+  runtime_type = "io.containerd.runc.v2"
+  options = {SystemdCgroup = true}
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.own]
+  runtime_type = "io.containerd.runc.v2"
+  options = {SystemdCgroup = true}
+"""
+"""With a second runtime, `own`."""
+START_RUNTIME = """set -e
+sed -i /^OOMScoreAdjust/d /usr/lib/systemd/system/containerd.service # a container may not lower it
+echo "$1" >/etc/containerd/kept-by-kubeboot # kubeboot's steps import the images, and leave containerd alone
+systemctl daemon-reload
+systemctl enable --quiet --now containerd.service
+"""
 AS_PACKAGES = """set -e
-mv /usr/local/bin/kubelet /usr/bin/kubelet
-mkdir -p /usr/lib/systemd/system/kubelet.service.d
-mv /etc/systemd/system/kubelet.service /usr/lib/systemd/system/kubelet.service
-mv /etc/systemd/system/kubelet.service.d/10-kubeadm.conf /usr/lib/systemd/system/kubelet.service.d/
-rmdir /etc/systemd/system/kubelet.service.d
-sed -i s,/usr/local/bin/kubelet,/usr/bin/kubelet, /usr/lib/systemd/system/kubelet.service \
-  /usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf
-rm -rf /var/lib/kubeboot /run/kubeboot.lock
+root=/var/tmp/kubelet units=/var/tmp/kubelet/lib/systemd/system
+mkdir -p $root/DEBIAN $root/usr/bin $units
+mv /usr/local/bin/kubelet /usr/local/bin/kubeadm /usr/local/bin/kubectl /usr/bin/
+mv /etc/systemd/system/kubelet.service /etc/systemd/system/kubelet.service.d $units/
+sed -i s,/usr/local/bin/kubelet,/usr/bin/kubelet, $units/kubelet.service $units/kubelet.service.d/*
+printf 'Package: kubelet\\nVersion: 1\\nArchitecture: all\\nMaintainer: lab\\nDescription: units\\n' \
+  >$root/DEBIAN/control
+printf '#!/bin/sh\\nsystemctl disable --now kubelet.service\\n' >$root/DEBIAN/prerm
+chmod 755 $root/DEBIAN/prerm
+dpkg-deb --build $root $root.deb >/dev/null && dpkg --install $root.deb >/dev/null
+printf 'net.ipv4.ip_forward = 1\\nnet.ipv4.conf.all.route_localnet = 1\\n' >/etc/sysctl.d/k8s.conf
+sysctl -q -p /etc/sysctl.d/k8s.conf
+rm -rf $root $root.deb /var/lib/kubeboot /run/kubeboot.lock /etc/containerd/kept-by-kubeboot \
+  /usr/local/bin/ctr /etc/systemd/system/cri-containerd-.scope.d /etc/sysctl.d/*kubeboot* \
+  /etc/modules-load.d/kubeboot.conf /etc/systemd/system/multi-user.target.wants/kubelet.service
 systemctl daemon-reload
 systemctl enable --quiet kubelet.service
 """
-"""The kubelet as kubeadm's packages install it, and no sign of who has prepared the machine."""
+"""No sign is left of who has prepared the machine. The package's removal ends the kubelet, as upstream's."""
+UNPRIVILEGED = {
+    "op": "replace",
+    "path": "/spec/template/spec/containers/0/securityContext",
+    "value": {"capabilities": {"add": ["NET_ADMIN", "NET_RAW"]}},
+}
+"""The lab's machines run no privileged container, so they have set kube-proxy's sysctls themselves."""
+PROXY = {
+    "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
+    "kind": "KubeProxyConfiguration",
+    "conntrack": {"maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
+}
+KUBECTL = peers.KUBECTL.split()
+UPLOAD = ("kubeadm", "init", "phase", "upload-certs", "--upload-certs", "--config", CONFIG)
 
 
-UPLOAD = ("kubeadm", "init", "phase", "upload-certs", "--upload-certs", "--config", "/etc/bench/kubeadm.yaml")
+def make(
+    lab: Lab,
+    version: str = "",
+    *,
+    etcd_image: str = "",
+    before_init: Callable[[], None] = lambda: None,
+    settings: Mapping[str, Any] | None = None,
+    has_flannel: bool = True,
+    domain: str = "",
+) -> None:
+    """All control planes and workers of the lab; several control planes have the first one as their endpoint.
 
-
-def make(lab: Lab, *version: str) -> None:
-    """All machines of the lab, with flannel and kube-proxy; several control planes have an endpoint.
-
-    `version`: of Kubernetes, if not the newest.
+    `version`: of Kubernetes, if not the newest. `etcd_image`: its tag, if not the bundle's.
+    `before_init` runs when the machines are prepared. `settings`: of the ClusterConfiguration.
+    `domain`: of the Nodes' names.
     """
-    catalog = Bundle(build.bundle_path(), *version).catalog()
-    found = machines.of(lab.name)
-    first, *others = (machine for name, machine in found.items() if name.startswith("cp-"))
-    for machine in found.values():
-        machines.prepare(machine, *version)
-        peers.place_kubeadm(machine, catalog, tuned=False, address=first.address)
-        proxy = peers.kube_proxy(catalog, first.address, "iptables")
-        machine.write("/etc/bench/kube-proxy.yaml", proxy.encode())
-        machine.run("sh", "-c", AS_PACKAGES)
-    if others:
-        _give_endpoint(first)
-    first.run("sh", "-c", peers.DOCUMENTED)
-    for machine in others:
-        _join_control_plane(first, machine)
-    for name, machine in found.items():
+    names = [each.name for each in lab.machines if each.role in ("control_plane", "worker")]
+    found = {name: each for name, each in machines.of(lab.name).items() if name in names}
+    first, *others = (name for name in found if name.startswith("cp-"))
+    catalog, cp = read_catalog(version), found[first]
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(lambda machine: prepare(machine, catalog), found.values()))
+    before_init()
+    own: dict[str, Any] = {"proxy": {"disabled": False}}
+    own |= {"controlPlaneEndpoint": f"{cp.address}:6443"} if others else {}
+    own |= {"etcd": {"local": {"imageTag": etcd_image}}} if etcd_image else {}
+    _configure(cp, deep_merge(own, settings or {}), domain)
+    cp.run("sh", "-c", peers.INIT)
+    patch = ("--type", "json", "--patch", json.dumps([UNPRIVILEGED]))
+    cp.run(*KUBECTL, "-n", "kube-system", "patch", "daemonset", "kube-proxy", *patch)
+    cp.run(*KUBECTL, "-n", "kube-system", "delete", "pods", "-l", "k8s-app=kube-proxy", "--wait=false")
+    if has_flannel:
+        cp.run(*KUBECTL, "apply", "-f", "/etc/bench/flannel.yaml")
+    for name in others:
+        join_control_plane(lab, name, domain)
+    for name in found:
         if name.startswith("worker"):
-            machine.run(*peers.join_command("kubeadm", first, machine))
+            join_worker(lab, name, domain)
+    if has_flannel:
+        wait_until_ready(cp)
 
 
-def _give_endpoint(first: Machine) -> None:
-    path = "/etc/bench/kubeadm.yaml"
-    kind = "kind: ClusterConfiguration"
-    text = (first.read(path) or b"").decode()
-    first.write(path, text.replace(kind, f"{kind}\ncontrolPlaneEndpoint: {first.address}:6443").encode())
+def wait_until_ready(cp: Machine) -> None:
+    """All Nodes, and DNS."""
+    cp.run(*KUBECTL, "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=300s")
+    cp.run(*KUBECTL, "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=300s")
 
 
-def _join_control_plane(first: Machine, machine: Machine) -> None:
-    key = first.run(*UPLOAD).split()[-1]
-    command = peers.join_command("kubeadm", first, machine)
-    place = (
-        f"\ncontrolPlane:\n  certificateKey: {key}\n"
-        f"  localAPIEndpoint: {{advertiseAddress: {machine.address}}}\n"
+def read_catalog(version: str = "") -> Catalog:
+    """What the lab's bundle has of this version of Kubernetes."""
+    return Bundle(build.bundle_path(), *filter(None, (version,))).catalog()
+
+
+def read_image(component: str) -> bytes:
+    """An image of the lab's bundle, for `ctr images import`."""
+    bundle = Bundle(build.bundle_path())
+    return b"".join(bundle.image(bundle.catalog().image(component)))
+
+
+def prepare(machine: Machine, catalog: Catalog) -> None:
+    """A machine on which `kubeadm init` or `kubeadm join` can run."""
+    packages = subprocess.run(
+        ("tar", "-c", "-C", debian_files("containerd"), *RUNTIME_FILES), capture_output=True, check=True
     )
-    machine.write("/etc/bench/join.yaml", (machine.read("/etc/bench/join.yaml") or b"") + place.encode())
+    machine.run("tar", "-x", "-C", "/", stdin=packages.stdout)
+    machine.write(CONTAINERD, (RUNTIME_CONFIG % catalog.image("pause").name).encode())
+    machine.run("sh", "-c", START_RUNTIME, "sh", catalog.kubernetes_version)
+    machines.prepare(machine, catalog.kubernetes_version)
+    peers.place_kubeadm(machine, catalog, tuned=False)
+    machine.run("sh", "-c", AS_PACKAGES)
+
+
+def debian_files(*packages: str) -> Path:
+    """The directory in which these packages of Debian's are unpacked."""
+    locked = lock.load()
+    debian = lock.Debian(locked.debian.suites, locked.debian.security, packages)
+    made = cache.cached(
+        f"debian-{packages[0]}",
+        cache.key_of(*debian.suites, locked.arch),
+        lambda target: build_debian.unpack(debian, locked.arch, target),
+    )
+    return made / build_debian.ROOT
+
+
+def _configure(cp: Machine, settings: Mapping[str, Any], domain: str) -> None:
+    """A setting that is None is removed."""
+    init, cluster, kubelet = yaml.safe_load_all(cp.read(CONFIG) or b"")
+    documents = (_named(init, cp, domain), _without_none(deep_merge(cluster, settings)), kubelet, PROXY)
+    cp.write(CONFIG, yaml.safe_dump_all(documents).encode())
+
+
+def _without_none(fields: Mapping[str, Any]) -> dict[str, Any]:
+    kept = {name: value for name, value in fields.items() if value is not None}
+    return {name: _without_none(value) if isinstance(value, dict) else value for name, value in kept.items()}
+
+
+def _named(document: Mapping[str, Any], machine: Machine, domain: str) -> dict[str, Any]:
+    return deep_merge(document, {"nodeRegistration": {"name": f"{machine.name}.{domain}"}} if domain else {})
+
+
+def join_control_plane(lab: Lab, name: str, domain: str = "") -> None:
+    """`kubeadm join --control-plane` on a prepared machine."""
+    found = machines.of(lab.name)
+    key = found["cp-1"].run(*UPLOAD).split()[-1]
+    plane = {"certificateKey": key, "localAPIEndpoint": {"advertiseAddress": found[name].address}}
+    _join(found["cp-1"], found[name], {"controlPlane": plane}, domain)
+
+
+def join_worker(lab: Lab, name: str, domain: str = "") -> None:
+    """`kubeadm token create` on the first control plane, and `kubeadm join` on a prepared machine."""
+    found = machines.of(lab.name)
+    _join(found["cp-1"], found[name], {}, domain)
+
+
+def _join(first: Machine, machine: Machine, fields: Mapping[str, Any], domain: str) -> None:
+    command, path = peers.join_command("kubeadm", first, machine), "/etc/bench/join.yaml"
+    document = {**yaml.safe_load(machine.read(path) or b""), **fields}
+    machine.write(path, yaml.safe_dump(_named(document, machine, domain)).encode())
     machine.run(*command)

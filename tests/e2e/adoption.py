@@ -1,0 +1,170 @@
+"""What the tests of adoptions share: a workload, its users, and what must not change."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.e2e.harness import TOP, Lab, Machine, ill
+from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.test_up import INVENTORY, kubeboot
+from tests.e2e.test_upgrade import using
+
+Event = Mapping[str, Any]
+"""A line of `-o json`, with the `stage` and the `machine` that the run has come to."""
+
+WORKLOAD = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: %(name)s}
+spec:
+  replicas: %(replicas)d
+  selector: {matchLabels: {app: %(name)s}}
+  template:
+    metadata: {labels: {app: %(name)s}}
+    spec:
+      tolerations: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway,
+           labelSelector: {matchLabels: {app: %(name)s}}}
+      containers:
+        - name: web
+          image: httpd
+          imagePullPolicy: IfNotPresent
+          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+          readinessProbe: {httpGet: {port: 80}, timeoutSeconds: 5}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: %(name)s}
+spec: {type: NodePort, selector: {app: %(name)s}, ports: [{port: 80, nodePort: %(port)d}]}
+"""
+WEB_PORT = 30080
+FILES = (
+    "find /etc /usr/local /usr/lib/systemd/system/kubelet.service* /var/lib/kubelet/*.env"
+    " /var/lib/kubelet/*.yaml* /opt/cni -type f -exec sha256sum {} + | sort -k2"
+)
+
+
+def deploy(cp: Machine, name: str = "web", replicas: int = 2, port: int = WEB_PORT) -> None:
+    """A Service whose pods have a readiness probe with the default period."""
+    text = WORKLOAD % {"name": name, "replicas": replicas, "port": port}
+    kubectl(cp, "apply", "-f", "-", stdin=text.encode())
+    kubectl(cp, "rollout", "status", f"deployment/{name}", "--timeout=180s")
+
+
+@contextmanager
+def without_failed_requests(machine: Machine, url: str = "") -> Iterator[None]:
+    """Twenty requests a second within the block, each on a new connection; by default to `web`."""
+    url = url or f"http://{machine.address}:{WEB_PORT}/"
+    eventually(url, 60, lambda: machine.run("curl", "-sfm2", url, check=False).out)
+    with using(machine, "web", url) as seen:
+        yield
+    print(f"{url}: {len(seen.good)} requests, {len(seen.failed)} failed")
+    assert len(seen.good) > 100 and seen.failed == []
+
+
+def started(cp: Machine) -> dict[str, str]:
+    """When each container of a workload was started, by pod."""
+    pods = json.loads(kubectl(cp, "get", "pods", "-o", "json"))["items"]
+    return {
+        pod["metadata"]["name"]: each["state"]["running"]["startedAt"]
+        for pod in pods
+        for each in pod["status"]["containerStatuses"]
+    }
+
+
+def files(lab: Lab) -> set[str]:
+    """The checksum of each file that has a part in the cluster, with its machine."""
+    return {
+        f"{each.name} {line}"
+        for each in lab.machines
+        for line in each.run("sh", "-c", FILES).out.splitlines()
+    }
+
+
+def preview(lab: Lab, *more: str, inventory: Path = INVENTORY) -> dict[str, Any]:
+    """What `adopt --dry-run` says."""
+    shown = kubeboot(lab, "adopt", "--dry-run", "-o", "json", *more, inventory=inventory).out
+    found: dict[str, Any] = json.loads(shown.splitlines()[-1])
+    print(yaml.safe_dump({name: found[name] for name in ("configuration", "findings")}))
+    return found
+
+
+def errors(plan: dict[str, Any]) -> set[tuple[str, str]]:
+    """Name and machine of each finding that stops an adoption."""
+    return {(each["name"], each["host"]) for each in plan["findings"] if each["level"] == "error"}
+
+
+def write_config(path: Path, **fields: object) -> str:
+    """A Cluster file with these fields."""
+    path.write_text(yaml.safe_dump({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **fields}))
+    return str(path)
+
+
+def edit(machine: Machine, path: str, old: str, new: str) -> None:
+    """Replace a text in a file, in one step."""
+    text = machine.run("cat", path).out
+    assert old in text, text
+    replace = (
+        f"cat >/etc/kubernetes/edited && chmod 600 /etc/kubernetes/edited && mv /etc/kubernetes/edited {path}"
+    )
+    machine.run("sh", "-c", replace, stdin=text.replace(old, new, 1).encode())
+
+
+def require_nothing_left(lab: Lab, *names: str, inventory: Path = INVENTORY) -> None:
+    """`plan` and a second `adopt` find nothing to do, and doctor on these machines nothing to mend."""
+    kubeboot(lab, "plan", inventory=inventory)
+    assert "adopted already" in kubeboot(lab, "adopt", inventory=inventory).err
+    assert {name: ill(lab[name]) for name in names} == {name: [] for name in names}
+
+
+def without(lab: Lab, directory: Path, *names: str) -> Path:
+    """The lab's inventory without these machines."""
+    listed = json.loads(
+        subprocess.check_output((INVENTORY, "--list"), env={**os.environ, "KUBEBOOT_LAB": lab.name})
+    )
+    variables = listed.pop("_meta")["hostvars"]
+    groups = {
+        group: {"hosts": {name: variables[name] for name in entry["hosts"] if name not in names}}
+        for group, entry in listed.items()
+        if "hosts" in entry
+    }
+    path = directory / "hosts.yaml"
+    path.write_text(yaml.safe_dump({"all": {"vars": listed["all"]["vars"], "children": groups}}))
+    return path
+
+
+def adopt_until(lab: Lab, is_time: Callable[[Event], bool], *more: str, inventory: Path, home: Path) -> bool:
+    """Run `adopt` at a workstation with this home, and kill it at an event; whether it has ended."""
+    home.mkdir(exist_ok=True)
+    command = (sys.executable, "-m", "kubeboot", "adopt", "-i", str(inventory), "-o", "json", *more)
+    environment = {**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP), "HOME": str(home)}
+    stages: dict[str, str] = {}
+    said: list[str] = []
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as running:
+        for line in running.stdout or ():
+            said.append(line)
+            event = json.loads(line)
+            if event["kind"] == "HostStage":
+                stages = {"stage": event["stage"], "machine": event["host"]}
+            if is_time({**event, **stages}):
+                running.kill()
+                print(f"killed at {stages} {event.get('step', '')}")
+                return False
+    assert running.returncode == 0, "".join(said[-30:])
+    return True
+
+
+def manifests(lab: Lab) -> dict[str, str]:
+    """The static pods of all machines, without the digests of their certificates and keys."""
+    script = "cd /etc/kubernetes/manifests && grep -v kubeboot.io/inputs *.yaml"
+    return {each.name: each.run("sh", "-c", script, check=False).out for each in lab.machines}
