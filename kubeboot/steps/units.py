@@ -172,7 +172,7 @@ class EnsureUnit(Step):
         unit = target.host.unit(self.unit)
         if not unit.enabled:
             target.host.enable(self.unit)  # which reloads systemd too
-        elif unit.stale or unit.active == "active":
+        elif unit.stale or not unit.never_ran:
             target.host.daemon_reload()  # systemd does not notice a new directory of drop-ins by itself
         if unit.active == "active" and unit.environment.get(INPUTS_VARIABLE) == self.digest:
             return

@@ -35,7 +35,7 @@ class FakeSystemd:
     def show(self, name: str) -> Unit:
         """As `systemctl show`: an unknown unit is not loaded."""
         name = full_name(name)
-        known = self.units.get(name, Unit(name))
+        known = self.units.get(name, Unit(name, never_ran=True))
         lines = self._on_disk(name)
         stale = name in self.loaded and self.loaded[name] != (lines or ())
         return dataclasses.replace(known, loaded=known.loaded or lines is not None, stale=stale)
@@ -49,7 +49,7 @@ class FakeSystemd:
         unit = self.show(name)
         if unit.active == "active" and not again:
             return unit
-        lines = self._load(unit.name)
+        unit, lines = dataclasses.replace(unit, never_ran=False), self._load(unit.name)
         served = f"{unit.name.rpartition('.')[0]}.service"
         if unit.name.endswith((".timer", ".path")) and self._on_disk(served) is not None:
             self._load(served)

@@ -64,6 +64,16 @@ def test_an_enabled_unit_starts_without_another_reload() -> None:
     assert [change.op for change in host.changes] == ["start"]
 
 
+def test_a_unit_that_was_stopped_is_read_again() -> None:
+    """systemd does not call it stale for a new directory of drop-ins."""
+    host = with_unit()
+    unit().apply(target(host), Values())
+    host.stop("x.service")
+    host.changes.clear()
+    unit().apply(target(host), Values())
+    assert [change.op for change in host.changes] == ["daemon_reload", "start"]
+
+
 def test_a_unit_whose_files_changed_after_systemd_read_them_is_read_again() -> None:
     host = with_unit()
     host.enable("x.service")
