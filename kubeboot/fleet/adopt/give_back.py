@@ -126,8 +126,13 @@ class ClusterReturn(KubeletRestarts):
             self._run_on_lead(plans.plan_former_objects(lead.on, former), "restoring the cluster's objects")
         self._announce("kubelets and control planes as they were, one machine after the other")
         planes = self._control_planes()
-        for task in (*(task for task in self._tasks.values() if task not in planes), *reversed(planes)):
+        stopped = self._find_stopped()
+        for task in stopped:
             self._give_back(task)
+        for task in (*(task for task in self._tasks.values() if task not in planes), *reversed(planes)):
+            if task not in stopped:
+                self._require_healthy()
+                self._give_back(task)
         nodes = [node_of(task).name for task in self._tasks.values()]
         self._run_on_lead(plans.plan_end_of_return(lead.on, nodes), "removing kubeboot's records")
         for name in self._tasks:
@@ -138,7 +143,8 @@ class ClusterReturn(KubeletRestarts):
         if found.exists:
             with self._keeping_endpoints([task] if plans.has_own_kubelet(found.changes) else []):
                 plan = plans.plan_return(task.on, node_of(task), port, found.changes)
-                self._replace(task, plan, "giving it back to kubeadm")
+                self._work(task, plan, "giving it back to kubeadm")
+                self._stop_at_failure()
 
     def _announce(self, stage: str) -> None:
         self._run.runner.emit(Notice("info", f"back to kubeadm: {stage}"))

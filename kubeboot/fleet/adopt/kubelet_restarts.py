@@ -9,11 +9,13 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.components import held_endpoints
+from kubeboot.fleet import connect
 from kubeboot.fleet.health import CHECK_INTERVAL, HEALTH_TIMEOUT
 from kubeboot.fleet.staged_run import RunStopped, StagedRun, node_of
 from kubeboot.fleet.tasks import Task
 from kubeboot.kube.names import shortened
 from kubeboot.plans import adoption as plans
+from kubeboot.steps.restarts import KUBELET_UNIT
 
 SHARE = 0.1
 """Of the workers, whose kubelets start at the same time."""
@@ -47,6 +49,11 @@ class KubeletRestarts(StagedRun):
         yield
         self._wait_for_pods(nodes, before)
         self._hold(frozenset())
+
+    def _find_stopped(self) -> list[Task]:
+        """The machines whose kubelet an interrupted run has left stopped: no Node of theirs gets Ready."""
+        found, _ = connect.map_parallel(self._tasks, lambda task: task.machine.host.unit(KUBELET_UNIT))
+        return [self._tasks[name] for name, unit in found.items() if unit.active != "active"]
 
     def _hold(self, services: frozenset[str]) -> None:
         self._run_on_lead(plans.plan_endpoints(self._lead, services), "keeping the endpoints of Services")

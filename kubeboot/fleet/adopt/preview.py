@@ -37,7 +37,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         found = begin.read_cluster(run, record)
         findings = () if record.is_under_way else checks.find_problems(run, found)
         is_done = record.finished and not found.foreign
-        stages = () if is_done else ClusterAdoption(run, found, record).stages()
+        stages = () if is_done else tuple(s for s in ClusterAdoption(run, found, record).stages() if s.title)
         failed = tuple(_as_finding(result) for result in run.final_results() if result.state == "failed")
         findings = (*failed, *findings)
         return AdoptionPlan(record, _document(run.factory.spec), stages, findings)

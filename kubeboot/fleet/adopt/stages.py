@@ -6,7 +6,7 @@ A failure ends the run; the next one continues there, because each stage is comp
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from kubeboot.actions import kubelet_verification
 from kubeboot.components import adopted_machine
@@ -73,6 +73,7 @@ class ClusterAdoption(KubeletRestarts):
         workers = tuple(task.name for task in self._workers())
         lead = (self._lead,)
         return (
+            Stage(self.finish_kubelets),
             Stage(self.prepare_machines, "copy images and executables", (*planes, *workers)),
             Stage(self.record, "save etcd's data and the objects that will change", lead),
             Stage(self.grant_rights, "apply RBAC objects, and approve kubelets' certificates", planes),
@@ -81,6 +82,11 @@ class ClusterAdoption(KubeletRestarts):
             Stage(self.replace_static_pods, "restart the static pods, one machine at a time", planes),
             Stage(self.finish, "the cluster's settings", lead),
         )
+
+    def finish_kubelets(self) -> None:
+        """Come to the end with kubelets that an interrupted run has stopped, before any check of health."""
+        if stopped := self._find_stopped() if self._was_interrupted else []:
+            self._replace_kubelets(stopped)
 
     def prepare_machines(self) -> None:
         """Give all machines the images and executables."""
@@ -119,11 +125,14 @@ class ClusterAdoption(KubeletRestarts):
         self._announce("kubelets, under running pods")
         for batch in (*in_batches(self._workers()), *([task] for task in self._control_planes())):
             self._require_healthy()
-            foreign = [task for task in batch if task.name in self._found.foreign]
-            with self._keeping_endpoints(batch if self._was_interrupted else foreign):
-                self._run_all(
-                    batch, "replacing the kubelet", lambda task: self._machines[task.name].replace_kubelet()
-                )
+            self._replace_kubelets(batch)
+
+    def _replace_kubelets(self, batch: Sequence[Task]) -> None:
+        foreign = [task for task in batch if task.name in self._found.foreign]
+        with self._keeping_endpoints(batch if self._was_interrupted else foreign):
+            self._run_all(
+                batch, "replacing the kubelet", lambda task: self._machines[task.name].replace_kubelet()
+            )
 
     @property
     def _was_interrupted(self) -> bool:

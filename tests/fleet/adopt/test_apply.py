@@ -43,6 +43,7 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
         monkeypatch.setattr(module, "plans", _Plans())
     monkeypatch.setattr(stages, "AdoptedMachine", lambda *_: _Plans())
     monkeypatch.setattr(stages.ClusterAdoption, "_first_steps", lambda *_: ())
+    monkeypatch.setattr(kubelet_restarts.KubeletRestarts, "_find_stopped", lambda run: [])
     monkeypatch.setattr(stages.local_member, "find_member", lambda view: None)
     monkeypatch.setattr(stages.kubelet_verification, "decide", lambda spec, *_: spec)
     monkeypatch.setattr(discover, "refresh", lambda cluster: cluster)
@@ -216,3 +217,18 @@ def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
     with pytest.raises(errors.ConfigInvalid, match="kubeboot has joined w-2 itself"):
         run(fleet, give_back.undo)
     assert fleet.worked == []
+
+
+@pytest.mark.parametrize(
+    ("command", "stage"),
+    [(apply.adopt, "replacing the kubelet"), (give_back.undo, "giving it back to kubeadm")],
+)
+def test_a_kubelet_that_was_left_stopped_comes_before_any_check_of_health(
+    fleet: World, monkeypatch: pytest.MonkeyPatch, command: Callable[..., FleetResult], stage: str
+) -> None:
+    be(monkeypatch, fleet, BEGUN)
+    monkeypatch.setattr(kubelet_restarts.KubeletRestarts, "_find_stopped", lambda run: [run._tasks["cp-2"]])
+    monkeypatch.setattr(
+        health, "wait_until_healthy", lambda *_: None if ("cp-2", stage) in fleet.worked else "not Ready"
+    )
+    assert "skipped" not in fleet.states(run(fleet, command)).values()
