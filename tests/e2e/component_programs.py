@@ -27,6 +27,24 @@ def build(directory: str, **packages: str) -> Path:
     return cache.cached(directory, cache.key_of(locked.arch, *sorted(packages), *files), make)
 
 
+def build_tests(directory: str, package: str) -> Path:
+    """The program with the tests of a Go package; built once."""
+    locked, home, name = lock.load(), COMPONENTS / directory, package.rpartition("/")[2]
+    recipe = lock.GoRecipe(home, package, locked.data["toolchain"])
+
+    def make(target: Path) -> None:
+        go, _, *options = build_source.go_command(build_go.command(locked.arch), recipe, [package], target)
+        tools.run(
+            [go, "test", "-c", "-vet=off", *options],
+            cwd=home,
+            env=build_source.go_environment(recipe, locked.arch),
+        )
+
+    return (
+        cache.cached(name, cache.key_of(locked.arch, home / "go.mod", home / "go.sum"), make) / f"{name}.test"
+    )
+
+
 def module_files(directory: str, module: str) -> Path:
     """The sources of a module that this directory's go.mod has, as upstream published them."""
     locked = lock.load()

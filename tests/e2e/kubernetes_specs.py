@@ -25,10 +25,20 @@ def prepare(lab: Lab, directory: Path) -> Path:
 
 def run(programs: Path, cp: Machine, directory: Path, focus: str, *flags: str) -> int:
     """Run those whose names contain `focus`, without SCTP; how many. They must pass."""
+    chosen = (f"--ginkgo.focus={focus}", "--ginkgo.skip=SCTP|sctp")
+    return _run(programs / "specs", cp, directory, "--allowed-not-ready-nodes=0", *flags, *chosen)
+
+
+def run_kubeadms(cp: Machine, directory: Path) -> int:
+    """Run kubeadm's own suite, without the specs that need `--upload-certs`; how many. They must pass."""
+    program = component_programs.build_tests("conformance", "k8s.io/kubernetes/test/e2e_kubeadm")
+    return _run(program, cp, directory, "--ginkgo.skip=copy-certs")
+
+
+def _run(program: Path, cp: Machine, directory: Path, *flags: str) -> int:
     config = directory / "admin.conf"
     config.write_text(cp.run("kubeboot", "kubeconfig").out)
-    command = (programs / "specs", f"--kubeconfig={config}", "--allowed-not-ready-nodes=0", *flags,
-               f"--ginkgo.focus={focus}", "--ginkgo.skip=SCTP|sctp", "--ginkgo.v")  # fmt: skip
+    command = (program, f"--kubeconfig={config}", *flags, "--ginkgo.v")
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     print(done.stdout[-4000:])
     assert done.returncode == 0, done.stdout[-8000:]

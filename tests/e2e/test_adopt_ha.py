@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import adoption, kubeadm_cluster
+from tests.e2e import adoption, kubeadm_cluster, kubernetes_specs
 from tests.e2e.adoption import Event, edit, without_failed_requests
 from tests.e2e.harness import Lab, Machine, ill, members, repeatedly
 from tests.e2e.test_ha import ADMIN, NAMES, eventually, kubectl
@@ -211,6 +211,10 @@ def test_killed_anywhere_it_comes_to_the_same_end(
     assert len(stages) >= 8 and len(others) == RANDOM_KILLS
     assert adoption.manifests(lab) == adopted[1]
     adoption.require_nothing_left(lab, *NAMES, inventory=hosts)
+
+
+def test_kubeadms_own_suite_passes(cp: Machine, hosts: Path, tmp_path: Path) -> None:
+    assert kubernetes_specs.run_kubeadms(cp, tmp_path) > 20
 
 
 def test_machines_are_reset_and_join_again(lab: Lab, hosts: Path) -> None:
