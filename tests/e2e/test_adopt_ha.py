@@ -100,6 +100,7 @@ def wait_for_api_servers(lab: Lab, seconds: float) -> None:
         return machine.run("curl", "-skm5", "https://127.0.0.1:6443/readyz", check=False).out == "ok"
 
     eventually("all API servers", seconds, lambda: all(is_ready(lab[name]) for name in NAMES))
+    kubectl(lab["cp-1"], "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=180s")
 
 
 def objects(cp: Machine) -> set[str]:

@@ -18,7 +18,7 @@ from kubeboot.kube.api import ApiView
 from kubeboot.kube.cluster import ApiWithVersion, ClusterFacts
 from kubeboot.kube.rbac import KUBE_SYSTEM
 
-_ZEROS: tuple[object, ...] = (None, False, 0, "", "0s", {}, [])
+_ZEROS: tuple[object, ...] = (None, False, 0, "", "0", "0s", {}, [])
 _NOT_SETTINGS = ("apiVersion", "kind", "bindAddress", "healthzBindAddress", "clusterCIDR")
 """Fields of kube-proxy that kubeboot derives from the cluster's ranges."""
 _PROXY_KUBECONFIG = "/var/lib/kube-proxy/kubeconfig.conf"
