@@ -118,8 +118,9 @@ def _split_doubts(
 
 
 def _conflicts_with_default(problem: Problem, origins: Mapping[FieldPath, Origin]) -> bool:
-    """Whether the other value is an address range or version that nobody has set."""
-    others = [path for path in problem.related_paths if path[0] in ("networking", "kubernetesVersion")]
+    """Whether the other value is an address range, version or endpoint that nobody has set."""
+    of_the_cluster = ("networking", "kubernetesVersion", "controlPlaneEndpoint")
+    others = [path for path in problem.related_paths if path[0] in of_the_cluster]
     return bool(others) and not any(path in origins for path in others)
 
 

@@ -22,7 +22,7 @@ def _endpoint_needed(spec: ClusterSpec) -> Iterator[Problem]:
     if mode != "local" and not has_endpoint:
         yield Problem(
             _ENDPOINT,
-            f"is needed with loadBalancer.mode `{mode}`",
+            f"`{mode}` needs controlPlaneEndpoint",
             "set the name or address of the load balancer",
             related_paths=((*_SECTION, "mode"),),
         )
