@@ -188,3 +188,21 @@ def test_scripts_are_plain_posix_sh(name: str) -> None:
 def test_modes_have_five_digits_so_that_special_bits_are_cleared() -> None:
     assert scripts.mkdir("/a", 0o711).argv[-1] == "00711"
     assert scripts.chmod("/a", 0o4755, "root:root").argv[-2:] == ("04755", "root:root")
+
+
+@pytest.mark.parametrize(
+    ("script", "program"),
+    [(read.READ, "cat"), (read.READ_END, "tail"), (read.READ_PART, "dd"), (read.STAT, "stat")],
+)
+@pytest.mark.parametrize(("meanwhile", "status"), [('/bin/rm "$FILE"', 44), ("", 1)])
+def test_a_file_that_goes_while_it_is_read_does_not_exist(
+    tmp_path: Path, script: str, program: str, meanwhile: str, status: int
+) -> None:
+    file = tmp_path / "0.log"
+    file.touch()
+    (tmp_path / program).write_text(f"#!/bin/sh\n{meanwhile}\nexit 1\n")
+    (tmp_path / program).chmod(0o755)
+    environment = {"PATH": str(tmp_path), "FILE": str(file)}
+    assert (
+        subprocess.run(("/bin/sh", "-c", script, "sh", file, "0", "9"), env=environment).returncode == status
+    )
