@@ -15,6 +15,7 @@ from kubeboot.components import (
     haproxy_kubeadm_nodes,
     held_endpoints,
     kubeconfigs,
+    static_pod,
     upgrade_steps,
 )
 from kubeboot.components import containerd as runtime_steps
@@ -60,6 +61,7 @@ DIRECTORIES = frozenset(
 )
 """What kubeadm's cluster has on a machine, besides etcd's data."""
 _ADMIN = "kubeconfig/admin"
+_KUBECONFIGS = ("kubeconfig/controller-manager", "kubeconfig/scheduler")
 _RIGHTS = ("clusterrole", "clusterrolebinding", "namespace", "role", "rolebinding")
 """Kinds of objects without which a machine of kubeboot could not do its work."""
 
@@ -97,10 +99,17 @@ class AdoptedMachine:
         return self._adopt(dataclasses.replace(part, steps=(*self.first_steps, *steps)))
 
     def replace_pods(self) -> Plan:
-        """Replace the API server, the controller manager and the scheduler."""
+        """Replace the API server, the controller manager and the scheduler.
+
+        A failure puts the kubeconfigs back with the manifests: kubeadm's pods cannot see the new ones' files.
+        """
         part = upgrade.plan_control_plane(self.plan, self.node, self._port, phase=PHASE)
         server = self.plan.only(lambda step: step.id == haproxy_kubeadm_nodes.SERVER)
-        steps = (*part.steps, *server.steps, *self._super_admin())
+        restored = (
+            dataclasses.replace(step, configures=static_pod.RUNS) if step.id in _KUBECONFIGS else step
+            for step in part.steps
+        )
+        steps = (*restored, *server.steps, *self._super_admin())
         return self._adopt(
             dataclasses.replace(part, steps=steps, skipped=part.skipped - {step.id for step in steps})
         )

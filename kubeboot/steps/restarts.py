@@ -136,7 +136,7 @@ class UnitRuns:
 @functools.lru_cache(16)
 def manifest_inputs(manifest: bytes) -> str | None:
     """The digest of its inputs in a static pod's manifest; a wait asks for it ten times a second."""
-    inputs = render.load(manifest)["metadata"]["annotations"].get(INPUTS_ANNOTATION)
+    inputs = (render.load(manifest)["metadata"].get("annotations") or {}).get(INPUTS_ANNOTATION)
     return None if inputs is None else str(inputs)
 
 

@@ -1,0 +1,45 @@
+"""An adoption's stages, and the way back."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot.config.node import Role
+from kubeboot.engine.plan import topological_order
+from kubeboot.engine.undo import RemovePath
+from kubeboot.plans import adoption as plans
+from kubeboot.steps import restarts
+from tests.plans.test_upgrade import SPEC, node, whole
+
+
+def test_a_failure_puts_kubeconfigs_back_with_their_pods() -> None:
+    plan = plans.AdoptedMachine(whole("control_plane"), node("control_plane"), SPEC).replace_pods()
+    restored = {step.id for step in plan.steps if step.configures}
+    assert restored >= {
+        "kubeconfig/scheduler",
+        "control-plane/kube-scheduler",
+        "kubeconfig/controller-manager",
+    }
+
+
+def test_kubeadms_manifest_can_be_waited_for_after_that() -> None:
+    assert restarts.manifest_inputs(b"metadata: {name: kube-scheduler}") is None
+
+
+@pytest.mark.parametrize("role", ["control_plane", "worker"])
+@pytest.mark.parametrize(
+    ("changed", "restarted"),
+    [
+        (("runtime/kept",), []),
+        (("runtime/kept", "kubelet/unit"), ["adopt/kubelet"]),
+        (("runtime/unit", "kubelet/unit"), ["adopt/containerd", "adopt/kubelet"]),
+    ],
+)
+def test_the_way_back_restarts_only_what_was_replaced(
+    role: Role, changed: tuple[str, ...], restarted: list[str]
+) -> None:
+    undo_list = tuple((step, RemovePath(f"/etc/{step}")) for step in changed)
+    order = [step.id for step in topological_order(plans.plan_return("m-1", node(role), 6443, undo_list))]
+    assert [step for step in order if step in ("adopt/containerd", "adopt/kubelet")] == restarted
+    assert ("adopt/api-server-stopped" in order) is (role == "control_plane" and bool(restarted))
+    assert order[-1] == "adopt/journal"
