@@ -54,6 +54,7 @@ DECIDED = {
 }
 VERSIONS = "jsonpath={range .items[*]}{.kind}/{.metadata.name} {.metadata.resourceVersion}{'\\n'}{end}"
 KINDS = "configmaps,secrets,services,serviceaccounts,clusterroles,clusterrolebindings,roles,rolebindings"
+HAPROXY = "https://127.0.0.1:8443"
 GAP = 3.5
 """Seconds between two writes through a worker's haproxy."""
 RANDOM_KILLS = 10
@@ -136,28 +137,34 @@ def test_a_dead_member_of_etcd_is_a_finding(lab: Lab, hosts: Path, decided: tupl
 
 @contextmanager
 def asking_kubelets(machine: Machine) -> Iterator[list[str]]:
-    """`logs` and `exec` by the endpoint, with kubeadm's admin.conf; gives the errors."""
+    """`logs` and `exec` with kubeadm's admin.conf; gives the errors.
+
+    They use the machine's haproxy once it is there: nginx also leads to API servers that are not ready.
+    """
     failed: list[str] = []
-    verbs = itertools.cycle(
-        (("logs", "--tail=1", "deployment/web"), ("exec", "deployment/web", "--", "true"))
-    )
+    verbs = itertools.cycle((("logs", "deployment/web"), ("exec", "deployment/web", "--", "sleep", "0")))
 
     def ask() -> None:
-        done = machine.run("kubectl", "--kubeconfig", ADMIN, *next(verbs), check=False)
-        failed.extend([f"{time.strftime('%H:%M:%S')} {done.err}"] if done.code else [])
+        server = ("--server", HAPROXY) if has_haproxy(machine) else ()
+        done = machine.run("kubectl", "--kubeconfig", ADMIN, *server, *next(verbs), check=False)
+        failed.extend([f"{time.strftime('%H:%M:%S')} {done.err[-200:]}"] if done.code else [])
 
-    with repeatedly(ask, 1.0):
+    with repeatedly(ask, 3.0):
         yield failed
+
+
+def has_haproxy(machine: Machine) -> bool:
+    ready = ("curl", "-sm1", "--cacert", "/etc/kubernetes/pki/ca.crt", f"{HAPROXY}/readyz")
+    return machine.run(*ready, check=False).out == "ok"
 
 
 @pytest.fixture(scope="module")
 def adopted(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> tuple[set[str], dict[str, str]]:
     """The files before an adoption under load, and the static pods after it."""
     user, before, started = lab["worker-2"], adoption.files(lab), adoption.started(lab["cp-1"])
-    ready = ("curl", "-sm1", "--cacert", "/etc/kubernetes/pki/ca.crt", "https://127.0.0.1:8443/readyz")
     with without_failed_requests(user), asking_kubelets(user) as failed, ThreadPoolExecutor(1) as beside:
         running = beside.submit(kubeboot, lab, "adopt", *decided, inventory=hosts)
-        eventually("haproxy", 900, lambda: running.done() or user.run(*ready, check=False).out == "ok")
+        eventually("haproxy", 900, lambda: running.done() or has_haproxy(user))
         with using(user, "api") as api:
             running.result()
     print(f"API: {len(api.good)} writes, longest gap {api.gap:.1f} s; logs and exec failed: {failed}")
@@ -165,6 +172,7 @@ def adopted(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> tuple[set[str], 
     assert {f"configmap/written-{number}" for number in api.good} <= {*stored}
     assert len(api.good) > 100 and api.gap <= GAP
     assert [each for each in failed if any(word in each for word in ("orbidden", "tls", "x509"))] == []
+    assert len(failed) <= 4, "only while the kubelet of that pod starts"
     assert adoption.started(lab["cp-1"]) == started
     kubectl(user, "delete", "--raw", "/api/v1/namespaces/default/configmaps?labelSelector=by%3Duser")
     return before, adoption.manifests(lab)

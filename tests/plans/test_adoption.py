@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kubeboot.config.node import Role
-from kubeboot.engine.plan import topological_order
+from kubeboot.engine.plan import predecessors, topological_order
 from kubeboot.engine.undo import RemovePath
 from kubeboot.plans import adoption as plans
 from kubeboot.steps import restarts
@@ -39,7 +39,8 @@ def test_the_way_back_restarts_only_what_was_replaced(
     role: Role, changed: tuple[str, ...], restarted: list[str]
 ) -> None:
     undo_list = tuple((step, RemovePath(f"/etc/{step}")) for step in changed)
-    order = [step.id for step in topological_order(plans.plan_return("m-1", node(role), 6443, undo_list))]
+    plan = plans.plan_return("m-1", node(role), 6443, undo_list)
+    order = [step for _, step in topological_order(predecessors(plan))]
     assert [step for step in order if step in ("adopt/containerd", "adopt/kubelet")] == restarted
     assert ("adopt/api-server-stopped" in order) is (role == "control_plane" and bool(restarted))
     assert order[-1] == "adopt/journal"

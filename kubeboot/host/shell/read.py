@@ -2,27 +2,27 @@
 
 from kubeboot.host import transfer
 
-_UNLESS_GONE = """|| { status=$?; [ -e "$1" ] || exit 44; exit $status; }"""
-"""After a command that reads a path: others remove files at any time, as the kubelet does with logs."""
+_UNLESS_GONE = """{ status=$?; [ -e "$1" ] || exit 44; exit $status; }"""
+"""After a command that failed to read a path: others remove files at any time, as the kubelet does with logs."""
 
 READ = f"""\
 [ -e "$1" ] && [ ! -d "$1" ] || exit 44
-cat -- "$1" {_UNLESS_GONE}
+cat -- "$1" || {_UNLESS_GONE}
 """
 
 READ_END = f"""\
 [ -e "$1" ] && [ ! -d "$1" ] || exit 44
-tail -c "$2" -- "$1" {_UNLESS_GONE}
+tail -c "$2" -- "$1" || {_UNLESS_GONE}
 """
 
 READ_PART = f"""\
 [ -e "$1" ] && [ ! -d "$1" ] || exit 44
-dd if="$1" iflag=skip_bytes,count_bytes skip="$2" count="$3" bs=64K status=none {_UNLESS_GONE}
+dd if="$1" iflag=skip_bytes,count_bytes skip="$2" count="$3" bs=64K status=none || {_UNLESS_GONE}
 """
 
 STAT = f"""\
 [ -e "$1" ] || [ -L "$1" ] || exit 44
-stat -c '%f %u %g %s' -- "$1" {_UNLESS_GONE}
+stat -c '%f %u %g %s' -- "$1" || {_UNLESS_GONE}
 if [ -L "$1" ]; then readlink -n -- "$1"; fi
 """
 
