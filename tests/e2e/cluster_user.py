@@ -1,7 +1,7 @@
-"""A user of a cluster, who runs on one of its machines: `cluster_user.py web URL` or `cluster_user.py api`.
+"""A user of a cluster, who runs on one of its machines: `cluster_user.py web URL` or `… api [ADDRESS PORT]`.
 
 `web` asks a Service 20 times a second, each time on a new connection. `api` creates ConfigMaps through the
-local load balancer, ten times a second. On SIGTERM it prints what it has seen as JSON.
+local load balancer or another address, ten times a second. On SIGTERM it prints what it has seen as JSON.
 """
 
 import base64
@@ -51,7 +51,7 @@ def ask_web(url: str) -> Callable[[int], None]:
     return use
 
 
-def write_through_api() -> Callable[[int], None]:
+def write_through_api(address: str = "127.0.0.1", port: str = "8443") -> Callable[[int], None]:
     with open(KUBECONFIG) as file:  # noqa: PTH123
         found = dict(re.findall(r"([a-z-]+-data): (\S+)", file.read()))
     data = {name: base64.b64decode(value).decode() for name, value in found.items()}
@@ -62,7 +62,7 @@ def write_through_api() -> Callable[[int], None]:
         context.load_cert_chain(pair.name)
 
     def use(number: int) -> None:
-        connection = http.client.HTTPSConnection("127.0.0.1", 8443, timeout=TIMEOUT, context=context)
+        connection = http.client.HTTPSConnection(address, int(port), timeout=TIMEOUT, context=context)
         try:
             body = json.dumps({"metadata": {"name": f"written-{number}", "labels": {"by": "user"}}})
             connection.request("POST", CONFIG_MAPS, body, {"Content-Type": "application/json"})
@@ -78,5 +78,5 @@ def write_through_api() -> Callable[[int], None]:
 
 if __name__ == "__main__":
     kind, *rest = sys.argv[1:]
-    seen = repeat(ask_web(*rest), 0.05) if kind == "web" else repeat(write_through_api(), 0.1)
+    seen = repeat(ask_web(*rest), 0.05) if kind == "web" else repeat(write_through_api(*rest), 0.1)
     print(json.dumps(seen))

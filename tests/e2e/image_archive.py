@@ -6,6 +6,7 @@ import hashlib
 import io
 import json
 import tarfile
+from collections.abc import Mapping
 from pathlib import Path
 
 from lablib import build_debian, build_files, build_layers, cache, lock
@@ -26,12 +27,19 @@ _PACKAGES = ("busybox", "curl", "netcat-openbsd")
 
 def write(name: str, program: Path, directory: Path, tools: lock.Layer | None = None) -> bytes:
     """The archive. The program's name is the entry point. `tools`: files of Debian's beside it."""
-    path, layer = f"/{program.name}", directory / "layer.tar"
+    path = f"/{program.name}"
     others = build_layers.nodes(tools, _debian_files(), {}, frozenset()) if tools else {}
-    build_layers.write(layer, {**others, path: build_layers.Node(program, 0o755)})
+    files = {**others, path: build_layers.Node(program, 0o755)}
+    return write_files(lock.Image(name, entrypoint=(path,)), files, directory)
+
+
+def write_files(image: lock.Image, files: Mapping[str, build_layers.Node], directory: Path) -> bytes:
+    """The archive of an image with these files, by their paths."""
+    layer = directory / "layer.tar"
+    build_layers.write(layer, files)
     digest = f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}"
-    config = build_layers.config(lock.Image(name, entrypoint=(path,)), lock.load().arch, (digest,))
-    manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]
+    config = build_layers.config(image, lock.load().arch, (digest,))
+    manifest = [{"Config": "config.json", "RepoTags": [image.name], "Layers": ["layer.tar"]}]
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         tar.add(layer, "layer.tar")

@@ -81,14 +81,17 @@ def using(machine: Machine, *how: str) -> Iterator[Seen]:
 
 
 @contextmanager
-def in_use(lab: Lab) -> Iterator[tuple[Seen, Seen]]:
-    """Requests to a Service from outside of it, and writes through the API."""
+def in_use(lab: Lab, *api_server: str) -> Iterator[tuple[Seen, Seen]]:
+    """Requests to a Service from outside of it, and writes through the API.
+
+    `api_server`: its address and port, if not those of the local load balancer.
+    """
     cp = lab["cp-1"]
     cp.run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
     cp.run(*KUBECTL, "rollout", "status", "deployment/web", "--timeout=120s")
     url, user = f"http://{lab['worker-1'].address}:30080/", lab["worker-2"]
     eventually("the Service", 30, lambda: user.run("curl", "-sfm1", url, check=False).out)
-    with using(user, "web", url) as web, using(cp, "api") as api:
+    with using(user, "web", url) as web, using(cp, "api", *api_server) as api:
         yield web, api
     for name, seen in (("Service", web), ("API", api)):
         print(f"{name}: {len(seen.good)} good, {len(seen.failed)} failed {seen.failed[-5:]}")

@@ -10,9 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from lablib import machine_state
+from lablib import cache, machine_state
 
-from tests.bench import machines
 from tests.e2e.harness import TOP, Lab, ill
 from tests.e2e.test_ha import eventually
 from tests.e2e.test_interrupted import power
@@ -92,7 +91,7 @@ def upgrading_until(lab: Lab, step: str, home: Path) -> Iterator[subprocess.Pope
     """The upgrade by somebody who has never seen this cluster, when the step has ended."""
     home.mkdir()
     own = {"HOME": str(home), "PYTHONPATH": str(TOP), "KUBEBOOT_LAB": lab.name}
-    shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(machines.CACHE.parent)}
+    shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(cache.root().parent)}
     command = (sys.executable, "-m", "kubeboot", "upgrade", "apply", "-v", "-i", str(INVENTORY), "1.37")
     seen = []
     with subprocess.Popen(

@@ -1,26 +1,128 @@
-"""A cluster that kubeadm made three minors ago is adopted, and gets the newest version by one command."""
+"""A cluster that kubeadm made with the oldest minor is adopted, and gets the newest one by one command.
+
+Two of its control planes have been replaced before: etcd 3.6 can bring back members that 3.5 has removed.
+"""
 
 from __future__ import annotations
 
+import dataclasses
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
-from lablib import lock
+from lablib import build, build_layers, lock
 
-from tests.e2e import kubeadm_cluster
-from tests.e2e.harness import Lab, ill
-from tests.e2e.test_ha import eventually
+from tests.e2e import image_archive, kubeadm_cluster
+from tests.e2e.harness import Lab, Machine, ill, repeatedly
+from tests.e2e.test_ha import eventually, kubectl
 from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, NEW, images, in_use, versions
+from tests.e2e.test_upgrade import NEW, images, in_use, versions
+from tests.e2e.test_upgrade_killed import upgrading_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=2)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
-OLDEST = lock.load(minor=lock.earlier_minors()[0]).kubernetes
+VERSIONS = {minor: lock.load(minor=minor).kubernetes for minor in lock.earlier_minors()}
+OLDEST = VERSIONS["1.33"]
+KUBEADMS_ETCD = "3.5.24"
+ETCD = (KUBEADMS_ETCD, "3.5.33", "3.6.16", "3.7.3")
+"""What each member runs, one after the other."""
+PLANES = ("cp-1", "cp-2", "cp-3")
+API_SERVICE = ("10.96.0.1", "443")
+"""Before the adoption no machine has a load balancer."""
+PKI = "/etc/kubernetes/pki/etcd"
+ASK_ETCD = (
+    "curl", "--silent", "--max-time", "2", "--cacert", f"{PKI}/ca.crt", "--data", "{}",
+    "--cert", f"{PKI}/healthcheck-client.crt", "--key", f"{PKI}/healthcheck-client.key", "--write-out", r"\n",
+)  # fmt: skip
 
 
-def test_it_is_adopted_with_its_version(lab: Lab) -> None:
-    kubeadm_cluster.make(lab, OLDEST)
-    kubeboot(lab, "adopt")
+@dataclasses.dataclass
+class EtcdSeen:
+    """What etcd's members have said: their lists of members, and by its ID the versions of each in turn."""
+
+    lists: set[tuple[str, ...]] = dataclasses.field(default_factory=set)
+    versions: dict[str, list[str]] = dataclasses.field(default_factory=dict)
+
+    def look(self, lab: Lab) -> None:
+        """Ask each member itself; one that is being replaced does not answer."""
+        paths = ("cluster/member/list", "maintenance/status")
+        urls = (f"https://{lab[name].address}:2379/v3/{path}" for name in PLANES for path in paths)
+        for line in lab["cp-1"].run(*ASK_ETCD, *urls, check=False).out.splitlines():
+            answer = json.loads(line or "{}")
+            if "members" in answer:
+                self.lists.add(tuple(sorted(each.get("name", "") for each in answer["members"])))
+            if "version" in answer:
+                had = self.versions.setdefault(answer["header"]["member_id"], [])
+                had += [answer["version"]] if had[-1:] != [answer["version"]] else []
+
+
+@contextmanager
+def watching_etcd(lab: Lab, *expected: str) -> Iterator[None]:
+    """etcd has its three members throughout the block, each of which runs these versions in turn."""
+    seen = EtcdSeen()
+    seen.look(lab)
+    with repeatedly(lambda: seen.look(lab), every=2):
+        yield
+    seen.look(lab)
+    assert seen.lists == {PLANES}
+    assert list(seen.versions.values()) == [list(expected)] * 3
+
+
+@contextmanager
+def losing_nothing(lab: Lab, *api_server: str) -> Iterator[None]:
+    """No request to a Service fails within the block, and the cluster keeps each write that it confirms."""
+    with in_use(lab, *api_server) as (web, api):
+        yield
+    cp, written = lab["cp-1"], "/api/v1/namespaces/default/configmaps?labelSelector=by=user"
+    stored = kubectl(cp, "get", "configmaps", "-l", "by=user", "-o", "name").split()
+    eventually("the writes to be deleted", 300, lambda: _delete(cp, written))
+    assert len(api.good) > 100 and {f"configmap/written-{number}" for number in api.good} <= {*stored}
+    assert len(web.good) > 100 and web.failed == []
+
+
+def _delete(cp: Machine, collection: str) -> bool:
+    """Whether it is empty now: one request ends after a minute."""
+    command = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "delete", "--raw", collection)
+    return cp.run(*command, check=False).code == 0
+
+
+def import_kubeadms_etcd(lab: Lab, directory: Path) -> None:
+    """Without etcdutl, as the images up to 3.5.21 are."""
+    programs = {
+        **build.executables(lock.load(minor="1.33", etcd=f"v{KUBEADMS_ETCD}"), "etcd"),
+        **build.executables(lock.load(minor="1.33"), "etcdctl"),
+    }
+    files = {f"/usr/local/bin/{name}": build_layers.Node(path, 0o755) for name, path in programs.items()}
+    image = lock.Image(f"registry.k8s.io/etcd:{KUBEADMS_ETCD}-0", command=("/usr/local/bin/etcd",))
+    data = image_archive.write_files(image, files, directory)
+    for name in PLANES:
+        lab[name].run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=data)
+
+
+def test_kubeadm_makes_it_and_replaces_two_control_planes(lab: Lab, tmp_path: Path) -> None:
+    kubeadm_cluster.make(
+        lab,
+        version=OLDEST,
+        etcd_image=f"{KUBEADMS_ETCD}-0",
+        before_init=lambda: import_kubeadms_etcd(lab, tmp_path),
+    )
+    before, after = EtcdSeen(), EtcdSeen()
+    before.look(lab)
+    for name in PLANES[1:]:
+        lab[name].run("kubeadm", "reset", "--force")
+        kubectl(lab["cp-1"], "delete", "node", name)
+        kubeadm_cluster.join_control_plane(lab, name)
+    kubectl(lab["cp-1"], "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=300s")
+    after.look(lab)
+    assert list(after.versions.values()) == [[KUBEADMS_ETCD]] * 3
+    assert len(before.versions.keys() - after.versions.keys()) == 2
+
+
+def test_it_is_adopted_with_its_version_and_etcd_makes_its_first_stop(lab: Lab) -> None:
+    with watching_etcd(lab, *ETCD[:2]), losing_nothing(lab, *API_SERVICE):
+        kubeboot(lab, "adopt")
     assert set(versions(lab).values()) == {OLDEST} and OLDEST in images(lab)
     kubeboot(lab, "plan")
 
@@ -29,16 +131,22 @@ def test_the_plan_names_each_minor_on_the_way(lab: Lab) -> None:
     shown = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", code=10, before=2).out
     found = json.loads(shown.splitlines()[-1])
     assert (found["from"], found["to"]) == (OLDEST, NEW)
-    between = [lock.load(minor=minor).kubernetes for minor in lock.earlier_minors()[1:]]
-    assert [step["to"] for step in found["steps"]] == [*between, NEW]
+    assert [step["to"] for step in found["steps"]] == [*list(VERSIONS.values())[1:], NEW]
 
 
-def test_one_command_leads_through_all_minors_without_a_failed_request(lab: Lab) -> None:
-    with in_use(lab) as (web, api):
+def test_an_abort_on_the_way_returns_to_the_last_minor(lab: Lab, tmp_path: Path) -> None:
+    """All API servers, the addons and one worker have 1.36 by then."""
+    with watching_etcd(lab, *ETCD[1:3]), losing_nothing(lab):
+        with upgrading_until(lab, f"Wait for worker-1 with {VERSIONS['1.36']}", tmp_path / "home") as run:
+            run.kill()
+        kubeboot(lab, "upgrade", "abort", before=2)
+    assert set(versions(lab).values()) == {VERSIONS["1.35"]}
+    assert VERSIONS["1.35"] in images(lab) and VERSIONS["1.36"] not in images(lab)
+
+
+def test_the_same_command_leads_to_the_newest_minor(lab: Lab) -> None:
+    with watching_etcd(lab, *ETCD[2:]), losing_nothing(lab):
         kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW} and images(lab) >= {NEW, "3.7.3-0"}
-    assert len(web.good) > 100 and web.failed == []
-    stored = lab["cp-1"].run(*KUBECTL, "get", "configmaps", "-l", "by=user", "-o", "name").out.split()
-    assert {f"configmap/written-{number}" for number in api.good} <= {*stored}
     eventually("a whole cluster", 120, lambda: ill(lab["cp-1"]) == [])
     kubeboot(lab, "plan")

@@ -1,0 +1,83 @@
+"""An adopted cluster of the oldest minor, with etcd 3.5: it is run like any other, upgraded, and returns."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.e2e import kubeadm_cluster
+from tests.e2e.harness import Lab, Machine, ill, members
+from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.test_up import kubeboot
+from tests.e2e.test_upgrade import images, versions
+from tests.e2e.test_upgrade_minors import ETCD, OLDEST, PLANES, VERSIONS, watching_etcd
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
+
+QUOTA = 4 << 30
+SETTINGS = f"""
+apiVersion: kubeboot.io/v1alpha1
+kind: Cluster
+profile: default
+etcd:
+  featureGates: {{CompactHashCheck: true}}
+  extraArgs: [{{name: quota-backend-bytes, value: "{QUOTA}"}}, {{name: corrupt-check-time, value: 5h}}]
+"""
+"""By the names that later versions of etcd have."""
+
+
+def require_whole(lab: Lab, version: str) -> None:
+    """All machines have this version, and need nothing."""
+    assert versions(lab) == {machine.name: version for machine in lab.machines}
+    assert members(lab["cp-1"]) == dict.fromkeys(PLANES, True)
+    eventually("a whole cluster", 120, lambda: not any(map(ill, lab.machines)))
+    kubeboot(lab, "plan")
+
+
+def test_it_is_adopted(lab: Lab) -> None:
+    kubeadm_cluster.make(lab, OLDEST)
+    kubeboot(lab, "adopt")
+    require_whole(lab, OLDEST)
+
+
+def test_it_gets_other_settings(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+    (tmp_path / "cluster.yaml").write_text(SETTINGS)
+    kubeboot(lab, "up", "--config", str(tmp_path / "cluster.yaml"))
+    assert "--experimental-corrupt-check-time=5h" in cp.run("pgrep", "-ax", "etcd").out
+    assert "--authentication-config=" in cp.run("pgrep", "-ax", "kube-apiserver").out
+    status = json.loads(cp.run("kubeboot", "etcd", "status", "-o", "json").out)
+    assert [each["dbQuotaBytes"] for each in status["members"]] == [QUOTA] * 3
+
+
+def test_its_certificates_are_renewed(cp: Machine) -> None:
+    files = ("/etc/kubernetes/pki/apiserver.crt", "/etc/kubernetes/pki/etcd/server.crt")
+    before = {cp.run("cat", path).out for path in files}
+    cp.run("kubeboot", "certs", "renew")
+    assert before.isdisjoint(cp.run("cat", path).out for path in files)
+    eventually("a whole cluster", 120, lambda: ill(cp) == [])
+
+
+def test_a_snapshot_is_restored_and_the_other_machines_join_again(lab: Lab, cp: Machine) -> None:
+    kubectl(cp, "create", "configmap", "kept")
+    cp.run("kubeboot", "etcd", "snapshot", "save")
+    kubectl(cp, "delete", "configmap", "kept")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", "latest", "--yes")
+    kubectl(cp, "get", "configmap", "kept")
+    assert members(cp) == {"cp-1": True}
+    for name in (*PLANES[1:], "worker-1"):
+        lab[name].run("kubeboot", "reset", "--yes")
+    kubeboot(lab, "up")
+    require_whole(lab, OLDEST)
+
+
+def test_it_returns_from_the_next_minor_and_its_etcd(lab: Lab, cp: Machine) -> None:
+    with watching_etcd(lab, ETCD[1], ETCD[2], ETCD[1]):
+        kubeboot(lab, "upgrade", "apply", "1.34", before=2)
+        require_whole(lab, VERSIONS["1.34"])
+        kubectl(cp, "create", "configmap", "later")
+        kubeboot(lab, "upgrade", "abort", before=2)
+    require_whole(lab, OLDEST)
+    assert VERSIONS["1.34"] not in images(lab)
+    kubectl(cp, "get", "configmap", "later")
