@@ -172,6 +172,7 @@ def _configure(cp: Machine, settings: Mapping[str, Any], domain: str) -> None:
     """A setting that is None is removed."""
     init, cluster, kubelet = yaml.safe_load_all(cp.read(CONFIG) or b"")
     kubelet["evictionHard"] = dict.fromkeys(("nodefs.available", "imagefs.available"), "1Gi")  # a shared disk
+    kubelet["imageGCHighThresholdPercent"] = 100  # no registry gives an image back
     documents = (_named(init, cp, domain), _without_none(deep_merge(cluster, settings)), kubelet, PROXY)
     cp.write(CONFIG, yaml.safe_dump_all(documents).encode())
 
