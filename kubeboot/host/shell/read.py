@@ -3,7 +3,7 @@
 from kubeboot.host import transfer
 
 _UNLESS_GONE = """{ status=$?; [ -e "$1" ] || exit 44; exit $status; }"""
-"""After a command that failed to read a path: others remove files at any time, as the kubelet does with logs."""
+"""After a read that failed: others remove files at any time, as the kubelet does with logs."""
 
 READ = f"""\
 [ -e "$1" ] && [ ! -d "$1" ] || exit 44
