@@ -178,7 +178,7 @@ class RemovePods(Step):
         return Drift(f"remove {len(containers)} containers", "remove") if containers else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """Several attempts: one fails where a shim ends during the call (`ttrpc: closed`)."""
+        """Several attempts: a call during which a shim ends fails (`ttrpc: closed`), or hangs in containerd 1."""
         for attempts_left in reversed(range(ATTEMPTS)):
             failure = _remove_all(target)
             if failure is None:
@@ -187,13 +187,13 @@ class RemovePods(Step):
                 raise failure
 
 
-def _remove_all(target: Target) -> CommandFailed | None:
+def _remove_all(target: Target) -> errors.KubebootError | None:
     """Try each, containers before their sandboxes, and return the last failure."""
-    failure: CommandFailed | None = None
+    failure: errors.KubebootError | None = None
     for container in sorted(_pods(target.view), key=lambda c: c.sandbox):
         try:
             target.host.remove_container(container.id)
-        except CommandFailed as error:
+        except (CommandFailed, errors.TimedOut) as error:
             failure = error
     return failure
 

@@ -98,7 +98,7 @@ def pin_image(name: str, *, pinned: bool) -> Command:
 
 def remove_task(id: str) -> Command:
     """Kill a container's processes."""
-    return Command((*_CTR, "tasks", "delete", "--force", id), (b"not found",))
+    return Command((*_CTR, "tasks", "delete", "--force", id), (b"not found",), deadline=30.0)
 
 
 def remove_container(id: str) -> Command:

@@ -221,10 +221,11 @@ def sweeping(step_id: str) -> Step:
     return next(step for step in cleanup.steps("cp-1") if step.id == step_id)
 
 
-def test_every_pod_s_container_goes_though_a_shim_dies_meanwhile() -> None:
+@pytest.mark.parametrize("error", [CommandFailed("ttrpc: closed"), errors.TimedOut("no end")])
+def test_every_pod_s_container_goes_though_a_shim_dies_meanwhile(error: Exception) -> None:
     host = FakeHost()
     pods(host, "sandbox", "a", "b")
-    host.fail_at("a", CommandFailed("ttrpc: closed"), after=True)
+    host.fail_at("a", error, after=True)
     step = sweeping("sweep/pods")
     step.apply(Target(host, NoApi()), Values())
     assert host.container_table == {}
