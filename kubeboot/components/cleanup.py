@@ -178,7 +178,7 @@ class RemovePods(Step):
         return Drift(f"remove {len(containers)} containers", "remove") if containers else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """Several attempts: a call during which a shim ends fails (`ttrpc: closed`), or hangs in containerd 1."""
+        """Several attempts: a call during which a shim ends fails (`ttrpc: closed`), or hangs."""
         for attempts_left in reversed(range(ATTEMPTS)):
             failure = _remove_all(target)
             if failure is None:
