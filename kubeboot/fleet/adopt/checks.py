@@ -8,8 +8,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from kubeboot import errors
 from kubeboot.actions import preflight
 from kubeboot.components import adopted_machine, adopted_pods
+from kubeboot.components.etcd import etcd_version
 from kubeboot.components.static_pod import EnsureStaticPod
-from kubeboot.config import versions
+from kubeboot.config import etcd_flags, versions
 from kubeboot.config.problems import format_path
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
@@ -60,7 +61,7 @@ def find_problems(run: FleetRun, found: FoundCluster) -> tuple[Finding, ...]:
         *_find_in_settings(spec),
         *_find_missing(nodes, {node_of(task).name for task in found.tasks.values()}),
         *_find_in_nodes(adopted, tasks, spec),
-        *_find_in_etcd(health.find_etcd(run, staged_run.require_cluster(run))),
+        *_find_in_etcd(health.find_etcd(run, staged_run.require_cluster(run)), spec.kubernetes_version),
         *_find_in_addons(api, spec),
         *_find_differences(found, spec),
         *workloads.find_problems(api, adopted, _haproxy_requests(tasks)),
@@ -156,7 +157,7 @@ def _find_in_nodes(
             )
 
 
-def _find_in_etcd(etcd: EtcdView | None) -> Iterator[Finding]:
+def _find_in_etcd(etcd: EtcdView | None, kubernetes_version: str) -> Iterator[Finding]:
     """Each member restarts, which only a whole etcd can bear."""
     try:
         problems = [(each, _member_problem(etcd, each)) for each in etcd.members()] if etcd else []
@@ -167,6 +168,15 @@ def _find_in_etcd(etcd: EtcdView | None) -> Iterator[Finding]:
         if problem:
             fix = f"repair it; if its machine is gone for good: `etcdctl member remove {member.id}`"
             yield Finding("EtcdHealth", f"etcd's member {member.label}: {problem}", fix)
+    wanted = etcd_flags.etcd_minor(kubernetes_version)
+    running = etcd_version.running_versions(etcd) if etcd else ()
+    if others := sorted(each for each in running if etcd_version.minor(each) != etcd_version.minor(wanted)):
+        yield Finding(
+            "EtcdVersion",
+            f"etcd is {' and '.join(others)}, and kubeboot has {wanted} with {kubernetes_version}: data of "
+            "another minor could not be given back",
+            "`kubeadm upgrade apply` with --etcd-upgrade gives a cluster the etcd of its version",
+        )
 
 
 def _member_problem(etcd: EtcdView, member: Member) -> str | None:

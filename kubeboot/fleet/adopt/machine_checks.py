@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from kubeboot.actions import existing_settings
 from kubeboot.components import foreign_cluster, haproxy
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
@@ -34,6 +35,10 @@ _OF_ONE_MACHINE = frozenset(
 """Fields that a cluster cannot share, and a machine can keep."""
 _PACKAGES = "/var/lib/dpkg/info/kubelet.list"
 _NOT_HELD = re.compile(r"^Package: kubelet\nStatus: install ok installed$", re.MULTILINE)
+_PINS_IMAGES: Mapping[tuple[int, ...], tuple[int, ...]] = {(1, 6): (1, 6, 22), (1, 7): (1, 7, 3)}
+"""The first patch of these minors of containerd that tells the kubelet of pinned images."""
+_NEW_FILES = 1 << 30
+"""Bytes of the images and executables that a machine gets."""
 _OTHER_NETWORK = "adopt the cluster with `networking: {podNetwork: none}` in --config FILE, which leaves it"
 
 
@@ -133,6 +138,23 @@ def runtime(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
+def image_collection(context: PreflightContext) -> Iterator[Finding]:
+    """An old containerd does not tell the kubelet which images are pinned, so a full disk costs them all."""
+    installed = context.host.installed_versions().get("containerd", "")
+    version = tuple(int(part) for part in re.findall(r"\d+", installed)[:3])
+    if not version or version >= _PINS_IMAGES.get(version[:2], (1, 8)):
+        return
+    config = existing_settings.read_fields(context.host.read(kubelet_service.CONFIG))
+    limit, space = config.get("imageGCHighThresholdPercent", 85), context.host.space(containerd.DATA_DIR)
+    if limit < 100 and space.free - _NEW_FILES < space.size * (100 - limit) / 100:
+        yield Finding(
+            "ImageCollection",
+            f"the disk of {containerd.DATA_DIR} gets fuller than {limit} %, at which the kubelet deletes "
+            f"unused images, and containerd {installed} does not protect those of kubeboot",
+            "free some space there, or install containerd 1.6.22 or 1.7.3, or a later one",
+        )
+
+
 def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
     """Whether haproxy's ports and its manifest's name are free."""
     spec, view = context.spec, context.host
@@ -178,4 +200,4 @@ def packages(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
-_CHECKS: tuple[Check, ...] = (kubelet_flags, runtime, haproxy_place, address, packages)
+_CHECKS: tuple[Check, ...] = (kubelet_flags, runtime, image_collection, haproxy_place, address, packages)

@@ -113,3 +113,24 @@ def test_a_kubelets_own_settings_are_named(own: dict[str, Any], name: str, level
 def test_a_package_that_is_not_held_is_named(status: str, names: list[str]) -> None:
     listed = put("/var/lib/dpkg/status", f"Package: kubelet\nStatus: {status} ok installed\n")
     assert [finding.name for finding in findings(listed, put("/var/lib/dpkg/info/kubelet.list", ""))] == names
+
+
+@pytest.mark.parametrize(
+    ("version", "free", "config", "is_found"),
+    [
+        ("1.6.20~ds1", 30, "", True),
+        ("1.7.2", 30, "", True),
+        ("1.6.20~ds1", 32, "", False),
+        ("1.6.20~ds1", 30, "imageGCHighThresholdPercent: 100", False),
+        ("1.6.22", 30, "", False),
+        ("2.0.4", 30, "", False),
+    ],
+)
+def test_an_old_containerd_on_a_full_disk_loses_images(
+    version: str, free: int, config: str, is_found: bool
+) -> None:
+    def seed(stage: Stage) -> None:
+        stage.host.tool_versions["containerd"], stage.host.free = version, free << 30
+
+    names = [finding.name for finding in findings(seed, put(kubelet_service.CONFIG, config))]
+    assert ("ImageCollection" in names) is is_found
