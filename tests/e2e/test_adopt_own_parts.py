@@ -76,6 +76,8 @@ systemd-run /opt/etcd --data-dir /var/lib/etcd/own --client-cert-auth --trusted-
   --cert-file $PWD/server.crt --key-file $PWD/server.key \
   --listen-client-urls https://$1:2379 --advertise-client-urls https://$1:2379
 """
+NEWER_COREDNS = "CoreDNSUnsupportedPlugins,CoreDNSMigration"
+"""The lab has a version that kubeadm does not know yet."""
 CLIENT = {"caFile": "ca.crt", "certFile": "client.crt", "keyFile": "client.key"}
 
 
@@ -197,7 +199,7 @@ def test_half_way_it_is_given_back(
     assert adoption.files(lab) ^ before == set()
     assert cp.run("sh", "-c", "readlink /proc/$(pgrep -x kubelet)/exe").out == "/usr/bin/kubelet\n"
     cp.run("kubeadm", "certs", "check-expiration")
-    cp.run("kubeadm", "upgrade", "plan", OLD, "--ignore-preflight-errors=CreateJob")
+    cp.run("kubeadm", "upgrade", "plan", OLD, f"--ignore-preflight-errors={NEWER_COREDNS}")
 
 
 def test_the_virtual_address_answers_throughout(
