@@ -126,7 +126,9 @@ def install_network(lab: Lab, machine: Machine) -> None:
     others = (name for name in RANGES if name != machine.name)
     routes = (f"ExecStart=ip route replace {RANGES[name]} via {lab[name].address}" for name in others)
     write(machine, "/etc/systemd/system/routes.service", ROUTES % "\n".join(routes))
-    machine.run("sh", "-c", "rm /opt/cni/bin/flannel; systemctl enable --now routes.service")
+    machine.run(
+        "sh", "-c", "rm /opt/cni/bin/flannel /etc/bench/flannel.yaml; systemctl enable --now routes.service"
+    )
 
 
 def make_cluster(lab: Lab) -> None:
