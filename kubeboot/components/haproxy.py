@@ -211,6 +211,7 @@ def steps(
             title="Write haproxy's servers",
             on=node.name,
             requires=frozenset({"load-balancer/config"}),
+            after=frozenset({"load-balancer/backends", "load-balancer/backends-service"}),  # it starts them
             path=CONFIG,
             base=base,
             node=node,
@@ -257,6 +258,8 @@ class EnsureServers(Step):
             target.host.remove(LOADED)
         target.host.write(self.path, wanted)
         if target.host.unit(TIMER).active == "active":
+            if target.host.unit(SERVICE).stale:
+                target.host.daemon_reload()
             target.host.start(SERVICE)
 
     def _wanted(self, current: bytes | None) -> bytes:
