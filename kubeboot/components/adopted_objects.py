@@ -24,6 +24,8 @@ _KEY = "objects"
 
 
 _CONTROLLERS_ANNOTATIONS = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
+_SIGNATURE = "jws-kubeconfig-"
+"""In cluster-info, for each token."""
 
 Key = tuple[str, str, str, str | None]
 
@@ -72,6 +74,8 @@ class KeepObjects(Step):
 def _without_controllers(obj: Object) -> dict[str, Any]:
     """The object without what controllers and the server write into it."""
     kept = comparable(obj, {})
+    if "data" in kept:
+        kept["data"] = {name: text for name, text in kept["data"].items() if not name.startswith(_SIGNATURE)}
     annotations = kept["metadata"].get("annotations") or {}
     own = {name: value for name, value in annotations.items() if name not in _CONTROLLERS_ANNOTATIONS}
     others = {name: value for name, value in kept["metadata"].items() if name != "annotations"}

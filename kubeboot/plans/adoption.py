@@ -39,7 +39,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube import configmaps
 from kubeboot.kube.adoption_record import Adoption
 from kubeboot.kube.environment import ENVIRONMENT_SECRET
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.plans import upgrade
 from kubeboot.plans.pause import Pause, with_order
 from kubeboot.steps import restarts, undo, waits
@@ -61,6 +61,8 @@ DIRECTORIES = frozenset(
 )
 """What kubeadm's cluster has on a machine, besides etcd's data."""
 _ADMIN = "kubeconfig/admin"
+_CLUSTER_INFO = ("v1", "ConfigMap", configmaps.CLUSTER_INFO, KUBE_PUBLIC)
+"""Its step has no object before the run. It gets the address of haproxy."""
 _KUBECONFIGS = ("kubeconfig/controller-manager", "kubeconfig/scheduler")
 _RIGHTS = ("clusterrole", "clusterrolebinding", "namespace", "role", "rolebinding")
 """Kinds of objects without which a machine of kubeboot could not do its work."""
@@ -153,7 +155,7 @@ def plan_record(host: str, plan: Plan, record: Adoption) -> Plan:
         id=f"{PHASE}/objects",
         title="Keep the cluster's objects as they are",
         on=CLUSTER,
-        objects=tuple(object_key(step.obj) for step in steps),
+        objects=(*(object_key(step.obj) for step in steps), _CLUSTER_INFO),
     )
     variables = tuple(
         dataclasses.replace(step, requires=frozenset({keep.id}), after=frozenset())

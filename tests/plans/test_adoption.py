@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from kubeboot.components import adopted_objects
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import predecessors, topological_order
 from kubeboot.engine.undo import RemovePath
+from kubeboot.kube.adoption_record import Adoption
 from kubeboot.plans import adoption as plans
 from kubeboot.steps import restarts
+from tests.fakes import cluster
+from tests.fakes.api import FakeApi
 from tests.plans.test_upgrade import SPEC, node, whole
 
 
@@ -44,3 +48,12 @@ def test_the_way_back_restarts_only_what_was_replaced(
     assert [step for step in order if step in ("adopt/containerd", "adopt/kubelet")] == restarted
     assert ("adopt/api-server-stopped" in order) is (role == "control_plane" and bool(restarted))
     assert order[-1] == "adopt/journal"
+
+
+def test_the_address_that_joining_machines_read_is_kept_for_the_way_back() -> None:
+    meta = {"name": "cluster-info", "namespace": "kube-public"}
+    data = {"kubeconfig": "server: https://192.0.2.11:6443", "jws-kubeconfig-abcdef": "by a controller"}
+    api = FakeApi({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data})
+    cluster.run(plans.plan_record("m-1", whole("control_plane"), Adoption()).steps[:1], api)
+    former = adopted_objects.read_former(api)
+    assert former and [each["data"] for each in former.existing] == [{"kubeconfig": data["kubeconfig"]}]
