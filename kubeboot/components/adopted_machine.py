@@ -15,7 +15,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.certificate import SERVER_LINK, STORE
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.config import derived
-from kubeboot.config.node import NodeSettings
+from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings
 from kubeboot.config.patches import merge_patch
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -26,7 +26,6 @@ from kubeboot.pki import build, pem, profiles
 from kubeboot.steps import files
 
 KUBEADM_GUARD = "/usr/local/sbin/kubeadm"
-RESOLVED = "/run/systemd/resolve/resolv.conf"
 _FIRST_CERTIFICATE = f"{STORE}/kubelet-server-kubeboot.pem"
 _KIND = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
 _UNSET: tuple[object, ...] = (None, "", "0s", {}, [])
@@ -37,7 +36,8 @@ _HEADER = (
 
 def without_derived(fields: Mapping[str, Any]) -> dict[str, Any]:
     """A KubeletConfiguration without what kubeadm and kubeboot both find out on each machine."""
-    names = {"containerRuntimeEndpoint", *(("resolvConf",) if fields.get("resolvConf") == RESOLVED else ())}
+    is_resolved = fields.get("resolvConf") == RESOLVED_RESOLV_CONF
+    names = {"containerRuntimeEndpoint", *(("resolvConf",) if is_resolved else ())}
     return {name: value for name, value in fields.items() if name not in names}
 
 

@@ -6,6 +6,8 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Literal
 
+RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
+"""The name servers behind the stub of systemd-resolved."""
 Role = Literal["control_plane", "worker", "etcd", "load_balancer"]
 ROLES: Mapping[str, Role] = {
     "control-plane": "control_plane",

@@ -8,12 +8,11 @@ import re
 
 from kubeboot import errors
 from kubeboot.config import derived, endpoint, node_cidrs, versions
-from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
 
 OWN_RESOLV_CONF = "/etc/kubernetes/resolv.conf"
-RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 CONTROL_PLANE_TAINT = ("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 
 _NAT_RANGES = {

@@ -15,8 +15,6 @@ from kubeboot.preflight.component_flags import Change, Place, find_flag_problems
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import Correction
 
-USER_FLAGS = ("/etc/default/kubelet", "/etc/sysconfig/kubelet")
-"""Files for users' own flags; the last one that sets KUBELET_EXTRA_ARGS counts."""
 UNLIMITED_EVENTS = 37
 """The minor from which `eventRecordQPS: 0` means no limit; before, it meant the default."""
 
@@ -52,7 +50,10 @@ def find_problems(
 
 def _user_flags(read: Callable[[str], str]) -> list[tuple[str, list[str]]]:
     """The user's own flags, and where they are."""
-    found = [(path, command_line.read_variable(read(path), "KUBELET_EXTRA_ARGS")) for path in USER_FLAGS]
+    found = [
+        (path, command_line.read_variable(read(path), "KUBELET_EXTRA_ARGS"))
+        for path in kubelet_service.ENVIRONMENT_FILES
+    ]
     return [(path, words) for path, words in found if words is not None][-1:]
 
 

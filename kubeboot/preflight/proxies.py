@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from kubeboot.artifacts import http
+from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES
 from kubeboot.config import containerd
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
@@ -15,7 +16,6 @@ UNITS = (containerd.UNIT, "kubelet.service")
 PROXY_VARIABLES = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy")
 ENVIRONMENT_FILE = "/etc/environment"
 PROFILE_DIR = "/etc/profile.d"
-KUBELET_ARGUMENT_FILES = ("/etc/default/kubelet", "/etc/sysconfig/kubelet")
 MIN_OPEN_FILES = 16_384
 _UNIT_PROXY = re.compile(r"^(?:Default)?Environment=.*\b(https?_proxy)=", re.IGNORECASE | re.MULTILINE)
 _UNIT_NO_PROXY = re.compile(r"^(?:Default)?Environment=.*\bno_proxy=", re.IGNORECASE | re.MULTILINE)
@@ -89,7 +89,7 @@ def open_files(context: PreflightContext) -> Iterable[Finding]:
 
 def arguments(context: PreflightContext) -> Iterable[Finding]:
     """The kubelet's unit reads these files, as kubeadm's does. An unknown flag stops the kubelet."""
-    for path, text in context.texts(KUBELET_ARGUMENT_FILES).items():
+    for path, text in context.texts(ENVIRONMENT_FILES).items():
         flags = re.search(r"^KUBELET_EXTRA_ARGS=[\"']?([^\"'\n]+)", text, re.MULTILINE)
         if flags and not context.is_managed:
             yield Finding(

@@ -11,7 +11,7 @@ import pytest
 from kubeboot import render
 from kubeboot.components import adopted_machine
 from kubeboot.components.kubelet.certificate import SERVER_LINK
-from kubeboot.config.node import NodeSettings
+from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings
 from kubeboot.config.patches import json_patch
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Ok, Target
@@ -35,7 +35,7 @@ def own(found: dict[str, Any], planned: dict[str, Any] = PLANNED) -> dict[str, A
 
 
 def test_a_machine_with_the_clusters_settings_has_none() -> None:
-    derived = {"containerRuntimeEndpoint": "unix:///run/x", "resolvConf": adopted_machine.RESOLVED}
+    derived = {"containerRuntimeEndpoint": "unix:///run/x", "resolvConf": RESOLVED_RESOLV_CONF}
     assert own({**STORED, **derived, "crashLoopBackOff": {}}) == {}
     assert own(PLANNED) == {}, "after its adoption"
     assert own(STORED, {**PLANNED, "maxPods": 200}) == {}, "what its owner changes for all machines"

@@ -26,6 +26,7 @@ NODE_CONFIG = f"{CONFIG_DIR}/10-kubeboot.conf"
 ADOPTED_CONFIG = f"{CONFIG_DIR}/20-adopted.conf"
 """What an adopted machine's configuration had beyond the shared one. It is its owner's from then on."""
 ENVIRONMENT_FILES = ("/etc/default/kubelet", "/etc/sysconfig/kubelet")
+"""Files for users' own flags; the last one that sets KUBELET_EXTRA_ARGS counts."""
 INSTANCE_CONFIG = f"{DATA_DIR}/instance-config.yaml"
 FLAGS = f"{DATA_DIR}/kubeadm-flags.env"
 UNIT = restarts.KUBELET_UNIT
