@@ -100,7 +100,7 @@ def upgrading_until(lab: Lab, step: str, home: Path) -> Iterator[subprocess.Pope
         assert run.stderr is not None
         for line in run.stderr:
             seen.append(line)
-            if f"✓ {step}" in line and "(unchanged)" not in line:
+            if "✓ " in line and step in line and "(unchanged)" not in line:
                 yield run
                 return
         pytest.fail(f"it ended before `{step}`:\n{''.join(seen[-30:])}")
