@@ -64,8 +64,9 @@ def _encode(catalog: Catalog) -> str:
 def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
     """The executables and images of `version` that the machine has, where `wanted` has others.
 
-    Images of both versions may be there already, so the wanted one counts only where there is no other. So
-    does an executable: an adopted machine has containerd elsewhere.
+    Images of earlier versions and of the wanted one may be there too. The one that runs counts, else a
+    pinned one, and the wanted one only where there is no other. So does a wanted executable: an adopted
+    machine has containerd elsewhere.
     """
     binaries = tuple(
         Binary(binary.name, version, sha256, stat.size, binary.path)
@@ -73,11 +74,12 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
         else binary
         for binary in wanted.binaries
     )
-    found = host.images()
+    found, running = host.images(), {each.image for each in host.containers() if each.pid}
     images = []
     for image in wanted.images:
         same = [other for other in found if _repository(other.name) == _repository(image.name)]
-        for other in sorted(same, key=lambda other: (other.name == image.name, not other.pinned))[:1]:
+        same.sort(key=lambda each: (each.name not in running, not each.pinned, each.name == image.name))
+        for other in same[:1]:
             images.append(Image(image.component, other.name, other.digest))
     return Catalog(version, wanted.arch, binaries, tuple(images))
 

@@ -17,7 +17,7 @@ from kubeboot.components.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.engine.last_working import STAGED_DIR, LastWorkingConfig
 from kubeboot.engine.step import ConfiguredUnit, Drift, Ok, Target
 from kubeboot.engine.values import Values
-from kubeboot.host.model import Image, Process, Unit
+from kubeboot.host.model import Container, Image, Process, Unit
 from kubeboot.kube import upgrade_record as records
 from kubeboot.kube.upgrade_record import Upgrade
 from kubeboot.steps.artifacts import EnsureBinary
@@ -153,6 +153,15 @@ def test_the_catalog_of_a_machine_names_what_it_had_before() -> None:
     found = upgrade_steps.read_installed(host, "v1.36.5", wanted)
     assert (found.image("etcd").name, found.image("pause").name) == (old, "registry.k8s.io/pause:1.0")
     assert found.binary("kubelet").sha256 == digest(OLD) and found.kubernetes_version == "v1.36.5"
+
+
+def test_an_image_that_an_earlier_upgrade_has_left_is_no_way_back() -> None:
+    host, wanted = machine(), FakeSource().catalog()
+    same, left = wanted.image("etcd").name, "registry.k8s.io/etcd:0.1"
+    host.image_table = {left: Image(left, "sha256:1"), same: Image(same, "sha256:2", pinned=True)}
+    assert upgrade_steps.read_installed(host, "v1.35.12", wanted).image("etcd").name == same
+    host.container_table["etcd"] = Container("etcd", left, pid=7)
+    assert upgrade_steps.read_installed(host, "v1.35.12", wanted).image("etcd").name == left
 
 
 # Nodes.

@@ -110,8 +110,13 @@ def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str
     Taken from what is stored; else read from the first control plane, for its own architecture.
     """
     cluster = require_cluster(run)
-    stored = upgrade_steps.read_catalogs(cluster.api) or fleet_record.read_record(cluster.api).catalogs
-    found = {arch: catalog for arch, catalog in stored.items() if catalog.kubernetes_version == source}
+    stored = (fleet_record.read_record(cluster.api).catalogs, upgrade_steps.read_catalogs(cluster.api))
+    found = {
+        arch: each
+        for by_arch in stored
+        for arch, each in by_arch.items()
+        if each.kubernetes_version == source
+    }
     lead = cluster.lead
     for catalog in new:
         if catalog.arch not in found and catalog.arch == lead.facts.arch:
