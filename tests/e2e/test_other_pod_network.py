@@ -72,10 +72,14 @@ def test_pods_reach_each_other_by_that_network(lab: Lab, cp: Machine) -> None:
     pods: Any = get(cp, "pods", "-l", "app=web")["items"]
     assert {pod["spec"]["nodeName"] for pod in pods} == set(RANGES)
     for pod in pods:
-        for address in ("web.default.svc.cluster.local", *(each["status"]["podIP"] for each in pods)):
-            assert "It works" in kubectl(
-                cp, "exec", pod["metadata"]["name"], "--", *FETCH, f"http://{address}"
-            )
+        fetch = ("kubectl", "--kubeconfig", ADMIN, "exec", pod["metadata"]["name"], "--", *FETCH)
+        for each in pods:
+            assert "It works" in cp.run(*fetch, f"http://{each['status']['podIP']}").out
+        # kube-proxy writes the rules for a pod up to a second after that is Ready
+        by_name = (*fetch, "http://web.default.svc.cluster.local")
+        eventually(
+            "the Service's answer", 30, lambda ask=by_name: "It works" in cp.run(*ask, check=False).out
+        )
 
 
 def test_services_are_in_iptables_and_nothing_is_flannel_s(lab: Lab, cp: Machine) -> None:
