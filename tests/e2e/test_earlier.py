@@ -3,30 +3,20 @@
 from __future__ import annotations
 
 import json
-import shutil
-import subprocess
-from pathlib import Path
 from typing import Any
 
 import pytest
-from lablib import cache
+from lablib import lock
 
-from tests.e2e.harness import TOP, Lab, Machine, difference, snapshot
+from tests.e2e import earlier
+from tests.e2e.earlier import HEAD, PATIENT
+from tests.e2e.harness import Lab, Machine, difference, snapshot
 from tests.e2e.test_cluster import ADMIN, eventually
 from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 
-COMMIT = "c72e09ad"
-"""The oldest kubeboot whose clusters must go on working."""
-FILE, CONFIG = "/root/kubeboot.pyz", "/root/cluster.yaml"
 MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
-PATIENT = ("--timeout-scale", "3")
-HEAD = """
-apiVersion: kubeboot.io/v1alpha1
-kind: Cluster
-artifacts: {bundle: /var/lib/kubeboot-lab/bundle.tar}
-"""
 OWN = f"""{HEAD}
 clusterName: prod
 networking: {{podSubnet: 10.50.0.0/16, serviceSubnet: 10.97.0.0/16}}
@@ -37,30 +27,12 @@ node: {{labels: {{disk: ssd}}}}
 TAINTED = f"{HEAD}\nnode: {{taints: [{{key: gpu, value: 'yes', effect: NoSchedule}}]}}\n"
 
 
-def earlier() -> Path:
-    """Its kubeboot.pyz, which is built once for all checkouts."""
-
-    def build(into: Path) -> None:
-        packed = subprocess.run(("git", "archive", COMMIT), cwd=TOP, capture_output=True, check=False)
-        assert packed.returncode == 0, f"commit {COMMIT} is not in this clone: git fetch --unshallow"
-        tree = into / "tree"
-        tree.mkdir()
-        subprocess.run(("tar", "-x", "-C", str(tree)), input=packed.stdout, check=True)
-        subprocess.run((str(tree / ".ci/package"),), check=True, stdout=subprocess.DEVNULL)
-        (tree / "dist/kubeboot.pyz").rename(into / "kubeboot.pyz")
-        shutil.rmtree(tree)
-
-    return cache.cached("earlier", COMMIT, build) / "kubeboot.pyz"
-
-
 @pytest.fixture(scope="module")
 def lab(lab: Lab) -> Lab:
     """Machines that have the earlier kubeboot, and two of them settings of their own."""
-    file = earlier().read_bytes()
+    earlier.share_bundle(lab, lock.load())
     for name, config in (("cp-1", OWN), ("worker-1", TAINTED)):
-        lab[name].run("sh", "-c", f"cat > {FILE}", stdin=file)
-        lab[name].run("sh", "-c", f"cat > {CONFIG}", stdin=config.encode())
-        lab[name].run("python3", FILE, "version")  # it unpacks itself
+        earlier.install(lab[name], earlier.OLDEST, config)
     return lab
 
 
@@ -73,9 +45,7 @@ def before(lab: Lab) -> dict[str, dict[str, str]]:
 def was(lab: Lab, before: dict[str, dict[str, str]]) -> dict[str, Any]:
     """What the cluster is, as it was made."""
     cp = lab["cp-1"]
-    cp.run("python3", FILE, "init", "--config", CONFIG, *PATIENT)
-    command = cp.run("python3", FILE, "token", "create", "--print-join-command").out.split()
-    lab["worker-1"].run("python3", FILE, *command[command.index("join") :], "--config", CONFIG, *PATIENT)
+    earlier.make_cluster(cp, lab["worker-1"])
     kubectl(cp, "create", "configmap", "kept", "--from-literal=a=b")
     found = settings(cp)
     assert found["ranges"] == ["--cluster-cidr=10.50.0.0/16", "--service-cluster-ip-range=10.97.0.0/16"]

@@ -1,0 +1,98 @@
+"""Snapshots and an addon that earlier kubeboots made, in the hands of today's: the tests run in order."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import pytest
+from lablib import lock
+
+from tests.e2e import earlier
+from tests.e2e.earlier import PATIENT
+from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.test_cluster import join_command
+from tests.e2e.test_etcd import configmaps
+from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.test_own_addon import ENABLE, PRESENT, give_files
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
+
+SNAPSHOT = "/root/earlier.db"
+GREETING = "/api/v1/namespaces/hello/services/hello:80/proxy/index.json"
+
+
+@pytest.fixture(scope="module")
+def lab(lab: Lab) -> Lab:
+    earlier.share_bundle(lab, lock.load())
+    return lab
+
+
+@pytest.fixture(scope="module", params=[earlier.WITH_ADDONS, earlier.OLDEST])
+def commit(
+    request: pytest.FixtureRequest, lab: Lab, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[str]:
+    """The one that made a cluster with data, an addon if it has any, and snapshots of all that."""
+    cp = lab["cp-1"]
+    for machine in lab.machines:
+        earlier.install(machine, request.param, earlier.HEAD)
+    earlier.make_cluster(cp, lab["worker-1"])
+    kubectl(cp, "create", "configmap", "kept")
+    kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
+    if request.param == earlier.WITH_ADDONS:
+        give_files(cp, tmp_path_factory.mktemp("addon"), PRESENT)
+        cp.run(*earlier.KUBEBOOT, *ENABLE[1:], "--set", "greeting=welcome")
+        cp.run("rm", "-r", "/root/addons")
+        cp.run(*earlier.KUBEBOOT, "etcd", "snapshot", "save")
+    cp.run(*earlier.KUBEBOOT, "etcd", "snapshot", "save", SNAPSHOT)
+    yield request.param
+    for machine in reversed(lab.machines):
+        machine.run("kubeboot", "reset", "--yes", *PATIENT)
+    cp.run("rm", SNAPSHOT)
+
+
+def restore(cp: Machine, snapshot: str) -> None:
+    """What was deleted since the snapshot is back, and what was made since is gone."""
+    kubectl(cp, "delete", "configmap/kept", "secret/db")
+    kubectl(cp, "create", "configmap", "later")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", snapshot, "--yes", *PATIENT)
+    assert {"configmap/kept", "configmap/later"} & set(configmaps(cp)) == {"configmap/kept"}
+    assert kubectl(cp, "get", "secret", "db", "-o", "jsonpath={.data.password}") == "MQ=="
+
+
+def run_again(lab: Lab) -> None:
+    """Today's `init` and `join` leave nothing for doctor."""
+    cp = lab["cp-1"]
+    cp.run("kubeboot", "init", *PATIENT)
+    lab["worker-1"].run(*join_command(cp), *PATIENT)
+    cp.run("kubeboot", "init", *PATIENT)  # the API server verifies kubelets once all have a certificate
+    eventually("a whole cluster", 120, lambda: not any(map(ill, lab.machines)))
+
+
+def greeting(cp: Machine) -> str:
+    done = cp.run(
+        "kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "get", "--raw", GREETING, check=False
+    )
+    return str(json.loads(done.out)["greeting"]) if done.code == 0 else ""
+
+
+def test_a_snapshot_is_restored_on_the_machine_as_it_was_made(cp: Machine, commit: str) -> None:
+    restore(cp, "latest" if commit == earlier.WITH_ADDONS else SNAPSHOT)
+
+
+def test_it_is_restored_after_today_s_kubeboot_has_changed_the_cluster(lab: Lab, commit: str) -> None:
+    run_again(lab)
+    restore(lab["cp-1"], SNAPSHOT)
+    run_again(lab)
+
+
+def test_the_addon_is_understood_changed_and_removed(cp: Machine, commit: str) -> None:
+    listed = [line.split()[:2] for line in cp.run("kubeboot", "addon", "list").out.splitlines()]
+    enabled = [name for name, state in listed if state == "enabled"]
+    assert enabled == (["hello"] if commit == earlier.WITH_ADDONS else [])
+    for name in enabled:
+        eventually("the option of its first day", 120, lambda: greeting(cp) == "welcome")
+        cp.run("kubeboot", "addon", "enable", name, "--set", "greeting=again")
+        eventually("the new option", 120, lambda: greeting(cp) == "again")
+        cp.run("kubeboot", "addon", "disable", name)
+        assert f"namespace/{name}" not in kubectl(cp, "get", "namespaces", "-o", "name").split()
