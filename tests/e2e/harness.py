@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -124,6 +125,14 @@ def ill(machine: Machine) -> list[str]:
     return [
         line for line in found if "[ERROR" in line or "[WARNING DropIn" in line if "[ERROR Disk" not in line
     ]
+
+
+def await_health(*machines: Machine, seconds: float = 120) -> None:
+    """Until doctor has nothing to mend on any of them; the failure says what it still finds."""
+    end = time.monotonic() + seconds
+    while found := [f"{machine.name}: {line}" for machine in machines for line in ill(machine)]:
+        assert time.monotonic() < end, "\n".join((f"after {seconds:.0f} s doctor says", *found))
+        time.sleep(0.5)
 
 
 def restarts(container: Mapping[str, Any]) -> int:

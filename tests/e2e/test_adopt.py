@@ -15,7 +15,7 @@ import yaml
 from tests.bench import machines
 from tests.e2e import adoption, kubeadm_cluster
 from tests.e2e.adoption import edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_ha import ADMIN, eventually, kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, OLD, versions
@@ -207,5 +207,5 @@ def test_the_next_minor_brings_kubeboot_s_containerd(lab: Lab, cp: Machine, host
     assert lab["worker-1"].run("cat", kubeadm_cluster.CONTAINERD).out == before
     require_kept(lab)
     kubeboot(lab, "plan")
-    eventually("a whole cluster", 120, lambda: ill(cp) == [])
+    await_health(cp)
     assert "has ended with" in kubeboot(lab, "adopt", "--undo", code=4).err

@@ -18,7 +18,7 @@ import pytest
 
 from tests.e2e import adoption, kubeadm_cluster, kubernetes_specs
 from tests.e2e.adoption import Event, edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, ill, members, repeatedly
+from tests.e2e.harness import Lab, Machine, await_health, ill, members, repeatedly
 from tests.e2e.test_ha import ADMIN, NAMES, eventually, kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import OLD, using
@@ -247,7 +247,7 @@ def test_doctor_names_a_kubelet_that_went_with_its_package(lab: Lab, hosts: Path
     assert any("kubelet" in line for line in ill(worker)), ill(worker)
     kubeboot(lab, "up", inventory=hosts)
     assert worker.run("systemctl", "is-enabled", "kubelet").out == "enabled\n"
-    eventually("a whole machine", 120, lambda: ill(worker) == [])
+    await_health(worker)
 
 
 def test_a_snapshot_is_restored(lab: Lab, cp: Machine, hosts: Path) -> None:

@@ -14,7 +14,7 @@ from kubeboot import render
 from tests.bench import machines
 from tests.e2e import adoption, kubeadm_cluster
 from tests.e2e.adoption import Event, without_failed_requests
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_ha import eventually, kubectl
 from tests.e2e.test_interrupted import power
 from tests.e2e.test_other_pod_network import BRIDGE, PLUGINS
@@ -241,4 +241,4 @@ def test_its_network_stays_through_a_reboot_and_an_upgrade(lab: Lab, cp: Machine
     assert worker.run("find", "/etc", "/opt/cni", "/run", "/sys/class/net", "-iname", "*flannel*").out == ""
     url = f"http://{worker.address}:{adoption.WEB_PORT}"
     eventually("the Service", 120, lambda: "It works" in cp.run("curl", "-sm2", url, check=False).out)
-    eventually("a whole cluster", 120, lambda: ill(cp) == ill(worker) == [])
+    await_health(cp, worker)

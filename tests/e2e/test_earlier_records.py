@@ -10,7 +10,7 @@ from lablib import lock
 
 from tests.e2e import earlier
 from tests.e2e.earlier import PATIENT
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_cluster import join_command
 from tests.e2e.test_etcd import configmaps
 from tests.e2e.test_ha import eventually, kubectl
@@ -66,7 +66,7 @@ def run_again(lab: Lab) -> None:
     cp.run("kubeboot", "init", *PATIENT)
     lab["worker-1"].run(*join_command(cp), *PATIENT)
     cp.run("kubeboot", "init", *PATIENT)  # the API server verifies kubelets once all have a certificate
-    eventually("a whole cluster", 120, lambda: not any(map(ill, lab.machines)))
+    await_health(*lab.machines)
 
 
 def greeting(cp: Machine) -> str:

@@ -6,8 +6,7 @@ import pytest
 from lablib import lock
 
 from tests.e2e import earlier
-from tests.e2e.harness import Lab, ill
-from tests.e2e.test_cluster import eventually
+from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_earlier import kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, OLD, images, versions
@@ -27,6 +26,6 @@ def test_it_gets_the_next_minor(lab: Lab) -> None:
     kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW} and OLD not in images(lab)
     assert kubectl(cp, "get", "configmap", "kept", "-o", "jsonpath={.data.a}") == "b"
-    eventually("a whole cluster", 120, lambda: ill(cp) == [])
+    await_health(cp)
     kubeboot(lab, "up")
     kubeboot(lab, "plan")

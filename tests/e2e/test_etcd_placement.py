@@ -12,7 +12,7 @@ import pytest
 from kubeboot import render
 from kubeboot.pki import profiles
 from tests.e2e import bare
-from tests.e2e.harness import Lab, Machine, difference, ill, members, snapshot
+from tests.e2e.harness import Lab, Machine, await_health, difference, members, snapshot
 from tests.e2e.test_etcd import scaled, status
 from tests.e2e.test_ha import eventually
 
@@ -250,7 +250,7 @@ def test_an_etcd_that_is_not_kubeboots(lab: Lab) -> None:
     _put(cp, {"c.key": client.key})
     cp.run(*argv, stdin=document)
     assert kubectl(cp, "get", "--raw", "/readyz") == "ok"
-    eventually("doctor finds nothing", 60, lambda: not ill(cp))
+    await_health(cp, seconds=60)
     cp.run("kubeboot", "reset", "--yes")
     assert cp.run("stat", "-c", "%a", f"{FOREIGN}/c.key").out.strip() == "600"
 

@@ -11,7 +11,7 @@ from kubeboot.config.security import SYSTEM_NAMESPACES
 from kubeboot.kube.api import Object
 from kubeboot.steps import waits
 from tests.e2e import image_archive
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_addons import USES, free_addresses
 from tests.e2e.test_cluster import join_command
 from tests.e2e.test_ha import eventually, kubectl
@@ -58,7 +58,7 @@ def test_all_pods_start_again(lab: Lab, tmp_path: Path) -> None:
     for namespace, names in replaced.items():
         kubectl(cp, "-n", namespace, "delete", "pod", *names, "--wait=false")
     eventually("pods that run", 300, lambda: all(map(waits.is_ready, pods(cp))))
-    eventually("addons that answer", 120, lambda: ill(cp) == [])
+    await_health(cp)
 
 
 def collect(machine: Machine) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_addon_ports import query
 from tests.e2e.test_cluster import ADMIN, join_command, kubectl
 from tests.e2e.test_dual_stack import IPV6, WEB, answers
@@ -42,4 +42,4 @@ def test_a_snapshot_brings_it_back(lab: Lab, cp: Machine) -> None:
     cp.run("kubeboot", "etcd", "snapshot", "restore", SNAPSHOT, "--yes")
     eventually("it is back", 60, lambda: "configmap/kept" in kubectl(cp, "get", "configmaps", "-o", "name"))
     for machine in lab.machines:
-        eventually(f"a whole {machine.name}", 180, lambda machine=machine: ill(machine) == [])
+        await_health(machine, seconds=180)

@@ -11,7 +11,7 @@ import pytest
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.pki import build, pem, profiles
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health, ill
 from tests.e2e.test_cluster import eventually, join_command, kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
@@ -78,7 +78,7 @@ def test_logs_and_exec_are_verified(lab: Lab, cp: Machine) -> None:
     cp.run("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "apply", "-f", "-", stdin=PODS.encode())
     kubectl(cp, "rollout", "status", "--timeout", "120s", "daemonset/everywhere")
     assert reached(cp) == {"cp-1", "worker-1"}
-    eventually("all pods of a machine that has just joined", 60, lambda: ill(cp) == [])
+    await_health(cp, seconds=60)
 
 
 def test_a_certificate_is_renewed_while_the_kubelet_works(lab: Lab, cp: Machine) -> None:

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, ill
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_moved import ADMIN, Site
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
@@ -31,4 +30,4 @@ def test_init_and_join_correct_it_and_another_control_plane_joins(lab: Lab, tmp_
     assert set(site.members()) == {"cp-1", "cp-2"}
     site.run("cp-1", *ADMIN, "wait", "--for=condition=Ready", "--timeout=60s", "node", "--all")
     for name in ("cp-2", "worker-1"):
-        eventually(f"a whole {name}", 120, lambda name=name: ill(lab[name]) == [])
+        await_health(lab[name])

@@ -14,7 +14,7 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.api import NoApi
 from kubeboot.pki import build, inspect, pem
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_cluster import ADMIN, join_command, kubectl
 from tests.e2e.test_ha import eventually
 from tests.e2e.test_power_loss import answers
@@ -76,4 +76,4 @@ def test_it_comes_back_by_itself_and_a_worker_joins_again(lab: Lab) -> None:
     worker.run(*join_command(cp))
     eventually("both are Ready", 120, lambda: ready(cp) == {"cp-1", "worker-1"})
     for machine in lab.machines:
-        eventually(f"a whole {machine.name}", 120, lambda machine=machine: ill(machine) == [])
+        await_health(machine)

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e import kubeadm_cluster
-from tests.e2e.harness import Lab, Machine, ill, members
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, Machine, await_health, members
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import images, versions
 from tests.e2e.test_upgrade_minors import ETCD, OLDEST, PLANES, VERSIONS, watching_etcd
@@ -32,7 +32,7 @@ def require_whole(lab: Lab, version: str) -> None:
     """All machines have this version, and need nothing."""
     assert versions(lab) == {machine.name: version for machine in lab.machines}
     assert members(lab["cp-1"]) == dict.fromkeys(PLANES, True)
-    eventually("a whole cluster", 120, lambda: not any(map(ill, lab.machines)))
+    await_health(*lab.machines)
     kubeboot(lab, "plan")
 
 
@@ -56,7 +56,7 @@ def test_its_certificates_are_renewed(cp: Machine) -> None:
     before = {cp.run("cat", path).out for path in files}
     cp.run("kubeboot", "certs", "renew")
     assert before.isdisjoint(cp.run("cat", path).out for path in files)
-    eventually("a whole cluster", 120, lambda: ill(cp) == [])
+    await_health(cp)
 
 
 def test_a_snapshot_is_restored_and_the_other_machines_join_again(lab: Lab, cp: Machine) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.harness import Lab, ill
+from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_cluster import FETCH
 from tests.e2e.test_ha import eventually
 from tests.e2e.test_rotate_ca import PKI, in_use, killed_at, rotate, starts
@@ -70,5 +70,5 @@ def test_etcds_authority_changes_and_returns_without_a_failed_request(lab: Lab) 
 
 def require_whole(lab: Lab) -> None:
     """The cluster needs nothing. A scheduler ends when no API server answers, and starts again."""
-    eventually("a whole cluster", 180, lambda: ill(lab["cp-1"]) == [])
+    await_health(lab["cp-1"], seconds=180)
     kubeboot(lab, "plan")

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, ill
+from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_ha import eventually
 from tests.e2e.test_interrupted import power
 from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, make_old_cluster, versions
@@ -38,4 +38,4 @@ def test_it_takes_no_pods_until_it_is_upgraded(lab: Lab, tmp_path: Path) -> None
         assert "sudo kubeboot upgrade node" in cp.run("kubeboot", command, check=False).out
     worker.run("kubeboot", "upgrade", "node")
     assert set(versions(lab).values()) == {NEW} and "unschedulable" not in worker_node(lab)["spec"]
-    eventually("a whole cluster", 120, lambda: ill(cp) == [])
+    await_health(cp)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_ha import eventually
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, images, make_old_cluster, versions
@@ -44,4 +44,4 @@ def test_etcd_stays_the_rest_returns_and_the_next_run_finishes(lab: Lab, tmp_pat
     kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW} and OLD not in images(lab)
     assert cp.run(*KUBECTL, "get", "configmap", "kept", "-o", "jsonpath={.data.a}").out == "b"
-    eventually("a whole cluster", 120, lambda: ill(cp) == [])
+    await_health(cp)

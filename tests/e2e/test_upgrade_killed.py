@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 from lablib import cache, machine_state
 
-from tests.e2e.harness import TOP, Lab, ill
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import TOP, Lab, await_health
 from tests.e2e.test_interrupted import power
 from tests.e2e.test_up import INVENTORY, kubeboot
 from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, images, make_old_cluster, versions
@@ -81,7 +80,7 @@ def require_whole(lab: Lab, version: str, other: str) -> None:
     assert set(versions(lab).values()) == {version} and other not in images(lab)
     kept = (*KUBECTL, "get", "configmap", "kept", "-o", "jsonpath={.data.a}")
     assert lab["cp-1"].run(*kept).out == "b"
-    eventually("a whole cluster", 120, lambda: ill(lab["cp-1"]) == [])
+    await_health(lab["cp-1"])
     if version == NEW:
         kubeboot(lab, "plan")
 

@@ -15,7 +15,7 @@ import pytest
 from lablib import build, build_layers, lock
 
 from tests.e2e import image_archive, kubeadm_cluster
-from tests.e2e.harness import Lab, Machine, ill, repeatedly
+from tests.e2e.harness import Lab, Machine, await_health, repeatedly
 from tests.e2e.test_ha import eventually, kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, images, in_use, versions
@@ -148,5 +148,5 @@ def test_the_same_command_leads_to_the_newest_minor(lab: Lab) -> None:
     with watching_etcd(lab, *ETCD[2:]), losing_nothing(lab):
         kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW} and images(lab) >= {NEW, "3.7.3-0"}
-    eventually("a whole cluster", 120, lambda: ill(lab["cp-1"]) == [])
+    await_health(lab["cp-1"])
     kubeboot(lab, "plan")

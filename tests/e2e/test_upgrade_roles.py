@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, ill
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, make_old_cluster, versions
 
@@ -39,4 +38,4 @@ def test_every_machine_has_the_version(
     assert set(versions(lab).values()) == {version} and etcd_version(lab).startswith(etcd)
     assert cp.run(*KUBECTL, "get", "configmap", "kept", "-o", "jsonpath={.data.a}").out == "b"
     for machine in lab.machines:
-        eventually(f"a whole {machine.name}", 120, lambda machine=machine: ill(machine) == [])
+        await_health(machine)
