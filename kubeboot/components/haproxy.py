@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Sequence
 
 from kubeboot import render
@@ -40,6 +41,7 @@ _TIMES = {"connect": 500, "look": 1000, "inter": 1000, "fastinter": 250, "downin
 """haproxy's timeouts and intervals in milliseconds: to connect, for a check's response, between checks.
 
 With a check every second, of which three must fail, a hung API server is out of use within 4 s."""
+_CHECK_TIMEOUT = re.compile(rb"^    timeout check (\d{1,9})(ms|s)$", re.MULTILINE)
 _ONLY_SERVER = "    default-server fall 10 inter 5s\n"
 """Before a server line without others: a slow API server is better than none."""
 
@@ -49,9 +51,13 @@ def health_port(spec: ClusterSpec) -> int:
     return spec.load_balancer.port + 1
 
 
-def config(spec: ClusterSpec, node: NodeSettings) -> str:
-    """haproxy.base.cfg of this machine. A control plane prefers its own API server while that is ready."""
+def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) -> str:
+    """haproxy.base.cfg of this machine. A control plane prefers its own API server while that is ready.
+
+    The longer times of an earlier --timeout-scale stay, as the `current` file has them.
+    """
     local = node.role == "control_plane"
+    scale = round(max(1.0, node.timeout_scale, _read_scale(current or b"")), 3)
     return render.template(
         "haproxy/haproxy.cfg.j2",
         maxconn=MAX_CONNECTIONS,
@@ -59,13 +65,16 @@ def config(spec: ClusterSpec, node: NodeSettings) -> str:
         local=local,
         ca_file=CA,
         # a slow machine needs more time: otherwise all its servers would seem to be down
-        times={
-            name: _format_time(milliseconds * max(1.0, node.timeout_scale))
-            for name, milliseconds in _TIMES.items()
-        },
+        times={name: _format_time(milliseconds * scale) for name, milliseconds in _TIMES.items()},
         virtual=endpoint.runs_keepalived(spec, node.role),
         health=addresses.join(loopback(node.address), health_port(spec)),
     )
+
+
+def _read_scale(config: bytes) -> float:
+    """The --timeout-scale with which a configuration was written."""
+    found = _CHECK_TIMEOUT.search(config)
+    return int(found[1]) * (1000 if found[2] == b"s" else 1) / _TIMES["look"] if found else 1.0
 
 
 def _format_time(milliseconds: float) -> str:
@@ -196,15 +205,16 @@ def steps(
     """The configuration, the static pod and the updater; none on machines without haproxy."""
     if not endpoint.runs_haproxy(spec, node.role):
         return ()
-    base = config(spec, node).encode()
     return (
-        files.EnsureFile(
+        EnsureBaseConfig(
             id="load-balancer/config",
             title="Write haproxy's configuration",
             on=node.name,
             requires=frozenset({"trees/"}),
             path=BASE_CONFIG,
-            data=base,
+            data=config(spec, node).encode(),
+            spec=spec,
+            node=node,
         ),
         EnsureServers(
             id="load-balancer/servers",
@@ -213,19 +223,62 @@ def steps(
             requires=frozenset({"load-balancer/config"}),
             after=frozenset({"load-balancer/backends", "load-balancer/backends-service"}),  # it starts them
             path=CONFIG,
-            base=base,
+            spec=spec,
             node=node,
             backends=tuple(backends),
         ),
-        EnsureStaticPod(
+        EnsurePod(
             id=MANIFEST,
             title="Write haproxy's static pod",
             on=node.name,
             requires=frozenset({"load-balancer/servers", "pki/"}),
             pod=pod(spec, node, catalog.image("haproxy").name),
+            spec=spec,
+            node=node,
         ),
         *updater_steps(spec, node),
     )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureBaseConfig(files.EnsureFile):
+    """haproxy.base.cfg, with the longer times that it has."""
+
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    node: NodeSettings
+
+    def check(self, view: View, values: Values) -> Check:
+        return files.EnsureFile.check(self._with_times(view), view, values)
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.EnsureFile.undo(self._with_times(view), view)
+
+    def apply(self, target: Target, values: Values) -> None:
+        files.EnsureFile.apply(self._with_times(target.view), target, values)
+
+    def _with_times(self, view: View) -> files.EnsureFile:
+        return dataclasses.replace(self, data=config(self.spec, self.node, _read_base(view.host)).encode())
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsurePod(EnsureStaticPod):
+    """haproxy's manifest, with the digest of that base configuration."""
+
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    node: NodeSettings
+
+    def pod_on(self, host: HostView) -> StaticPod:
+        base = config(self.spec, self.node, _read_base(host))
+        return dataclasses.replace(self.pod, annotations=_annotations(base))
+
+
+def _annotations(base: str) -> tuple[tuple[str, str], ...]:
+    return (("kubeboot.io/config", files.digest(base)[:32]),)
+
+
+def _read_base(host: HostView) -> bytes | None:
+    stat = host.stat(BASE_CONFIG)
+    return host.read(BASE_CONFIG) if stat and stat.kind == "file" else None
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -233,13 +286,13 @@ class EnsureServers(Step):
     """haproxy.cfg with its base and servers. haproxy reloads it without closing connections."""
 
     path: str
-    base: bytes = dataclasses.field(repr=False)
+    spec: ClusterSpec = dataclasses.field(repr=False)
     node: NodeSettings
     backends: tuple[Backend, ...]
 
     def check(self, view: View, values: Values) -> Check:
         current = view.host.read(self.path)
-        wanted = self._wanted(current)
+        wanted = self._wanted(view.host, current)
         if current == wanted:
             stat = view.host.stat(self.path)
             mode_drift = files.describe_mode_drift(stat, 0o644, "root:root") if stat else None
@@ -253,7 +306,7 @@ class EnsureServers(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         """Remove the record of the loaded configuration first, so that haproxy reloads in any case."""
-        wanted = self._wanted(target.host.read(self.path))
+        wanted = self._wanted(target.host, target.host.read(self.path))
         if target.host.stat(LOADED):
             target.host.remove(LOADED)
         target.host.write(self.path, wanted)
@@ -262,8 +315,9 @@ class EnsureServers(Step):
                 target.host.daemon_reload()
             target.host.start(SERVICE)
 
-    def _wanted(self, current: bytes | None) -> bytes:
-        return self.base + render_servers(self.node, self.backends, parse_servers(current or b"")).encode()
+    def _wanted(self, host: HostView, current: bytes | None) -> bytes:
+        servers = render_servers(self.node, self.backends, parse_servers(current or b""))
+        return (config(self.spec, self.node, _read_base(host)) + servers).encode()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -309,7 +363,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         ),
         requests=(("cpu", "25m"), ("memory", "32Mi")),
         inputs=(CA,),
-        annotations=(("kubeboot.io/config", files.digest(config(spec, node))[:32]),),
+        annotations=_annotations(config(spec, node)),
         probe_host=loopback(node.address),
         probe_scheme="HTTP",
         tier="control-plane" if node.role == "control_plane" else "node",

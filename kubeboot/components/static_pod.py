@@ -228,8 +228,12 @@ class EnsureStaticPod(Step):
         current = host.read(self.pod.path)
         return current == self._manifest(host, current)
 
+    def pod_on(self, host: HostView) -> StaticPod:
+        """The pod for this machine, as it is now."""
+        return self.pod
+
     def _manifest(self, host: HostView, current: bytes | None) -> bytes:
-        pod = self.pod.enduring(
+        pod = self.pod_on(host).enduring(
             max(math.ceil(STARTUP * self.timeout_scale), _startup_seconds(current or b""))
         )
         present = tuple(v.path for v in pod.volumes if v.optional and host.stat(v.path))

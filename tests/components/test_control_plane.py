@@ -320,6 +320,19 @@ def test_haproxys_pod_follows_its_config_and_not_what_somebody_wrote_there() -> 
     assert "load-balancer/config" in all_steps()["load-balancer/servers"].requires
 
 
+def test_haproxy_stays_as_a_patient_run_has_left_it() -> None:
+    host, slow = machine(), dataclasses.replace(NODE, timeout_scale=3)
+    patient = haproxy.steps(SPEC, slow, BACKENDS, CATALOG)[:3]
+    for step in patient:
+        contract.converges(step, host)
+    assert b"timeout check 3s" in host.files[haproxy.CONFIG].data
+    assert [all_steps()[step.id].check(view(host), Values()) for step in patient] == [Ok()] * 3
+    del host.files[haproxy.BASE_CONFIG]
+    for step in patient:
+        all_steps()[step.id].apply(Target(host, NoApi()), Values())
+    assert b"timeout check 1s" in host.files[haproxy.CONFIG].data
+
+
 def test_servers_that_the_timer_has_not_found_yet_are_its_affair() -> None:
     backends = [("cp-1", "192.0.2.11", 6443), ("cp-2", "192.0.2.12", 6443), ("cp-3", "192.0.2.13", 6443)]
     there = ("192.0.2.13:6443",)

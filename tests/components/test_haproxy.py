@@ -44,6 +44,14 @@ def test_a_slow_machine_gives_its_servers_more_time() -> None:
     assert config(dataclasses.replace(NODE, timeout_scale=0.5)) == config(NODE)
 
 
+@pytest.mark.parametrize("scale", [3, 2.5, 4 / 3])
+def test_the_longer_times_stay_without_the_flag_and_grow_with_it(scale: float) -> None:
+    slow = haproxy.config(SPEC, dataclasses.replace(NODE, timeout_scale=scale))
+    assert haproxy.config(SPEC, NODE, slow.encode()) == slow != haproxy.config(SPEC, NODE)
+    slower = dataclasses.replace(NODE, timeout_scale=10)
+    assert haproxy.config(SPEC, slower, slow.encode()) == haproxy.config(SPEC, slower)
+
+
 def test_a_worker_uses_all_of_them() -> None:
     made = config(WORKER)
     assert [line.split()[-1] for line in lines(made, "server")] == [f"10.0.0.1{n}:6443" for n in (1, 2, 3)]
