@@ -22,7 +22,7 @@ from kubeboot.kube.http import Endpoint
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME
-from kubeboot.steps import files, pod_logs
+from kubeboot.steps import files, pod_logs, restarts, waits
 from kubeboot.steps import units as unit_steps
 
 Backend = tuple[str, str, int]
@@ -196,6 +196,7 @@ def _timer(node: NodeSettings, before: tuple[Step, ...], units: frozenset[StepRe
 
 
 MANIFEST = "load-balancer/manifest"
+READY = "load-balancer/ready"
 LOADED = f"{STATE}/loaded"
 
 
@@ -238,6 +239,19 @@ def steps(
         ),
         *updater_steps(spec, node),
     )
+
+
+def ready_steps(spec: ClusterSpec, node: NodeSettings, api_ready: StepRef) -> tuple[Step, ...]:
+    """The wait on a control plane: administrators reach the API through haproxy, which a change restarts."""
+    ready = waits.Await(
+        id=READY,
+        title="Wait for haproxy",
+        on=node.name,
+        requires=frozenset({MANIFEST, api_ready}),
+        condition=restarts.StaticPodReady(node.name, "haproxy"),
+        cost=2.0,
+    )
+    return (ready,) if endpoint.runs_haproxy(spec, node.role) else ()
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

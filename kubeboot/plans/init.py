@@ -33,7 +33,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.plans import every_machine, step_order
-from kubeboot.steps import restarts, waits
 
 _BEFORE_NODE_READY = frozenset({control_plane.SCHEDULER, "control-plane/kube-controller-manager"})
 _FLANNEL = "@cluster:network/daemonset-kube-flannel-ds"
@@ -122,16 +121,7 @@ def _load_balancer(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> I
             yield dataclasses.replace(step, requires=step.requires | {control_plane.READY})
         else:
             yield step
-    if endpoint.runs_haproxy(spec, node.role):
-        # administrators reach the API through haproxy, which restarts when its configuration changes
-        yield waits.Await(
-            id="load-balancer/ready",
-            title="Wait for haproxy",
-            on=node.name,
-            requires=frozenset({haproxy.MANIFEST, control_plane.READY}),
-            condition=restarts.StaticPodReady(node.name, "haproxy"),
-            cost=2.0,
-        )
+    yield from haproxy.ready_steps(spec, node, control_plane.READY)
     yield from keepalived.steps(spec, node, catalog)
 
 

@@ -113,6 +113,7 @@ def plan_control_plane(
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane.READY}),
         *_after_images(load_balancer),
+        *haproxy.ready_steps(spec, node, control_plane.READY),
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
         *haproxy_kubeadm_nodes.server_steps(spec, node),

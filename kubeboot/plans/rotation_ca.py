@@ -79,7 +79,7 @@ def plan_accept(
     )
     wanted = {control_plane.API_SERVER, *_MANIFESTS}
     if not use.accepted:
-        wanted |= {haproxy.MANIFEST, "load-balancer/ready"}
+        wanted |= {haproxy.MANIFEST, haproxy.READY}
     pods = plan.only(lambda step: step.id in wanted)
     requires = frozenset({INSTALL, *(leaf.id for leaf in leaves)})
     steps = (*_signing_alone(pods.steps, alone=bool(use.accepted)),)

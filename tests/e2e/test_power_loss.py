@@ -222,16 +222,23 @@ def errors(machine: Machine, *more: str) -> list[str]:
 
 
 def errs_about_missing(lab: Lab, cluster: Cluster, missing: str) -> list[str]:
-    """How doctor elsewhere is wrong about a machine without power: it names that one, and no other."""
+    """How doctor elsewhere is wrong about a machine without power: it names that one, and no other.
+
+    The work goes on meanwhile, and a pod that it replaces is not ready for a while.
+    """
     there = next(lab[name] for name in cluster.control_planes if name != missing)
     end = time.monotonic() + PATIENCE
-    found = errors(there)
-    while not any(said.startswith(f"NodeReady-{missing}:") for said in found):
-        if time.monotonic() > end:
-            return [f"{missing} is off, and doctor on {there.name} does not say so: {found}"]
+    while True:
         found = errors(there)
-    others = [said for said in found if missing not in said and lab[missing].address not in said]
-    return [f"only {missing} is off, and doctor on {there.name} says {said}" for said in others]
+        if not any(said.startswith(f"NodeReady-{missing}:") for said in found):
+            wrong = [f"{missing} is off, and doctor on {there.name} does not say so: {found}"]
+        else:
+            others = [said for said in found if missing not in said and lab[missing].address not in said]
+            wrong = [f"only {missing} is off, and doctor on {there.name} says {said}" for said in others]
+            if not all(said.startswith("Pod-") for said in others):
+                return wrong
+        if not wrong or time.monotonic() > end:
+            return wrong
 
 
 def conceals(lab: Lab, cluster: Cluster) -> list[str]:
