@@ -144,5 +144,11 @@ def test_kubelets_find_somebody_who_approves_their_certificates() -> None:
     assert "approver/service" in ids(stages("control_plane")["control plane"])
 
 
+def test_a_stage_that_may_restart_haproxy_ends_when_that_is_back() -> None:
+    """admin.conf leads through it: kubectl must work as soon as the command has ended."""
+    for name, stage in stages("control_plane").items():
+        assert ("load-balancer/manifest" in ids(stage)) is ("load-balancer/ready" in ids(stage)), name
+
+
 def ids(plan: Plan) -> set[str]:
     return {step.id for step in plan.steps}
