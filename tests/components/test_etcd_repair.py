@@ -12,7 +12,7 @@ import pytest
 
 from kubeboot import errors, render
 from kubeboot.components import cluster_description, shared_certs
-from kubeboot.components.etcd import local_member, repair, stacked_etcd
+from kubeboot.components.etcd import data, local_member, repair, stacked_etcd
 from kubeboot.components.etcd.local_member import FORCE_FLAG, NOTE_FILE, PODS, REPAIR_DIR, LocalMember, Note
 from kubeboot.components.rotation_steps import Use
 from kubeboot.config.node import NodeSettings
@@ -389,6 +389,18 @@ def test_the_manifests_of_a_machine_that_has_moved_get_its_current_address() -> 
     assert parked == MANIFEST.replace(b"192.0.2.11", b"192.0.2.61") + b"# 192.0.2.110\n"
     found = local_member.find_member(host)
     assert found is not None and found == found.at("192.0.2.61")
+
+
+def test_a_manifest_that_waits_for_etcds_next_start_is_the_one_that_comes_back() -> None:
+    """As on a machine of an earlier kubeboot, after today's `init`."""
+    host, new = FakeHost("cp-1"), MANIFEST + b"# with the marker\n"
+    host.write(local_member.manifest_path("etcd"), MANIFEST)
+    waiting = data.waiting_manifest(host)
+    host.write(waiting, new)
+    repair.StopStaticPods(id="restore/stopped", title="", on="cp-1").apply(Target(host, NoApi()), Values())
+    start = repair.StartStaticPods(id="restore/etcd", title="", on="cp-1", names=("etcd",))
+    start.apply(Target(host, NoApi()), Values())
+    assert (host.read(local_member.manifest_path("etcd")), host.stat(waiting)) == (new, None)
 
 
 def test_pods_that_the_kubelet_keeps_are_ended_while_it_is_stopped(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -41,6 +41,14 @@ _RESTORE = (
 )
 
 
+def waiting_manifest(host: HostView) -> str:
+    """The path of a manifest that the script puts into place before etcd's next start.
+
+    It is named after the one that it replaces.
+    """
+    return f"{DIRECTORY}/{host.sha256(local_member.manifest_path(local_member.ETCD))}.yaml"
+
+
 @dataclasses.dataclass(frozen=True)
 class MissingData:
     """etcd's data is not in its directory. `marker` is the file that should be beside it.

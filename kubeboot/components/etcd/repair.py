@@ -13,6 +13,7 @@ from collections.abc import Callable, Container, Sequence
 
 from kubeboot import errors
 from kubeboot.components import leave
+from kubeboot.components.etcd.data import waiting_manifest
 from kubeboot.components.etcd.local_member import (
     ETCD,
     FORCE_FLAG,
@@ -92,13 +93,17 @@ class StopStaticPods(Step):
         return tuple(undo for path in manifests for undo in files.undo_path(view, path))
 
     def apply(self, target: Target, values: Values) -> None:
-        """A manifest that was moved aside is the original; one in its place may be from an earlier step."""
-        running = _running(target.host, PODS)
+        """A manifest that was moved aside is the original; one in its place may be from an earlier step.
+
+        One that waits for etcd's next start takes its place now: it would do so in the middle of the repair.
+        """
+        running, waiting = _running(target.host, PODS), waiting_manifest(target.host)
         for name in PODS:
-            data = target.host.read(manifest_path(name))
+            data = (name == ETCD and target.host.read(waiting)) or target.host.read(manifest_path(name))
             if data is not None and target.host.stat(parked_path(name)) is None:
                 target.host.write(parked_path(name), self._with_current_address(data), _MODE)
             target.host.remove(manifest_path(name))
+        target.host.remove(waiting)
         _require_end(target, running, self.pause)
 
     def _with_current_address(self, manifest: bytes) -> bytes:

@@ -67,7 +67,7 @@ class EnsureEtcd(EnsureStaticPod):
     def check(self, view: View, values: Values) -> Check:
         if not self._lacks_marker(view.host):
             return super().check(view, values)
-        path = self._waiting(view.host)
+        path = data.waiting_manifest(view.host)
         is_there = view.host.read(path) == self._manifest(view.host, view.host.read(self.pod.path))
         return (
             Ok()
@@ -76,11 +76,11 @@ class EnsureEtcd(EnsureStaticPod):
         )
 
     def undo(self, view: View) -> Sequence[Undo]:
-        path = self._waiting(view.host) if self._lacks_marker(view.host) else self.pod.path
+        path = data.waiting_manifest(view.host) if self._lacks_marker(view.host) else self.pod.path
         return (*files.undo_path(view, path), *files.undo_tree(view, self.data_dir))
 
     def apply(self, target: Target, values: Values) -> None:
-        path = self._waiting(target.host)
+        path = data.waiting_manifest(target.host)
         if self._lacks_marker(target.host):
             manifest = self._manifest(target.host, target.host.read(self.pod.path))
             target.host.write(path, manifest, 0o600)
@@ -99,10 +99,6 @@ class EnsureEtcd(EnsureStaticPod):
         return current is not None and current == dataclasses.replace(self, pod=earlier)._manifest(
             host, current
         )
-
-    def _waiting(self, host: HostView) -> str:
-        """The path of the new manifest until then; it names the one that it replaces."""
-        return f"{data.DIRECTORY}/{host.sha256(self.pod.path)}.yaml"
 
 
 def manifest_refs(spec: ClusterSpec) -> frozenset[StepRef]:
