@@ -47,11 +47,14 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
 
 
 def begin_return(run: FleetRun) -> NextUpgrade:
-    """The way back; ConfigInvalid if there was no upgrade from which the cluster can return."""
+    """The way back; ConfigInvalid if there was no upgrade from which the cluster can return.
+
+    One that has ended is repeated: its output may have been lost, and a machine may have been off.
+    """
     cluster = require_cluster(run)
     current = cluster.facts.upgrade
     running = cluster.facts.spec.kubernetes_version
-    if current is None or (current.finished and (current.aborted or running != current.target)):
+    if current is None or (current.finished and running != current.destination):
         raise errors.ConfigInvalid(
             f"there is no upgrade to abort: this cluster has {running}, and did not come to it by"
             " `kubeboot upgrade apply`",

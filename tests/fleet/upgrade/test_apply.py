@@ -134,9 +134,12 @@ def test_etcds_data_are_saved_before_the_first_member_changes(
     assert [notice.host for notice in notices] == ["cp-1"] * saves
 
 
-def test_the_way_back_begins_with_etcds_data_and_ends_with_the_api_servers(fleet: World) -> None:
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_the_way_back_begins_with_etcds_data_and_ends_with_the_api_servers(
+    fleet: World, has_ended: bool
+) -> None:
     asked = options(fleet)
-    record = Upgrade("v1.36.5", "v1.37.1")
+    record = Upgrade("v1.36.5", "v1.37.1", aborted=has_ended, finished=has_ended)
     seen = fleet.answering
 
     def upgraded(states: Any, *_: object) -> Any:
