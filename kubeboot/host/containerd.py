@@ -109,14 +109,13 @@ def remove_container(id: str) -> Command:
 def restore_snapshot(snapshot: str, to: str, tool: EtcdRestore) -> Command:
     """Run etcdutl from etcd's own image, without a network.
 
-    Revisions continue far above the old ones, which count as compacted: clients that watch start again with a
-    list, and no revision goes backwards.
+    The revisions that it skips count as compacted: who watches from one of them lists again.
     """
     folder, _, name = to.rpartition("/")
     etcdutl = ("etcdutl", "snapshot", "restore", "/snapshot.db", "--data-dir", f"/data/{name}",
              "--name", tool.member, "--initial-cluster", f"{tool.member}={tool.peer_url}",
              "--initial-advertise-peer-urls", tool.peer_url, "--initial-cluster-token", tool.token,
-             "--bump-revision", "1000000000", "--mark-compacted")  # fmt: skip
+             "--bump-revision", str(tool.revision_bump), "--mark-compacted")  # fmt: skip
     mounts = ("--mount", _mount(snapshot, "/snapshot.db", "ro"), "--mount", _mount(folder, "/data", "rw"))
     return Command(
         (*_CTR, "run", "--rm", *mounts, tool.image, ETCDUTL, *etcdutl), deadline=1800.0, repeatable=False

@@ -203,12 +203,16 @@ class FileSystemSpace:
 
 @dataclasses.dataclass(frozen=True)
 class EtcdRestore:
-    """The image that contains etcdutl, and the only member of the cluster that it creates."""
+    """The image that contains etcdutl, and the only member of the cluster that it creates.
+
+    `revision_bump`: how far above the snapshot's last revision the cluster continues.
+    """
 
     image: str
     member: str
     peer_url: str
     token: str
+    revision_bump: int
 
 
 # What one round trip reads: all that a plan may depend on besides the spec.

@@ -116,6 +116,7 @@ def plan_restore(
     token: str,
     *,
     has_leader: bool,
+    revision_bump: int = repair.UNSEEN_REVISIONS,
     nodes: Mapping[str, bytes | None] = MappingProxyType({}),
     control_plane: RestoredControlPlane | None = None,
 ) -> Plan:
@@ -124,7 +125,7 @@ def plan_restore(
     `has_leader`: etcd has a leader, so the other members can be removed. `nodes`: those that the snapshot
     lacks (`components.etcd.nodes`).
     """
-    tool = EtcdRestore(member.image, member.name, member.peer_url, token)
+    tool = EtcdRestore(member.image, member.name, member.peer_url, token, revision_bump)
     etcd_step, *control_plane_steps = _start(host, member, note, "restore/data-marker")
     encryption, kept_nodes = _encryption(host, control_plane), _kept_nodes(host, nodes, etcd_step.id)
     before = frozenset(step.id for step in (*encryption, *kept_nodes))

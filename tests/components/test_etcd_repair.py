@@ -403,6 +403,20 @@ def test_a_manifest_that_waits_for_etcds_next_start_is_the_one_that_comes_back()
     assert (host.read(local_member.manifest_path("etcd")), host.stat(waiting)) == (new, None)
 
 
+NOW = 1_800_000_000.0
+
+
+@pytest.mark.parametrize(
+    ("clock", "has_data"),
+    [(NOW + 60, True), (NOW + 60, False), (NOW - 86_400, True), (0.0, True)],
+    ids=["a minute later", "on a new machine", "a day behind", "in 1970"],
+)
+def test_a_second_restore_continues_above_all_revisions_since_the_first(clock: float, has_data: bool) -> None:
+    saved = 700
+    seen = saved + repair.revision_bump(saved, 900, NOW) + 50_000
+    assert saved + repair.revision_bump(saved, seen if has_data else 300, clock) > seen
+
+
 def test_pods_that_the_kubelet_keeps_are_ended_while_it_is_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     """Since its start it has reached no API server."""
     monkeypatch.setattr(repair, "PATIENCE", 0.0)

@@ -59,13 +59,13 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
     "remove container": (containerd.remove_container("a"), "ctr -n k8s.io containers rm a"),
     "restore snapshot": (
         containerd.restore_snapshot(
-            "/b/a,b.db", "/data/new", EtcdRestore("etcd:1", "cp-1", "https://a:1", "t")
+            "/b/a,b.db", "/data/new", EtcdRestore("etcd:1", "cp-1", "https://a:1", "t", 7000)
         ),
         "ctr -n k8s.io run --rm --mount 'type=bind,\"src=/b/a,b.db\",dst=/snapshot.db,options=rbind:ro' "
         "--mount 'type=bind,\"src=/data\",dst=/data,options=rbind:rw' etcd:1 kubeboot-etcdutl "
         "etcdutl snapshot restore /snapshot.db --data-dir /data/new --name cp-1 "
         "--initial-cluster cp-1=https://a:1 --initial-advertise-peer-urls https://a:1 "
-        "--initial-cluster-token t --bump-revision 1000000000 --mark-compacted",
+        "--initial-cluster-token t --bump-revision 7000 --mark-compacted",
     ),
     "start container": (
         containerd.start_container(

@@ -114,6 +114,16 @@ def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, pre
         return StoredCluster()
 
 
+def last_revision(member: LocalMember, unfinished: Note | None) -> int:
+    """The last revision in this machine's data, also if an `unfinished` restore has moved them; or 0."""
+    databases = (member.database, *((f"{unfinished.kept}/snap/db",) if unfinished else ()))
+    revisions = [0]
+    for database in databases:
+        with contextlib.suppress(OSError, ValueError):
+            revisions.append(etcd_snapshot.read(database).revision)
+    return max(revisions)
+
+
 def other_members(host: HostView, own_member: LocalMember, members: Iterable[Member]) -> dict[str, str]:
     """Names of the other etcd machines and control planes, by address. One without a name has its address."""
     known = tuple(members)

@@ -6,6 +6,7 @@ cluster's authorities, and the data of that new cluster are given up.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable
 
 from kubeboot import errors
@@ -15,7 +16,7 @@ from kubeboot.actions.etcd import snapshot as etcd_snapshot
 from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions
 from kubeboot.actions.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.components import foreign_cluster
-from kubeboot.components.etcd import local_member, nodes
+from kubeboot.components.etcd import local_member, nodes, repair
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.rotation_steps import ENCRYPTION, Use, current_pair
 from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
@@ -64,9 +65,10 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     if unfinished is None and not has_leader:
         require_silent_members(host, others)
     record = unfinished or local.new_repair_note(host, RESTORE, path, member)
+    bump = repair.revision_bump(snapshot.revision, local.last_revision(member, unfinished), time.time())
     plan = etcd_plans.plan_restore(
         host.name, member, record, f"kubeboot-{snapshot.sha256[:16]}", has_leader=has_leader,
-        nodes=nodes.kept_nodes(current, stored),
+        revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
         control_plane=_control_plane(host, member, stored, current, (*others, *former), scale),
     )  # fmt: skip
     access = ClusterAccess(api, etcd)

@@ -275,6 +275,22 @@ class BackUpData(Step):
         target.host.rename(partial, self.kept)
 
 
+UNSEEN_REVISIONS = 10**9
+"""More than a cluster writes after a snapshot."""
+
+
+def revision_bump(saved: int, last: int, now: float) -> int:
+    """By how much a restore raises the revision `saved` of its snapshot: above all that a client has seen.
+
+    A kubelet that has seen a higher one waits for it, and learns of no pod until then. A fixed bump is not
+    enough for a second restore, and the data of the first may be gone. So the cluster continues at the time
+    `now` in microseconds, which grows faster than any revision; if the clock is behind, above the `last`
+    revision on this machine.
+    """
+    known, by_clock = max(saved, last), int(now * 1_000_000)
+    return (by_clock if by_clock > known else known + UNSEEN_REVISIONS) - saved
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreData(Step):
     """A data directory from a snapshot; the old data moves aside. Revisions only increase."""
