@@ -71,6 +71,12 @@ def read(path: str) -> DatabaseInfo:
         return DatabaseInfo(_revision(database), tuple(_members(database)), size - size % _BLOCK_SIZE)
 
 
+def read_revision(path: str) -> int:
+    """A database's last revision. The file may be in use."""
+    with _open(path) as database:
+        return _revision(database)
+
+
 def read_cluster_version(file: BinaryIO, path: str) -> str:
     """The version, like `3.7.0`, that all members of a database's etcd agreed on: none older may run on it.
 

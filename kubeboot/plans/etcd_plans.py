@@ -116,7 +116,7 @@ def plan_restore(
     token: str,
     *,
     has_leader: bool,
-    revision_bump: int = repair.UNSEEN_REVISIONS,
+    revision_bump: int,
     nodes: Mapping[str, bytes | None] = MappingProxyType({}),
     control_plane: RestoredControlPlane | None = None,
 ) -> Plan:

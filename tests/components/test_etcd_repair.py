@@ -52,6 +52,7 @@ MANIFEST = POD.render("").encode()
 OLD, SNAPSHOT = b"the old data", b"a snapshot"
 RECOVER = Note("recover", "", f"{DATA}/before-recover", True)
 RESTORE = Note("restore", "/backup/etcd.db", f"{DATA}/before-restore", True)
+plan_restore = functools.partial(etcd_plans.plan_restore, revision_bump=1000)
 
 
 class Repaired(FakeEtcd):
@@ -150,7 +151,7 @@ def mine(pods: tuple[str, ...] = PODS) -> LocalMember:
 @functools.cache
 def plan(verb: str, pods: tuple[str, ...] = PODS, *, led: bool = True) -> Plan:
     if verb == "restore":
-        return etcd_plans.plan_restore("cp-1", mine(pods), RESTORE, "token", has_leader=led)
+        return plan_restore("cp-1", mine(pods), RESTORE, "token", has_leader=led)
     gone = ("192.0.2.12", "192.0.2.13")
     return etcd_plans.plan_recovery("cp-1", mine(pods), RECOVER, gone, tls.authority().certificate)
 
@@ -284,7 +285,7 @@ def test_a_snapshot_that_went_away_is_named() -> None:
 
 def test_where_there_was_no_data_a_snapshot_still_becomes_some() -> None:
     note = dataclasses.replace(RESTORE, had_data=False)
-    scene = Scene(etcd_plans.plan_restore("cp-1", mine(), note, "token", has_leader=False))
+    scene = Scene(plan_restore("cp-1", mine(), note, "token", has_leader=False))
     scene.host.remove_tree(f"{DATA}/member")
     scene.run()
     assert (scene.host.read(DB) or b"").endswith(SNAPSHOT)
@@ -324,7 +325,7 @@ def new_machine() -> Scene:
     )
     worker = f"{MINIONS}worker-1"
     scene = Scene(
-        etcd_plans.plan_restore(
+        plan_restore(
             "cp-1", mine(), RESTORE, "token", has_leader=True, nodes={worker: b"w"}, control_plane=restored
         ),
         quorum=True,
@@ -357,7 +358,7 @@ def test_an_endpoint_that_is_a_name_stays() -> None:
     restored = etcd_plans.RestoredControlPlane(
         None, named, NodeSettings("cp-1", "192.0.2.11", "control_plane"), b"", frozenset({"192.0.2.99"})
     )
-    plan = etcd_plans.plan_restore("cp-1", mine(), RESTORE, "token", has_leader=True, control_plane=restored)
+    plan = plan_restore("cp-1", mine(), RESTORE, "token", has_leader=True, control_plane=restored)
     (config,) = (step for step in plan.steps if step.id == "restore/configmap-kubeboot-config")
     assert "api.example.org:6443" in str(vars(config)["obj"])
 
@@ -366,7 +367,7 @@ def test_the_key_of_the_snapshots_secrets_is_there_before_the_api_server_starts(
     now, before = (shared_certs.new_encryption_config(name) for name in ("key-7", "key1"))
     keys = Use(KeyPair(b"", now), (KeyPair(b"", before),))
     scene = Scene(
-        etcd_plans.plan_restore(
+        plan_restore(
             "cp-1", mine(), RESTORE, "t", has_leader=True, control_plane=etcd_plans.RestoredControlPlane(keys)
         ),
         quorum=True,

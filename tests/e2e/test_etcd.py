@@ -144,6 +144,19 @@ def test_one_of_three_goes_on_alone(lab: Lab, cp: Machine) -> None:
     assert "node remove cp-2" in done.err and "before-recover-" in done.err
     running = cp.run("sh", "-c", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '").out
     assert "--data-dir=/var/lib/etcd" in running and "--force-new-cluster" not in running
+
+
+def test_a_restore_after_the_recovery_raises_the_revision(cp: Machine) -> None:
+    """What docs/backup.md advises for a member that had fallen behind."""
+    began = time.time()
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/var/tmp/recovered.db")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", "/var/tmp/recovered.db", "--yes")
+    listed = json.loads(kubectl(cp, "get", "--raw", "/api/v1/namespaces"))
+    assert int(listed["metadata"]["resourceVersion"]) > began * 1_000_000
+    assert "configmap/survives" in configmaps(cp)
+
+
+def test_new_control_planes_replace_the_lost_ones(lab: Lab, cp: Machine) -> None:
     for name in ("cp-2", "cp-3"):
         cp.run("kubeboot", "node", "remove", name, "--force")
     together(lab, ("cp-4", "cp-5"), *joining(cp))

@@ -102,7 +102,7 @@ def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, pre
 
     `unfinished`: a restore that may have moved the data. `prefix`: how the keys of all objects begin.
     """
-    database = f"{unfinished.kept}/snap/db" if unfinished else ""
+    database = unfinished.kept_database if unfinished else ""
     if not Path(database).is_file():
         database = member.database
         with contextlib.suppress(errors.KubebootError):
@@ -116,11 +116,11 @@ def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, pre
 
 def last_revision(member: LocalMember, unfinished: Note | None) -> int:
     """The last revision in this machine's data, also if an `unfinished` restore has moved them; or 0."""
-    databases = (member.database, *((f"{unfinished.kept}/snap/db",) if unfinished else ()))
+    databases = (member.database, unfinished.kept_database) if unfinished else (member.database,)
     revisions = [0]
     for database in databases:
         with contextlib.suppress(OSError, ValueError):
-            revisions.append(etcd_snapshot.read(database).revision)
+            revisions.append(etcd_snapshot.read_revision(database))
     return max(revisions)
 
 

@@ -63,6 +63,11 @@ class Note:
     kept: str
     had_data: bool
 
+    @property
+    def kept_database(self) -> str:
+        """The file with all keys and values among the old data."""
+        return f"{self.kept}/snap/db"
+
     def encode(self) -> bytes:
         """The content of the file."""
         return json.dumps(dataclasses.asdict(self)).encode() + b"\n"

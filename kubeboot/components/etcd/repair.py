@@ -275,7 +275,7 @@ class BackUpData(Step):
         target.host.rename(partial, self.kept)
 
 
-UNSEEN_REVISIONS = 10**9
+_UNSEEN_REVISIONS = 10**9
 """More than a cluster writes after a snapshot."""
 
 
@@ -288,7 +288,7 @@ def revision_bump(saved: int, last: int, now: float) -> int:
     revision on this machine.
     """
     known, by_clock = max(saved, last), int(now * 1_000_000)
-    return (by_clock if by_clock > known else known + UNSEEN_REVISIONS) - saved
+    return (by_clock if by_clock > known else known + _UNSEEN_REVISIONS) - saved
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
