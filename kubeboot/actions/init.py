@@ -36,9 +36,10 @@ from kubeboot.kube.api import Api
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.kube.ipv6_record import Ipv6Addition
 from kubeboot.pki import addresses, sealed, tokens
+from kubeboot.plans import first_start, node_settings
 from kubeboot.plans import init as init_plan
-from kubeboot.plans import node_settings
 from kubeboot.preflight.model import PreflightContext
+from kubeboot.steps import restarts
 
 ADMIN_KUBECONFIGS = ("/etc/kubernetes/super-admin.conf", ADMIN_CONF)
 """The first one is authorised before the API server has its RBAC roles."""
@@ -64,6 +65,8 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     access = _connect_member(host, facts, api, scale)
     if access is not None:
         plan = init_plan.with_member(plan, node)
+    elif facts.uid == 0 and host.stat(restarts.API_SERVER) is None:
+        plan = first_start.reorder(plan)
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
         return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(merged.spec, node.address))

@@ -119,7 +119,7 @@ ADDONS = (
         values=network_policies.values,
         is_used=network_policies.is_used,
         waits=False,
-        after=("dns/answers",),
+        after=(coredns.ANSWERS,),
         workload=network_policies.EnsureEnforcer,
         unused=network_policies.removal_steps,
     ),

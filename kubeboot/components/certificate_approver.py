@@ -13,6 +13,7 @@ from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files, units
 
 SCRIPT = "/usr/local/lib/kubeboot/approve-certificates"
+SERVICE_STEP = "approver/service"
 UNIT = "kubeboot-approver.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 
@@ -53,7 +54,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
             reader=reader,
         ),
         units.EnsureUnit(
-            id="approver/service",
+            id=SERVICE_STEP,
             title="Approve kubelets' certificates",
             on=node.name,
             requires=frozenset({"approver/unit", "approver/script", "kubeconfig/admin", control_plane.READY}),

@@ -370,6 +370,15 @@ class ApiServerReady:
 
 
 @dataclasses.dataclass(frozen=True)
+class ApiServerServes(ApiServerReady):
+    """The API server has made its namespaces, which a new one does two seconds before it is ready."""
+
+    def lacks(self, view: View, values: Values) -> str | None:
+        problem = super().lacks(view, values)
+        return problem if problem and _FIRST_NAMESPACE.unmet_reason(view, values) else None
+
+
+@dataclasses.dataclass(frozen=True)
 class RbacRolesExist(ApiServerReady):
     """The API server has begun to create its RBAC roles.
 
@@ -383,6 +392,7 @@ class RbacRolesExist(ApiServerReady):
         return _FIRST_ROLE.unmet_reason(view, values)
 
 
+_FIRST_NAMESPACE = waits.ObjectExists("v1", "Namespace", "kube-system")
 _FIRST_ROLE = waits.ObjectExists(
     "rbac.authorization.k8s.io/v1", "ClusterRole", "system:kube-controller-manager"
 )

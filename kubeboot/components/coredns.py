@@ -18,6 +18,7 @@ from kubeboot.kube.cluster import without_images
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.steps import waits as step_waits
 
+ANSWERS = "dns/answers"
 _PORT = 53
 _TIMEOUT = 1.0
 
@@ -117,7 +118,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Wait for DNS to answer, which takes kube-proxy and flannel as well."""
     return (
         step_waits.Await(
-            id="dns/answers",
+            id=ANSWERS,
             title="Wait for DNS to answer",
             on=node.name,
             requires=frozenset(

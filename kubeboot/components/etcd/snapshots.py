@@ -168,11 +168,11 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
     if spec.etcd.external is not None:
         return ()
     if not spec.etcd.snapshots.enabled:
-        return (units.EnsureDisabled(id=_TIMER_STEP, title="Stop the timer of etcd's snapshots", on=node.name,
+        return (units.EnsureDisabled(id=TIMER_STEP, title="Stop the timer of etcd's snapshots", on=node.name,
                                      unit=TIMER),)  # fmt: skip
     made = (*_credentials(spec.etcd.snapshots.s3, node), *_files(spec, node))
     start = EnsureTimer(
-        id=_TIMER_STEP,
+        id=TIMER_STEP,
         title="Start the timer of etcd's snapshots",
         on=node.name,
         requires=frozenset({"trees/", *(step.id for step in made if step.id != _CREDENTIALS)}),
@@ -184,7 +184,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
     return (*made, start)
 
 
-_TIMER_STEP = "snapshots/timer"
+TIMER_STEP = "snapshots/timer"
 _CREDENTIALS = "snapshots/credentials"
 
 

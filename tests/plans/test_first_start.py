@@ -1,0 +1,81 @@
+"""A new cluster comes up in another order, and is the same cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot.components import control_plane
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import plan as engine_plan
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import View
+from kubeboot.engine.values import Values
+from kubeboot.plans import first_start, init
+from tests.fakes import commands
+from tests.fakes.api import FakeApi
+from tests.fakes.host import FakeHost
+from tests.fakes.source import FakeSource
+from tests.plans.test_init import NODE, above
+
+
+@pytest.fixture(scope="module")
+def usual() -> Plan:
+    return init.plan(ClusterSpec(), NODE, FakeSource(), ())
+
+
+@pytest.fixture(scope="module")
+def plan(usual: Plan) -> Plan:
+    return first_start.reorder(usual)
+
+
+@pytest.mark.parametrize("step", ["dns/configmap-coredns", "network/clusterrolebinding-flannel"])
+def test_what_is_only_stored_does_not_wait_until_the_api_server_is_ready(plan: Plan, step: str) -> None:
+    assert above(plan, step) & {first_start.SERVING, control_plane.READY} == {first_start.SERVING}
+
+
+@pytest.mark.parametrize("step", ["dns/service-kube-dns", "proxy/daemonset-kube-proxy", "node/registered"])
+def test_everything_else_does(plan: Plan, step: str) -> None:
+    assert control_plane.READY in above(plan, step)
+
+
+def test_the_first_workloads_are_there_when_the_controllers_start(plan: Plan) -> None:
+    for step in ("proxy/daemonset-kube-proxy", "dns/deployment-coredns"):
+        assert "control-plane/kube-controller-manager" not in above(plan, step)
+    assert "network/pod-cidr" in above(plan, "network/daemonset-kube-flannel-ds")
+
+
+def test_their_pods_are_not_waited_for_without_a_controller_manager(plan: Plan) -> None:
+    for wait in ("proxy/ready", "dns/answers"):
+        assert "control-plane/kube-controller-manager" in above(plan, wait)
+
+
+def test_units_that_can_wait_start_after_dns_even_if_it_fails(plan: Plan) -> None:
+    for step in ("approver/service", "snapshots/timer"):
+        assert (NODE.name, "dns/answers") in engine_plan.predecessors(plan)[NODE.name, step]
+        assert "dns/answers" not in above(plan, step)
+
+
+@pytest.mark.parametrize("skipped", ["control-plane/ready", "dns"])
+def test_a_plan_without_the_waits_keeps_its_order(usual: Plan, skipped: str) -> None:
+    part = usual.without([skipped])
+    assert first_start.reorder(part) is part
+
+
+def test_the_usual_plan_finds_nothing_left_to_do() -> None:
+    world = commands.a_machine()
+    assert commands.go(first_start.reorder(commands.init_plan(world)), world).failures == ()
+    assert commands.go(commands.init_plan(world), world).changed == 0
+
+
+class Starting(FakeApi):
+    def readiness_problem(self) -> str | None:
+        return "poststarthook/rbac/bootstrap-roles failed"
+
+
+def test_an_api_server_serves_once_it_has_its_namespaces() -> None:
+    api, serves = Starting(), control_plane.ApiServerServes("cp-1")
+    api.delete("v1", "Namespace", "kube-system")
+    view = View(FakeHost("cp-1"), api)
+    assert serves.unmet_reason(view, Values()) == api.readiness_problem()
+    api.put({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kube-system"}})
+    assert serves.unmet_reason(view, Values()) is None
