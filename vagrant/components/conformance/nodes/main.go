@@ -13,6 +13,7 @@ import (
 
 	coordination "k8s.io/api/coordination/v1"
 	core "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -52,7 +53,12 @@ func join(kubeconfig string, number int) {
 		ObjectMeta: meta.ObjectMeta{Name: name, Labels: map[string]string{core.LabelOSStable: "linux"}},
 		Status:     status(fmt.Sprintf("10.200.%d.%d", number/250, number%250+1)),
 	}
-	retry(name, func() error { _, err := client.CoreV1().Nodes().Create(ctx, node, meta.CreateOptions{}); return err })
+	retry(name, func() error {
+		if _, err := client.CoreV1().Nodes().Create(ctx, node, meta.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
+			return err
+		}
+		return nil
+	})
 	for _, path := range watched {
 		go watch(ctx, client.CoreV1().RESTClient(), path)
 	}
@@ -159,16 +165,21 @@ func renew(ctx context.Context, client *kubernetes.Clientset, name string) {
 		Spec:       coordination.LeaseSpec{HolderIdentity: &name, LeaseDurationSeconds: &seconds, RenewTime: &now},
 	}
 	api := client.CoordinationV1().Leases(leases)
-	retry(name, func() (err error) {
-		lease, err = api.Create(ctx, lease, meta.CreateOptions{})
+	// A request that timed out may have been applied: after an error, go on from the stored Lease.
+	keep := func(written *coordination.Lease, err error) error {
+		if err == nil {
+			lease = written
+		} else if stored, missing := api.Get(ctx, name, meta.GetOptions{}); missing == nil {
+			lease = stored
+			return nil
+		}
 		return err
-	})
+	}
+	retry(name, func() error { return keep(api.Create(ctx, lease, meta.CreateOptions{})) })
 	for time.Sleep(rand.N(renewal)); ; time.Sleep(renewal) {
 		now := meta.NowMicro()
 		lease.Spec.RenewTime = &now
-		if renewed, err := api.Update(ctx, lease, meta.UpdateOptions{}); err == nil {
-			lease = renewed
-		} else {
+		if err := keep(api.Update(ctx, lease, meta.UpdateOptions{})); err != nil {
 			log.Printf("%s: lease: %v", name, err)
 		}
 	}
