@@ -22,7 +22,7 @@ MILESTONES = {
     "control-plane/rights": "the API server writes down its components' rights",
     "control-plane/ready": "the API server is ready",
     "network/pod-cidr": "the controllers work: the node has its range",
-    "proxy/daemonset-kube-proxy": "kube-proxy and flannel are applied",
+    "proxy/daemonset-kube-proxy": "kube-proxy is applied",
     "proxy/ready": "kube-proxy runs",
     "network/first-pods": "pods may start",
     "dns/answers": "DNS answers the machine",
