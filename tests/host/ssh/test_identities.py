@@ -28,14 +28,16 @@ def agent(sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
     path = str(tmp_path / "agent.sock")
-    process = subprocess.Popen(["ssh-agent", "-D", "-a", path], stdout=subprocess.DEVNULL)
-    while not os.path.exists(path):  # noqa: PTH110 - a socket
-        assert process.poll() is None
     environment = {**os.environ, "SSH_AUTH_SOCK": path}
-    subprocess.run(["ssh-add", "-q", sshd.folder / "client_key"], env=environment, check=True)
-    yield path
-    process.kill()
-    process.wait()
+    with subprocess.Popen(["ssh-agent", "-D", "-a", path], stdout=subprocess.PIPE) as process:
+        try:
+            # Its socket exists before it listens; it names the socket after that.
+            assert process.stdout is not None
+            assert path.encode() in process.stdout.readline()
+            subprocess.run(["ssh-add", "-q", sshd.folder / "client_key"], env=environment, check=True)
+            yield path
+        finally:
+            process.kill()
 
 
 @contextlib.contextmanager
