@@ -93,7 +93,8 @@ def add(found: Results, sample: Sample) -> None:
     found.add(sample)
     say(
         f"  {sample.peer}: {sample.seconds:.2f} s (its command {sample.command:.2f} s),"
-        f" {sample.restarts} restarts, load {sample.load}"
+        f" {sample.restarts} restarts, load {sample.load},"
+        f" processor time {sample.processor.busy:.1f} s, stolen {sample.processor.stolen:.1f} s"
     )
 
 

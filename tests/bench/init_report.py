@@ -56,6 +56,9 @@ def lines(found: Results, steps: int) -> Iterator[str]:
         loads = ", ".join(str(s.load) for s in samples)
         middle = shown(found.median(peer))
         yield f"{peer:16} median {middle:>8}  [{times}]  restarts [{restarts}]  load [{loads}]"
+        busy = shown(median([s.processor.busy for s in samples]))
+        stolen = ", ".join(f"{s.processor.stolen:.1f}" for s in samples)
+        yield f"{'':16} median {busy:>8} of processor time  stolen by the hypervisor [{stolen}]"
     yield f"{'second run':16} median {shown(median(found.second)):>8}"
     yield f"{'--help':16} median {shown(median(found.help_cpu)):>8} of processor time"
     for name, value in ratios(found).items():
@@ -124,7 +127,13 @@ def summary(found: Results) -> dict[str, Any]:
 
 
 def _short(sample: Sample) -> Mapping[str, float]:
-    return {"seconds": round(sample.seconds, 2), "load": sample.load, "restarts": sample.restarts}
+    return {
+        "seconds": round(sample.seconds, 2),
+        "load": sample.load,
+        "restarts": sample.restarts,
+        "processor_seconds": sample.processor.busy,
+        "stolen_seconds": sample.processor.stolen,
+    }
 
 
 def median(values: Sequence[float]) -> float | None:

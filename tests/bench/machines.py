@@ -146,6 +146,24 @@ def load() -> float:
     return round(os.getloadavg()[0], 2)
 
 
+@dataclasses.dataclass(frozen=True)
+class ProcessorTime:
+    """Seconds of all cores: in which they worked, and in which a hypervisor gave them to somebody else."""
+
+    busy: float = 0.0
+    stolen: float = 0.0
+
+    def since(self, before: ProcessorTime) -> ProcessorTime:
+        return ProcessorTime(round(self.busy - before.busy, 2), round(self.stolen - before.stolen, 2))
+
+
+def processor_time(stat: Path = Path("/proc/stat")) -> ProcessorTime:
+    """Of this computer, since it booted."""
+    seconds = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in stat.read_text().split()[1:9])
+    user, nice, system, _idle, _iowait, irq, softirq, steal = seconds
+    return ProcessorTime(user + nice + system + irq + softirq, steal)
+
+
 def say(text: str) -> None:
     """How a measurement goes on; what comes of it is for stdout."""
     print(text, file=sys.stderr, flush=True)

@@ -14,7 +14,7 @@ from typing import Any
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
 from tests.bench import machines, observe
-from tests.bench.machines import HERE, Machine
+from tests.bench.machines import HERE, Machine, ProcessorTime
 
 WITHIN = 240.0
 KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf"
@@ -40,7 +40,10 @@ for image in /opt/images/*.tar; do ctr --namespace k8s.io images import "$image"
 
 @dataclasses.dataclass
 class Sample:
-    """One measured run; `seconds` is to the answer, `parts` what else is known of it."""
+    """One measured run; `seconds` is to the answer, `parts` what else is known of it.
+
+    `processor`: of the whole computer, until the answer.
+    """
 
     peer: str
     seconds: float
@@ -48,6 +51,7 @@ class Sample:
     load: float
     restarts: int = 0
     parts: dict[str, Any] = dataclasses.field(default_factory=dict)
+    processor: ProcessorTime = dataclasses.field(default_factory=ProcessorTime)
 
 
 def place_kubeadm(machine: Machine, catalog: Catalog, *, tuned: bool, address: str = "") -> None:
@@ -113,7 +117,7 @@ def _theirs(text: str, mode: str) -> str:
 
 def _sample(peer: str, machine: Machine, act: Callable[[float], dict[str, Any]]) -> Sample:
     """Run `act`, which gets the time of the start, until the pod is answered."""
-    load, began = machines.load(), time.monotonic()
+    load, before, began = machines.load(), machines.processor_time(), time.monotonic()
     watch = observe.Watch(machine, machine, "probe", observe.ASK)
     ended: list[float] = []
     parts: dict[str, Any] = {}
@@ -133,10 +137,11 @@ def _sample(peer: str, machine: Machine, act: Callable[[float], dict[str, Any]])
     finally:
         if errors:
             raise errors[0]
+    used = machines.processor_time().since(before)
     thread.join(WITHIN)
     if errors:
         raise errors[0]
-    return Sample(peer, seen - began, ended[0] - began, load, observe.restarts(machine), parts)
+    return Sample(peer, seen - began, ended[0] - began, load, observe.restarts(machine), parts, used)
 
 
 def kubeboot(machine: Machine) -> Sample:
@@ -188,11 +193,13 @@ def join(peer: str, control_plane: Machine, worker: Machine) -> Sample:
     argv = join_command(peer, control_plane, worker)
     watch = observe.Watch(control_plane, worker, "joined", observe.RUNS)
     time.sleep(1.0)  # until the pod is there and waits
-    began = time.monotonic()
+    before, began = machines.processor_time(), time.monotonic()
     parts = _run(worker, began, *argv[1:]) if peer == "kubeboot" else {"said": worker.run(*argv)[-200:]}
     ended = time.monotonic()
     seen = watch.answered(WITHIN)
-    return Sample(f"{peer}-join", seen - began, ended - began, load, observe.restarts(control_plane), parts)
+    used = machines.processor_time().since(before)
+    restarts = observe.restarts(control_plane)
+    return Sample(f"{peer}-join", seen - began, ended - began, load, restarts, parts, used)
 
 
 def join_command(peer: str, control_plane: Machine, worker: Machine) -> list[str]:

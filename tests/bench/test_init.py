@@ -11,6 +11,7 @@ from lablib import build
 
 from tests.bench import floor, init_main, init_report, peers
 from tests.bench.init_report import Results
+from tests.bench.machines import ProcessorTime
 from tests.bench.peers import Sample
 
 ENDS = {"kubelet/service": 0.5, "control-plane/ready": 4.0, "dns/answers": 8.0}
@@ -18,7 +19,8 @@ ENDS = {"kubelet/service": 0.5, "control-plane/ready": 4.0, "dns/answers": 8.0}
 
 def ours(seconds: float, restarts: int = 0, late: float = 0.0) -> Sample:
     steps = {step: {"at": at + late, "seconds": 0.1, "state": "changed"} for step, at in ENDS.items()}
-    return Sample("kubeboot", seconds, seconds, 1.0, restarts, {"plan": 0.5, "steps": steps})
+    used = ProcessorTime(busy=seconds * 1.5, stolen=late)
+    return Sample("kubeboot", seconds, seconds, 1.0, restarts, {"plan": 0.5, "steps": steps}, used)
 
 
 def results() -> Results:
@@ -47,6 +49,13 @@ def test_the_path_counts_from_the_command_and_stands_beside_the_floor() -> None:
     assert at["a pod is answered"] == 10.0
     shown = "\n".join(init_report.lines(results(), 2))
     assert "5.50   +3.50  the API server is ready  (floor 3.20 s)" in shown
+
+
+def test_processor_time_stands_beside_the_clock() -> None:
+    shown = "\n".join(init_report.lines(results(), 2))
+    assert "15.00 s of processor time  stolen by the hypervisor [0.0, 2.0, 1.0]" in shown
+    slowest = init_report.summary(results())["samples"]["kubeboot"][1]
+    assert (slowest["processor_seconds"], slowest["stolen_seconds"]) == (18.0, 2.0)
 
 
 def test_a_sample_that_failed_is_told() -> None:

@@ -1,4 +1,4 @@
-"""The binaries of the lab that benchmarks run."""
+"""The binaries of the lab that benchmarks run, and the processor time that they report."""
 
 from __future__ import annotations
 
@@ -19,3 +19,10 @@ def test_a_binary_is_of_the_version_that_the_clusters_have_and_not_the_newest_fi
         entry.mkdir()
         (entry / "kubeadm").write_text("earlier" if minor else "current")
     assert machines.executable("kubeadm").read_text() == "current"
+
+
+def test_processor_time_leaves_out_idle_cores_and_tells_stolen_ones(tmp_path: Path) -> None:
+    stat = tmp_path / "stat"
+    stat.write_text("cpu  1000 100 500 90000 700 20 80 300 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n")
+    used = machines.processor_time(stat).since(machines.ProcessorTime(busy=7.0, stolen=1.0))
+    assert used == machines.ProcessorTime(busy=10.0, stolen=2.0)
