@@ -32,6 +32,7 @@ CONFIG = "/etc/kubernetes/haproxy/haproxy.cfg"
 """haproxy's configuration: the base file and the servers."""
 BASE_CONFIG = "/etc/kubernetes/haproxy/haproxy.base.cfg"
 """The configuration without the servers."""
+RUN_DIR = "/run/haproxy"
 MAX_CONNECTIONS = 4000
 CA = f"{PKI}/ca.crt"
 _SERVER_LINE = b"    server "
@@ -373,7 +374,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         volumes=(
             Volume("ca", CA, CA, kind="File"),
             Volume("config", directory, directory, kind="Directory"),
-            Volume("run", "", "/run/haproxy", read_only=False),
+            Volume("run", "", RUN_DIR, read_only=False),
         ),
         requests=(("cpu", "25m"), ("memory", "32Mi")),
         inputs=(CA,),

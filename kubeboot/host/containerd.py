@@ -124,8 +124,11 @@ def restore_snapshot(snapshot: str, to: str, tool: EtcdRestore) -> Command:
 
 def start_container(container: StandaloneContainer) -> Command:
     """The container outlives the command. A control group below `k8s.io` would leave that one behind."""
-    mounts = (word for mount in container.mounts for word in ("--mount", _mount(*mount)))
-    options = ("--detach", "--net-host", "--cgroup", f"/{container.id}")
+    binds = (_mount(*mount) for mount in container.mounts)
+    in_memory = (f"type=tmpfs,src=tmpfs,dst={path},options=mode=1777" for path in container.tmpfs)
+    mounts = (word for mount in (*binds, *in_memory) for word in ("--mount", mount))
+    user = () if container.user is None else ("--user", f"{container.user}:{container.user}")
+    options = ("--detach", "--net-host", "--cgroup", f"/{container.id}", *user)
     log = ("--log-uri", f"file://{container.log}")
     argv = (*_CTR, "run", *options, *log, *mounts, container.image, container.id, *container.command)
     return Command(argv, repeatable=False)

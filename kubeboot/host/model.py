@@ -164,12 +164,17 @@ class Container:
 
 @dataclasses.dataclass(frozen=True)
 class StandaloneContainer:
-    """A container outside of pods, on the host's network. `mounts`: (source, destination, "ro" or "rw")."""
+    """A container outside of pods, on the host's network. `mounts`: (source, destination, "ro" or "rw").
+
+    `user`: the id of its user and group; by default the image's. `tmpfs`: directories in memory.
+    """
 
     id: str
     image: str
     command: tuple[str, ...]
     mounts: tuple[tuple[str, str, str], ...] = ()
+    user: int | None = None
+    tmpfs: tuple[str, ...] = ()
 
     @property
     def log(self) -> str:

@@ -17,6 +17,7 @@ from kubeboot.components import (
     haproxy,
     haproxy_kubeadm_nodes,
     haproxy_machine,
+    haproxy_stand_in,
     keepalived,
     kubeconfigs,
     node_registration,
@@ -66,12 +67,15 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
     """
     catalog, authority = source.catalog(), cluster.authority
     load_balancer, before_kubelet = _load_balancer_steps(spec, node, known_backends(cluster), catalog)
+    stand_in = haproxy_stand_in.steps(spec, node, catalog)
+    before_kubelet |= step_order.ids(stand_in) & {haproxy_stand_in.START}
     steps: tuple[Step, ...] = (
         *every_machine.steps(spec, node, source),
         *certificates.worker_steps(node, authority),
         *certificate.worker_steps(spec, node, authority),
         kubeconfig.worker_step(spec, node, authority),
         *load_balancer,
+        *stand_in,
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, _IMAGES | before_kubelet),
         *node_registration.worker_steps(spec, node),
     )

@@ -155,6 +155,15 @@ def test_workers_join_by_both_ports_and_become_ready(cp: Machine, workers: tuple
     assert ready == {"cp-1": "True", "worker-1": "True", "worker-2": "True"}
 
 
+def test_a_new_worker_s_kubelet_is_never_refused_and_one_haproxy_stays(workers: tuple[Machine, ...]) -> None:
+    for worker in workers:
+        journal = worker.run("journalctl", "--unit", "kubelet", "--output", "cat").out
+        assert "Successfully registered node" in journal
+        assert "8443: connect: connection refused" not in journal
+        assert "kubeboot-haproxy" not in worker.run("ctr", "-n", "k8s.io", "containers", "ls", "-q").out
+        assert len(worker.run("ss", "-Hltn", "sport", "=", ":8443").out.splitlines()) == 1
+
+
 def test_every_pod_of_the_cluster_is_ready_without_a_restart(cp: Machine) -> None:
     def unready() -> list[str]:
         pods = [p for ns in ("kube-system", "kube-flannel") for p in get(cp, "pods", "-n", ns)["items"]]  # type: ignore[attr-defined]

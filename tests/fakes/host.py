@@ -253,7 +253,9 @@ class FakeHost(FakeView):
 
     def _drop(self, id: str) -> None:
         found = self.container_table.pop(id, None)
-        self.process_table.pop(found.pid if found else 0, None)
+        inside = [process.pid for process in self.processes() if process.cgroup.endswith(f"/{id}")]
+        for pid in (*inside, found.pid if found else 0):
+            self.process_table.pop(pid, None)
 
     def unmount(self, point: str) -> None:
         with self._change("unmount", point):

@@ -20,12 +20,12 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot import render
-from kubeboot.components import flannel
+from kubeboot.components import flannel, haproxy
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import Target
-from kubeboot.host.model import Container, Facts, Link, Mount, Nic, Unit
+from kubeboot.host.model import Container, Facts, Link, Mount, Nic, Process, Unit
 from kubeboot.kube import bootstrap_tokens
 from kubeboot.kube.api import Object
 from kubeboot.kube.etcd import Member
@@ -40,6 +40,8 @@ ADDRESS = "192.0.2.11"
 DNS = "10.96.0.10"
 CONTAINERD, KUBELET = "/var/lib/containerd", "/var/lib/kubelet"
 CGROUPS = "/sys/fs/cgroup/kubepods.slice"
+HAPROXY_PIDS = (3000, 3001)
+"""The master in its pod, and the worker."""
 
 
 _TABLES = (
@@ -241,6 +243,10 @@ class World:
             if self.has(name):
                 host.container_table.setdefault(name, Container(name, "x", pod=name, namespace="kube-system"))
                 host.dirs.setdefault(CGROUPS, Dir())
+        if self.has("haproxy"):
+            command = ("haproxy", "-W", "-db", "-f", haproxy.CONFIG)
+            for pid in HAPROXY_PIDS:
+                host.process_table[pid] = Process(pid, "haproxy", "/kubepods/haproxy", command)
         if self._exists("apps/v1", "DaemonSet", "kube-proxy", "kube-system"):
             host.nft = [table for table in host.nft if table != ("ip", "kube-proxy")] + [("ip", "kube-proxy")]
             self._daemon("kube-system", {"k8s-app": "kube-proxy"})

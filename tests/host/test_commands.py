@@ -74,6 +74,12 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
         "ctr -n k8s.io run --detach --net-host --cgroup /a --log-uri file:///var/lib/kubeboot/a.log "
         "--mount 'type=bind,\"src=/b,c\",dst=/d,options=rbind:rw' etcd:1 a etcd --x=y",
     ),
+    "start container without root": (
+        containerd.start_container(StandaloneContainer("a", "lb:1", ("lb",), user=99, tmpfs=("/run/lb",))),
+        "ctr -n k8s.io run --detach --net-host --cgroup /a --user 99:99 "
+        "--log-uri file:///var/lib/kubeboot/a.log "
+        "--mount type=tmpfs,src=tmpfs,dst=/run/lb,options=mode=1777 lb:1 a lb",
+    ),
     "unmount": (commands.unmount("/a b", lazily=False), "umount -- '/a b'"),
     "unmount lazily": (commands.unmount("/a", lazily=True), "umount -l -- /a"),
     "delete link": (commands.delete_link("cni0"), "ip link delete dev cni0"),

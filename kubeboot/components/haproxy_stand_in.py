@@ -1,0 +1,137 @@
+"""A haproxy outside of pods, for the seconds in which a new worker's kubelet starts the real one.
+
+A worker's kubelet reaches the API through a pod that it has to start first. It repeats each refused request
+after a random delay of its own. That costs one to four seconds, and fifteen if it learns of its pods before
+it has read the Services. The stand-in has the pod's configuration and user, so both can listen on one port.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import ClassVar
+
+from kubeboot import errors
+from kubeboot.artifacts.api import Catalog
+from kubeboot.components import haproxy
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer
+from kubeboot.steps import pod_logs, restarts, waits
+
+START = "load-balancer/stand-in"
+POD_LISTENS = "load-balancer/listens"
+STOP = "load-balancer/stand-in-stopped"
+CONTAINER_ID = f"{CONTAINER_PREFIX}haproxy"
+LOG = StandaloneContainer(CONTAINER_ID, "", ()).log
+"""Exists from the container's start until its removal, also where a run was killed in between."""
+LIFETIME = 120
+"""Seconds after which it ends by itself: after a killed run nobody keeps its list of servers current."""
+_CONFIG = "/haproxy.cfg"
+"""Not the pod's path, by which the updater finds the process that it reloads."""
+_CONNECTIONS = 200
+"""A container outside of pods may open 1024 files."""
+
+
+def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
+    """Start it before the kubelet, and stop it when the Node is Ready, or has failed to become so."""
+    if not endpoint.runs_haproxy(spec, node.role):
+        return ()
+    return (
+        StartStandIn(
+            id=START,
+            title="Start a stand-in for haproxy's pod",
+            on=node.name,
+            requires=frozenset({"load-balancer/servers", "pki/", "images/haproxy"}),
+            image=catalog.image("haproxy").name,
+            cost=0.3,
+        ),
+        waits.Await(
+            id=POD_LISTENS,
+            title="Wait for haproxy's pod",
+            on=node.name,
+            requires=frozenset({"node/ready"}),
+            condition=PodListens(node.name),
+        ),
+        StopStandIn(
+            id=STOP,
+            title="Stop the stand-in for haproxy's pod",
+            on=node.name,
+            after=frozenset({START, POD_LISTENS}),
+            triggered_by=frozenset({START}),
+        ),
+    )
+
+
+def container(image: str) -> StandaloneContainer:
+    """The stand-in, from the image of haproxy's pod."""
+    script = f"haproxy -db -n {_CONNECTIONS} -f {_CONFIG} & sleep {LIFETIME}"
+    mounts = ((haproxy.CONFIG, _CONFIG, "ro"), (haproxy.CA, haproxy.CA, "ro"))
+    return StandaloneContainer(
+        CONTAINER_ID, image, ("sh", "-c", script), mounts, user=haproxy.USER, tmpfs=(haproxy.RUN_DIR,)
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StartStandIn(Step):
+    """The stand-in was started, or the kubelet has been.
+
+    A machine joins without it too: its image is missing where the kubelet is left to pull it.
+    """
+
+    image: str
+    converges: ClassVar[bool] = False
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(LOG) or not view.host.unit(restarts.KUBELET_UNIT).never_ran:
+            return Ok()
+        return Drift(f"start {CONTAINER_ID}")
+
+    def apply(self, target: Target, values: Values) -> None:
+        try:
+            target.host.start_container(container(self.image))
+        except CommandFailed:
+            if any(image.name == self.image for image in target.host.images()):
+                raise
+
+
+@dataclasses.dataclass(frozen=True)
+class PodListens:
+    """Where a stand-in runs, haproxy's pod listens too: its master starts a worker when it has the ports."""
+
+    node: str
+    deadline: float = 120.0
+    sentence: str = "haproxy's pod to listen"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        if view.host.stat(LOG) is None or not _expects_pod(view.host):
+            return None
+        in_pod = [p for p in view.host.processes() if p.name == "haproxy" and haproxy.CONFIG in p.cmdline]
+        return None if len(in_pod) > 1 else "it is starting"
+
+    def give_up(self, view: View) -> errors.KubebootError | None:
+        return restarts.pod_crash_error(view.host, self.node, "haproxy")
+
+    def explain(self, view: View) -> str:
+        return pod_logs.last_log_lines(view.host, self.node, ("haproxy",))
+
+
+def _expects_pod(host: HostView) -> bool:
+    """Not after --skip-phases has left out its manifest or the kubelet."""
+    has_manifest = host.stat(f"{restarts.MANIFEST_DIR}/haproxy.yaml") is not None
+    return has_manifest and not host.unit(restarts.KUBELET_UNIT).never_ran
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StopStandIn(Step):
+    """The stand-in does not exist, not even one of a killed run. Its clients connect again, to the pod."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok() if view.host.stat(LOG) is None else Drift(f"stop {CONTAINER_ID}", "remove")
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.remove_container(CONTAINER_ID)
+        target.host.remove(LOG)

@@ -1,0 +1,84 @@
+"""A new worker's kubelet finds a haproxy before it has started its own, and only that one stays."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot.components import haproxy, haproxy_stand_in
+from kubeboot.components.haproxy_stand_in import CONTAINER_ID, LOG, POD_LISTENS, START, STOP
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec, LoadBalancer
+from kubeboot.engine.values import Values
+from kubeboot.host.api import CommandFailed
+from tests.fakes import commands
+from tests.fakes.commands import JOIN, SOURCE, go
+from tests.fakes.world import HAPROXY_PIDS, World
+from tests.plans.test_init import above
+
+pytestmark = pytest.mark.sim
+
+
+def container_changes(world: World) -> list[str]:
+    return [change.op for change in world.host.changes if change.subject == CONTAINER_ID]
+
+
+def is_gone(world: World) -> bool:
+    return CONTAINER_ID not in world.host.container_table and world.host.stat(LOG) is None
+
+
+def test_it_runs_from_before_the_kubelet_until_the_node_is_ready() -> None:
+    assert START in above(JOIN.steps, "kubelet/service")
+    assert "node/ready" in above(JOIN.steps, POD_LISTENS)
+    assert POD_LISTENS in next(step.after for step in JOIN.steps.steps if step.id == STOP)
+    world = JOIN.clean[0]
+    assert container_changes(world) == ["start_container", "remove_container"]
+    assert is_gone(world)
+
+
+def test_a_kubelet_that_has_run_gets_none() -> None:
+    world = commands.after(JOIN)()
+    world.host.stop("kubelet.service")
+    assert go(JOIN.steps, world).failures == ()
+    assert container_changes(world) == []
+
+
+def test_a_machine_without_haproxy_has_none() -> None:
+    spec = ClusterSpec(control_plane_endpoint="192.0.2.1:6443", load_balancer=LoadBalancer(mode="external"))
+    node = NodeSettings("worker-1", "192.0.2.21", "worker")
+    assert haproxy_stand_in.steps(spec, node, SOURCE.catalog()) == ()
+
+
+def test_it_is_stopped_when_the_kubelet_does_not_start() -> None:
+    world = JOIN.make()
+    world.host.fail_at("/etc/kubernetes/manifests/haproxy.yaml")
+    assert [failure.step for failure in go(JOIN.steps, world).failures] == [haproxy.MANIFEST]
+    assert "start_container" in container_changes(world)
+    assert is_gone(world)
+
+
+@pytest.mark.parametrize("skipped", [("kubelet", "node"), (haproxy.MANIFEST,)])
+def test_nobody_waits_for_a_pod_that_was_skipped(skipped: tuple[str, ...]) -> None:
+    world = JOIN.make()
+    assert go(JOIN.steps.without(skipped), world).failures == ()
+    assert is_gone(world)
+
+
+def test_a_machine_that_pulls_its_images_later_joins_without_it() -> None:
+    world = JOIN.make()
+    world.host.fail_at(CONTAINER_ID, CommandFailed("image not found"))
+    assert go(JOIN.steps.without(("images",)), world).failures == ()
+
+
+def test_any_other_failure_to_start_it_is_reported() -> None:
+    world = JOIN.make()
+    world.host.fail_at(CONTAINER_ID)
+    assert [failure.step for failure in go(JOIN.steps, world).failures] == [START]
+
+
+def test_the_pod_listens_when_its_master_has_a_worker() -> None:
+    world = commands.after(JOIN)()
+    view, listens = world.target(world.host.name).view, haproxy_stand_in.PodListens(world.host.name)
+    world.host.start_container(haproxy_stand_in.container("haproxy:1"))
+    assert listens.unmet_reason(view, Values()) is None
+    del world.host.process_table[HAPROXY_PIDS[1]]
+    assert listens.unmet_reason(view, Values()) == "it is starting"
