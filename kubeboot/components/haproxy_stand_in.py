@@ -1,6 +1,6 @@
-"""A haproxy outside of pods, for the seconds in which a new worker's kubelet starts the real one.
+"""A haproxy outside of pods, for the seconds in which a joining machine's kubelet starts the real one.
 
-A worker's kubelet reaches the API through a pod that it has to start first. It repeats each refused request
+That kubelet reaches the API through a pod that it has to start first. It repeats each refused request
 after a random delay of its own. That costs one to four seconds, and fifteen if it learns of its pods before
 it has read the Services. The stand-in has the pod's configuration and user, so both can listen on one port.
 """
@@ -8,14 +8,11 @@ it has read the Services. The stand-in has the pod's configuration and user, so 
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable
 from typing import ClassVar
 
 from kubeboot import errors
-from kubeboot.artifacts.api import Catalog
 from kubeboot.components import haproxy
-from kubeboot.config import endpoint
-from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
@@ -30,36 +27,44 @@ LOG = StandaloneContainer(CONTAINER_ID, "", ()).log
 """Exists from the container's start until its removal, also where a run was killed in between."""
 LIFETIME = 120
 """Seconds after which it ends by itself: after a killed run nobody keeps its list of servers current."""
+_MANIFEST = f"{restarts.MANIFEST_DIR}/haproxy.yaml"
 _CONFIG = "/haproxy.cfg"
 """Not the pod's path, by which the updater finds the process that it reloads."""
 _CONNECTIONS = 200
 """A container outside of pods may open 1024 files."""
 
 
-def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """Start it before the kubelet, and stop it when the Node is Ready, or has failed to become so."""
-    if not endpoint.runs_haproxy(spec, node.role):
-        return ()
+def around(haproxy_steps: Iterable[Step]) -> tuple[Step, ...]:
+    """haproxy's steps, with a stand-in from before its manifest until the Node is Ready, or has failed."""
+    return tuple(
+        new
+        for step in haproxy_steps
+        for new in (_around(step) if isinstance(step, haproxy.EnsurePod) else (step,))
+    )
+
+
+def _around(manifest: haproxy.EnsurePod) -> tuple[Step, ...]:
     return (
         StartStandIn(
             id=START,
             title="Start a stand-in for haproxy's pod",
-            on=node.name,
-            requires=frozenset({"load-balancer/servers", "pki/", "images/haproxy"}),
-            image=catalog.image("haproxy").name,
+            on=manifest.on,
+            requires=manifest.requires | {"images/haproxy"},
+            image=manifest.pod.image,
             cost=0.3,
         ),
+        dataclasses.replace(manifest, after=manifest.after | {START}),
         waits.Await(
             id=POD_LISTENS,
             title="Wait for haproxy's pod",
-            on=node.name,
-            requires=frozenset({"node/ready"}),
-            condition=PodListens(node.name),
+            on=manifest.on,
+            requires=frozenset({manifest.id, "node/ready"}),
+            condition=PodListens(manifest.on),
         ),
         StopStandIn(
             id=STOP,
             title="Stop the stand-in for haproxy's pod",
-            on=node.name,
+            on=manifest.on,
             after=frozenset({START, POD_LISTENS}),
             triggered_by=frozenset({START}),
         ),
@@ -77,7 +82,7 @@ def container(image: str) -> StandaloneContainer:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StartStandIn(Step):
-    """The stand-in was started, or the kubelet has been.
+    """The stand-in was started, or the machine has the pod's manifest.
 
     A machine joins without it too: its image is missing where the kubelet is left to pull it.
     """
@@ -86,7 +91,7 @@ class StartStandIn(Step):
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
-        if view.host.stat(LOG) or not view.host.unit(restarts.KUBELET_UNIT).never_ran:
+        if view.host.stat(LOG) or view.host.stat(_MANIFEST):
             return Ok()
         return Drift(f"start {CONTAINER_ID}")
 
@@ -121,8 +126,7 @@ class PodListens:
 
 def _expects_pod(host: HostView) -> bool:
     """Not after --skip-phases has left out its manifest or the kubelet."""
-    has_manifest = host.stat(f"{restarts.MANIFEST_DIR}/haproxy.yaml") is not None
-    return has_manifest and not host.unit(restarts.KUBELET_UNIT).never_ran
+    return host.stat(_MANIFEST) is not None and host.unit(restarts.KUBELET_UNIT).active != "inactive"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

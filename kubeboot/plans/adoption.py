@@ -13,6 +13,7 @@ from kubeboot.components import (
     cleanup,
     control_plane,
     haproxy_kubeadm_nodes,
+    haproxy_stand_in,
     held_endpoints,
     kubeconfigs,
     static_pod,
@@ -93,7 +94,7 @@ class AdoptedMachine:
     def replace_kubelet(self) -> Plan:
         """Replace the kubelet under running pods, and everything else but the static pods."""
         version, port = self.spec.kubernetes_version, self._port
-        plan = self.plan.without(upgrade.CLIENT_STEPS)
+        plan = self.plan.without({*upgrade.CLIENT_STEPS, haproxy_stand_in.START})
         part = upgrade.plan_machine(plan, self.node, version, port, phase=PHASE)
         steps = with_order(
             part.steps, dict.fromkeys(("kubelet/unit", "kubeconfig/kubelet"), self.first_steps)

@@ -54,7 +54,7 @@ def _load_balancer_steps(
     spec: ClusterSpec, node: NodeSettings, backends: Sequence[Backend], catalog: Catalog
 ) -> tuple[tuple[Step, ...], frozenset[StepRef]]:
     """Steps by which a joining machine reaches the API, and the ids of those that its kubelet waits for."""
-    load_balancer = haproxy.steps(spec, node, backends, catalog)
+    load_balancer = haproxy_stand_in.around(haproxy.steps(spec, node, backends, catalog))
     pod_network = flannel.api_kubeconfig_steps(spec, node)
     before_kubelet = step_order.ids(pod_network) | (step_order.ids(load_balancer) & {MANIFEST})
     return (*load_balancer, *keepalived.steps(spec, node, catalog), *pod_network), before_kubelet
@@ -67,15 +67,12 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
     """
     catalog, authority = source.catalog(), cluster.authority
     load_balancer, before_kubelet = _load_balancer_steps(spec, node, known_backends(cluster), catalog)
-    stand_in = haproxy_stand_in.steps(spec, node, catalog)
-    before_kubelet |= step_order.ids(stand_in) & {haproxy_stand_in.START}
     steps: tuple[Step, ...] = (
         *every_machine.steps(spec, node, source),
         *certificates.worker_steps(node, authority),
         *certificate.worker_steps(spec, node, authority),
         kubeconfig.worker_step(spec, node, authority),
         *load_balancer,
-        *stand_in,
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, _IMAGES | before_kubelet),
         *node_registration.worker_steps(spec, node),
     )
@@ -157,12 +154,12 @@ def control_plane_backends(
 
 
 def _after_images(load_balancer: tuple[Step, ...]) -> Iterator[Step]:
-    """haproxy starts after the images are there: through it the kubelet registers the Node.
+    """haproxy and its stand-in start after the images are there: through them the kubelet registers the Node.
 
-    The kubelet itself waits for neither, because it starts etcd.
+    The kubelet itself waits for none of these, because it starts etcd.
     """
     for step in load_balancer:
-        images = _IMAGES if step.id == MANIFEST else frozenset[StepRef]()
+        images = _IMAGES if step.id in (MANIFEST, haproxy_stand_in.START) else frozenset[StepRef]()
         yield dataclasses.replace(step, requires=step.requires | images)
 
 

@@ -1,4 +1,4 @@
-"""A new worker's kubelet finds a haproxy before it has started its own, and only that one stays."""
+"""A joining machine's kubelet finds a haproxy before it has started its own, and only that one stays."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ import pytest
 
 from kubeboot.components import haproxy, haproxy_stand_in
 from kubeboot.components.haproxy_stand_in import CONTAINER_ID, LOG, POD_LISTENS, START, STOP
-from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec, LoadBalancer
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from tests.fakes import commands
-from tests.fakes.commands import JOIN, SOURCE, go
+from tests.fakes.commands import FURTHER, JOIN, go
 from tests.fakes.world import HAPROXY_PIDS, World
 from tests.plans.test_init import above
 
@@ -22,30 +20,35 @@ def container_changes(world: World) -> list[str]:
     return [change.op for change in world.host.changes if change.subject == CONTAINER_ID]
 
 
+def ended_before(step_id: str) -> frozenset[str]:
+    return next(step.after for step in JOIN.steps.steps if step.id == step_id)
+
+
 def is_gone(world: World) -> bool:
     return CONTAINER_ID not in world.host.container_table and world.host.stat(LOG) is None
 
 
 def test_it_runs_from_before_the_kubelet_until_the_node_is_ready() -> None:
-    assert START in above(JOIN.steps, "kubelet/service")
+    assert haproxy.MANIFEST in above(JOIN.steps, "kubelet/service")
+    assert START in ended_before(haproxy.MANIFEST)
     assert "node/ready" in above(JOIN.steps, POD_LISTENS)
-    assert POD_LISTENS in next(step.after for step in JOIN.steps.steps if step.id == STOP)
+    assert POD_LISTENS in ended_before(STOP)
     world = JOIN.clean[0]
     assert container_changes(world) == ["start_container", "remove_container"]
     assert is_gone(world)
 
 
-def test_a_kubelet_that_has_run_gets_none() -> None:
+def test_on_a_control_plane_it_waits_for_all_images_and_etcd_s_kubelet_does_not() -> None:
+    assert "images/kube-proxy" in above(FURTHER.steps, START)
+    assert not {START, "images/kube-proxy"} & above(FURTHER.steps, "kubelet/service")
+    assert container_changes(FURTHER.clean[0]) == ["start_container", "remove_container"]
+
+
+def test_a_machine_that_has_the_pod_gets_none() -> None:
     world = commands.after(JOIN)()
     world.host.stop("kubelet.service")
     assert go(JOIN.steps, world).failures == ()
     assert container_changes(world) == []
-
-
-def test_a_machine_without_haproxy_has_none() -> None:
-    spec = ClusterSpec(control_plane_endpoint="192.0.2.1:6443", load_balancer=LoadBalancer(mode="external"))
-    node = NodeSettings("worker-1", "192.0.2.21", "worker")
-    assert haproxy_stand_in.steps(spec, node, SOURCE.catalog()) == ()
 
 
 def test_it_is_stopped_when_the_kubelet_does_not_start() -> None:
