@@ -18,7 +18,7 @@ from typing import Any
 
 import yaml
 
-from tests.bench.machines import Machine
+from tests.bench.machines import Machine, ProcessorTime, processor_time
 
 ANSWERED = "/var/lib/bench/answered"
 ADMIN = "/etc/kubernetes/admin.conf"
@@ -107,11 +107,12 @@ def _context(kubeconfig: bytes) -> ssl.SSLContext:
 
 
 class Watch:
-    """Creates the pod in the background, and notes when its answer is seen."""
+    """Creates the pod in the background, and notes the clock and the processor time of its answer."""
 
     def __init__(self, api_of: Machine, on: Machine, name: str, command: str) -> None:
         self._stop = threading.Event()
         self._seen: float | None = None
+        self.processor_time = ProcessorTime()
         self._on = on
         self._api = Api(api_of)
         (on.root / ANSWERED.lstrip("/")).unlink(missing_ok=True)
@@ -127,7 +128,7 @@ class Watch:
         path: Path = self._on.root / ANSWERED.lstrip("/")
         while not self._stop.wait(0.02):
             if path.exists():
-                self._seen = time.monotonic()
+                self._seen, self.processor_time = time.monotonic(), processor_time()
                 return
 
     def answered(self, seconds: float) -> float:

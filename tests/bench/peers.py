@@ -137,7 +137,7 @@ def _sample(peer: str, machine: Machine, act: Callable[[float], dict[str, Any]])
     finally:
         if errors:
             raise errors[0]
-    used = machines.processor_time().since(before)
+    used = watch.processor_time.since(before)
     thread.join(WITHIN)
     if errors:
         raise errors[0]
@@ -197,7 +197,7 @@ def join(peer: str, control_plane: Machine, worker: Machine) -> Sample:
     parts = _run(worker, began, *argv[1:]) if peer == "kubeboot" else {"said": worker.run(*argv)[-200:]}
     ended = time.monotonic()
     seen = watch.answered(WITHIN)
-    used = machines.processor_time().since(before)
+    used = watch.processor_time.since(before)
     restarts = observe.restarts(control_plane)
     return Sample(f"{peer}-join", seen - began, ended - began, load, restarts, parts, used)
 
