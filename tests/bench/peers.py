@@ -191,7 +191,7 @@ def join(peer: str, control_plane: Machine, worker: Machine) -> Sample:
     """A worker joins: until a pod that waited for it runs there."""
     load = machines.load()
     argv = join_command(peer, control_plane, worker)
-    watch = observe.Watch(control_plane, worker, "joined", observe.RUNS)
+    watch = observe.Watch(control_plane, worker, f"joined-{worker.name}", observe.RUNS)
     time.sleep(1.0)  # until the pod is there and waits
     before, began = machines.processor_time(), time.monotonic()
     parts = _run(worker, began, *argv[1:]) if peer == "kubeboot" else {"said": worker.run(*argv)[-200:]}
