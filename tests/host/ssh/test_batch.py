@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.host import scripts
+from kubeboot.host import batch_reads, scripts
 from kubeboot.host.api import CommandFailed, HostView, NotFetchedYet
 from kubeboot.host.command import Result
 from kubeboot.host.local import LocalView
@@ -69,6 +70,18 @@ def test_the_answers_are_those_of_the_machine_itself(remote: BatchView, tmp_path
     answers, trips = all_of(remote, looks)
     assert answers == [look(LocalView()) for look in looks]
     assert trips == 1
+
+
+def test_threads_that_share_a_view_each_get_their_answers(remote: BatchView, tmp_path: Path) -> None:
+    paths = [tmp_path / str(number) for number in range(24)]
+    for path in paths:
+        path.write_text(path.name)
+
+    def read(path: Path) -> bytes | None:
+        return batch_reads.fetch_and_read(remote, lambda: remote.read(str(path)))
+
+    with ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(read, paths)) == [path.name.encode() for path in paths]
 
 
 def _of(path: str) -> tuple[Look, ...]:
