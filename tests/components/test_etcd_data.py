@@ -164,3 +164,13 @@ def test_another_change_brings_the_marker_with_it() -> None:
     assert not changed.is_current(host)
     apply(host, changed)
     assert data.LINK.encode() in host.files[MANIFEST].data
+
+
+def test_a_run_that_was_killed_before_the_first_check_of_the_data_makes_it_next_time() -> None:
+    host, watch = FakeHost("cp-1"), FIRST["etcd/data-watch"]
+    apply(host, *(FIRST[f"etcd/data-{name}"] for name in ("script", "service", "path")))
+    host.enable(data.WATCH)
+    host.restart(data.WATCH)
+    assert watch.check(on(host).view, Values()) == Drift(f"run {data.SERVICE}")
+    apply(host, watch)
+    assert watch.check(on(host).view, Values()) == Ok()

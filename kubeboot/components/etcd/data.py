@@ -174,6 +174,11 @@ class MarkData(Step):
 class WatchData(units.EnsureActive):
     """The script runs when etcd's manifest is written and when the kubelet starts, and has run once."""
 
+    def check(self, view: View, values: Values) -> Check:
+        watch = super().check(view, values)
+        is_due = isinstance(watch, Ok) and view.host.unit(SERVICE).never_ran
+        return Drift(f"run {SERVICE}") if is_due else watch
+
     def undo(self, view: View) -> Sequence[Undo]:
         return (*units.undo_unit(view, SERVICE), *super().undo(view))
 
