@@ -34,7 +34,7 @@ from kubeboot.engine.undo import RemoveImage, Undo
 from kubeboot.engine.values import Key, Values
 from kubeboot.host import model
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.steps import files, restarts, units
+from kubeboot.steps import files, kubelet_restart, restarts, units
 from kubeboot.steps.units import UnitReader
 
 EXISTING_IMAGES: Key[frozenset[model.Image]] = Key("images")
@@ -146,15 +146,18 @@ class UnpackDamagedImages(Step):
     def check(self, view: View, values: Values) -> Check:
         damaged = view.host.damaged_images()
         if not damaged:
-            return Ok()
+            return kubelet_restart.check(view.host)
         return Drift(f"unpack again, because of damaged files: {', '.join(map(str, damaged))}", "change")
 
+    def undo(self, view: View) -> Sequence[Undo]:
+        return kubelet_restart.UNDO
+
     def apply(self, target: Target, values: Values) -> None:
-        for snapshot in {image.snapshot for image in target.host.damaged_images()}:
-            target.host.remove_snapshot(snapshot)
-        if target.host.unit(restarts.KUBELET_UNIT).active == "active":
-            _end_api_server_without_etcd(target.host)
-            target.host.restart(restarts.KUBELET_UNIT)  # it would wait for minutes after so many failures
+        with kubelet_restart.afterwards(target.host):  # it would wait for minutes after so many failures
+            for snapshot in {image.snapshot for image in target.host.damaged_images()}:
+                target.host.remove_snapshot(snapshot)
+            if target.host.unit(restarts.KUBELET_UNIT).active == "active":
+                _end_api_server_without_etcd(target.host)
 
 
 def _end_api_server_without_etcd(host: HostTarget) -> None:

@@ -10,8 +10,10 @@ import pytest
 from kubeboot.components.kubelet.pull_records import PULLED, PULLING, ForgetPulls
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
+from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Image, Unit
 from kubeboot.kube.api import NoApi
+from kubeboot.steps import kubelet_restart
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
 
@@ -46,10 +48,23 @@ def test_the_kubelet_starts_again_without_the_record(stale: tuple[str, File]) ->
     assert isinstance(found, Drift) and PROXY in found.summary
     step().apply(target, Values())
     assert step().check(target.view, Values()) == Ok()
-    assert [tuple(change) for change in host.changes] == [
+    assert [tuple(change) for change in host.changes if change.subject != kubelet_restart.DUE] == [
         ("remove", stale[0]),
         ("restart", "kubelet.service"),
     ]
+
+
+def test_a_run_that_ended_before_the_restart_makes_it_next_time() -> None:
+    path, content = record(PULLED, ID)
+    host = machine((path, content))
+    target = Target(host, NoApi())
+    host.fail_at(path, after=True)
+    with pytest.raises(CommandFailed):
+        step().apply(target, Values())
+    assert host.stat(path) is None and isinstance(step().check(target.view, Values()), Drift)
+    step().apply(target, Values())
+    assert ("restart", "kubelet.service") in host.changes
+    assert step().check(target.view, Values()) == Ok()
 
 
 def test_images_of_others_and_those_with_permitted_pods_are_left_alone() -> None:

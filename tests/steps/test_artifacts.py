@@ -11,7 +11,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import DamagedImage, Image, Process
 from kubeboot.kube.api import NoApi
-from kubeboot.steps import artifacts
+from kubeboot.steps import artifacts, kubelet_restart
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
@@ -137,8 +137,27 @@ def test_a_damaged_image_is_unpacked_again_and_the_kubelet_does_not_wait_to_try_
     assert isinstance(found, Drift) and "r/etcd:1 (/etcd), r/coredns:1 (/coredns)" in found.summary
     host.changes.clear()
     step.apply(target(host), Values())
-    assert [*map(tuple, host.changes)] == [("remove_snapshot", "sha256:base"), ("restart", "kubelet.service")]
+    assert besides_the_mark(host) == [("remove_snapshot", "sha256:base"), ("restart", "kubelet.service")]
     assert check(step, host) == Ok()
+
+
+def test_a_repair_that_ended_before_the_kubelet_s_restart_makes_it_next_time() -> None:
+    host, step = with_containerd(), artifacts.unpack_step("cp-1")
+    host.files["/etc/systemd/system/kubelet.service"] = File(b"[Service]\n")
+    host.systemd.start("kubelet.service")
+    host.damaged.append(DamagedImage("r/etcd:1", "sha256:base", ("etcd",)))
+    host.fail_at("sha256:base", after=True)
+    with pytest.raises(CommandFailed):
+        step.apply(target(host), Values())
+    host.changes.clear()
+    assert not host.damaged and isinstance(check(step, host), Drift)
+    step.apply(target(host), Values())
+    assert besides_the_mark(host) == [("restart", "kubelet.service")]
+    assert check(step, host) == Ok()
+
+
+def besides_the_mark(host: FakeHost) -> list[tuple[str, str]]:
+    return [(change.op, change.subject) for change in host.changes if change.subject != kubelet_restart.DUE]
 
 
 @pytest.mark.parametrize(("manifests", "running", "ended"), [
@@ -156,4 +175,4 @@ def test_an_api_server_that_waits_for_etcd_ends_before_the_kubelet_starts(
     host.process_table |= {pid: Process(pid, name) for pid, name in enumerate(running, 100)}
     host.changes.clear()
     step.apply(target(host), Values())
-    assert [change.op for change in host.changes] == [*(["kill"] if ended else []), "restart"]
+    assert [op for op, _ in besides_the_mark(host)] == [*(["kill"] if ended else []), "restart"]

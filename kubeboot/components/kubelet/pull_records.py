@@ -9,15 +9,16 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config.node import NodeSettings
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Step, Target, View
+from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.names import shortened
-from kubeboot.steps import restarts
+from kubeboot.steps import kubelet_restart
 
 PULLING = "/var/lib/kubelet/image_manager/pulling"
 """A file for each image that it is pulling, or was when it ended."""
@@ -34,14 +35,16 @@ class ForgetPulls(Step):
     def check(self, view: View, values: Values) -> Check:
         names = [name for name, _ in self._find(view.host)]
         if not names:
-            return Ok()
+            return kubelet_restart.check(view.host)
         return Drift(f"let pods use {shortened(sorted(set(names)))} without asking the registry", "change")
 
+    def undo(self, view: View) -> Sequence[Undo]:
+        return kubelet_restart.UNDO
+
     def apply(self, target: Target, values: Values) -> None:
-        for _, path in tuple(self._find(target.host)):
-            target.host.remove(path)
-        if target.host.unit(restarts.KUBELET_UNIT).active == "active":
-            target.host.restart(restarts.KUBELET_UNIT)  # it reads them only when it starts
+        with kubelet_restart.afterwards(target.host):  # it reads them only when it starts
+            for _, path in tuple(self._find(target.host)):
+                target.host.remove(path)
 
     def _find(self, host: HostView) -> Iterator[tuple[str, str]]:
         """Images, and the files by which the kubelet would ask for them."""

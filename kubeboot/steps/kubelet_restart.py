@@ -1,0 +1,30 @@
+"""A restart of the kubelet after a repair, which a run that is killed between the two does not lose."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from kubeboot.engine.step import Check, Drift, Ok
+from kubeboot.engine.undo import RemovePath
+from kubeboot.host.api import HostTarget, HostView
+from kubeboot.steps.restarts import KUBELET_UNIT
+
+DUE = "/run/kubeboot-kubelet-restart"
+"""Exists from before the repair until the restart. A boot, which starts the kubelet anew, removes it."""
+UNDO = (RemovePath(DUE),)
+
+
+def check(host: HostView) -> Check:
+    """The result for a machine on which nothing is left to repair."""
+    return Drift(f"restart {KUBELET_UNIT}: a repair was interrupted", "change") if host.stat(DUE) else Ok()
+
+
+@contextlib.contextmanager
+def afterwards(host: HostTarget) -> Iterator[None]:
+    """Restart the kubelet after this block, if it runs."""
+    host.write(DUE, b"")
+    yield
+    if host.unit(KUBELET_UNIT).active == "active":
+        host.restart(KUBELET_UNIT)
+    host.remove(DUE)
