@@ -8,23 +8,21 @@ it has read the Services. The stand-in has the pod's configuration and user, so 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
 from typing import ClassVar
 
 from kubeboot import errors
 from kubeboot.components import haproxy
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer
-from kubeboot.steps import pod_logs, restarts, waits
+from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer, container_log
+from kubeboot.steps import containers, pod_logs, restarts, waits
 
 START = "load-balancer/stand-in"
 POD_LISTENS = "load-balancer/listens"
 STOP = "load-balancer/stand-in-stopped"
 CONTAINER_ID = f"{CONTAINER_PREFIX}haproxy"
-LOG = StandaloneContainer(CONTAINER_ID, "", ()).log
-"""Exists from the container's start until its removal, also where a run was killed in between."""
+LOG = container_log(CONTAINER_ID)
 LIFETIME = 120
 """Seconds after which it ends by itself: after a killed run nobody keeps its list of servers current."""
 _MANIFEST = f"{restarts.MANIFEST_DIR}/haproxy.yaml"
@@ -34,46 +32,38 @@ _CONNECTIONS = 200
 """A container outside of pods may open 1024 files."""
 
 
-def around(haproxy_steps: Iterable[Step]) -> tuple[Step, ...]:
-    """haproxy's steps, with a stand-in from before its manifest until the Node is Ready, or has failed."""
-    return tuple(
-        new
-        for step in haproxy_steps
-        for new in (_around(step) if isinstance(step, haproxy.EnsurePod) else (step,))
-    )
-
-
-def _around(manifest: haproxy.EnsurePod) -> tuple[Step, ...]:
+def steps(node: str, image: str, requires: frozenset[StepRef]) -> tuple[Step, ...]:
+    """It runs until the Node is Ready, or has failed. Its clients then connect again, to the pod."""
     return (
         StartStandIn(
             id=START,
             title="Start a stand-in for haproxy's pod",
-            on=manifest.on,
-            requires=manifest.requires | {"images/haproxy"},
-            image=manifest.pod.image,
+            on=node,
+            requires=requires | {"images/haproxy"},
+            image=image,
             cost=0.3,
         ),
-        dataclasses.replace(manifest, after=manifest.after | {START}),
         waits.Await(
             id=POD_LISTENS,
             title="Wait for haproxy's pod",
-            on=manifest.on,
-            requires=frozenset({manifest.id, "node/ready"}),
-            condition=PodListens(manifest.on),
+            on=node,
+            requires=frozenset({haproxy.MANIFEST, "node/ready"}),
+            condition=PodListens(node),
         ),
-        StopStandIn(
+        containers.RemoveContainer(
             id=STOP,
             title="Stop the stand-in for haproxy's pod",
-            on=manifest.on,
+            on=node,
             after=frozenset({START, POD_LISTENS}),
             triggered_by=frozenset({START}),
+            container=CONTAINER_ID,
         ),
     )
 
 
 def container(image: str) -> StandaloneContainer:
     """The stand-in, from the image of haproxy's pod."""
-    script = f"haproxy -db -n {_CONNECTIONS} -f {_CONFIG} & sleep {LIFETIME}"
+    script = f"trap exit TERM; haproxy -db -n {_CONNECTIONS} -f {_CONFIG} & sleep {LIFETIME} & wait $!"
     mounts = ((haproxy.CONFIG, _CONFIG, "ro"), (haproxy.CA, haproxy.CA, "ro"))
     return StandaloneContainer(
         CONTAINER_ID, image, ("sh", "-c", script), mounts, user=haproxy.USER, tmpfs=(haproxy.RUN_DIR,)
@@ -127,15 +117,3 @@ class PodListens:
 def _expects_pod(host: HostView) -> bool:
     """Not after --skip-phases has left out its manifest or the kubelet."""
     return host.stat(_MANIFEST) is not None and host.unit(restarts.KUBELET_UNIT).active != "inactive"
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class StopStandIn(Step):
-    """The stand-in does not exist, not even one of a killed run. Its clients connect again, to the pod."""
-
-    def check(self, view: View, values: Values) -> Check:
-        return Ok() if view.host.stat(LOG) is None else Drift(f"stop {CONTAINER_ID}", "remove")
-
-    def apply(self, target: Target, values: Values) -> None:
-        target.host.remove_container(CONTAINER_ID)
-        target.host.remove(LOG)

@@ -179,11 +179,16 @@ class StandaloneContainer:
     @property
     def log(self) -> str:
         """The file with its output."""
-        return f"/var/lib/kubeboot/{self.id}.log"
+        return container_log(self.id)
 
     def contains(self, process: Process) -> bool:
         """Whether a process runs in it."""
         return process.cgroup.endswith(f"/{self.id}")
+
+
+def container_log(id: str) -> str:
+    """The output of a container outside of pods. It exists from its start until a step has removed it."""
+    return f"/var/lib/kubeboot/{id}.log"
 
 
 @dataclasses.dataclass(frozen=True)

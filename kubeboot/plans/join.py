@@ -51,13 +51,22 @@ def known_backends(cluster: ClusterFacts) -> tuple[Backend, ...]:
 
 
 def _load_balancer_steps(
-    spec: ClusterSpec, node: NodeSettings, backends: Sequence[Backend], catalog: Catalog
-) -> tuple[tuple[Step, ...], frozenset[StepRef]]:
-    """Steps by which a joining machine reaches the API, and the ids of those that its kubelet waits for."""
-    load_balancer = haproxy_stand_in.around(haproxy.steps(spec, node, backends, catalog))
-    pod_network = flannel.api_kubeconfig_steps(spec, node)
-    before_kubelet = step_order.ids(pod_network) | (step_order.ids(load_balancer) & {MANIFEST})
-    return (*load_balancer, *keepalived.steps(spec, node, catalog), *pod_network), before_kubelet
+    spec: ClusterSpec,
+    node: NodeSettings,
+    backends: Sequence[Backend],
+    catalog: Catalog,
+    requires: frozenset[StepRef] = frozenset(),
+) -> Iterator[Step]:
+    """Steps by which a joining machine reaches the API. haproxy and its stand-in start after `requires`."""
+    for step in haproxy.steps(spec, node, backends, catalog):
+        if step.id == MANIFEST:
+            before = step.requires | requires
+            yield from haproxy_stand_in.steps(node.name, catalog.image("haproxy").name, before)
+            after = step.after | {haproxy_stand_in.START}  # which starts only where there is no manifest
+            yield dataclasses.replace(step, requires=before, after=after)
+        else:
+            yield step
+    yield from keepalived.steps(spec, node, catalog)
 
 
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
@@ -66,14 +75,17 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
     `spec` is the result of `cluster_spec`.
     """
     catalog, authority = source.catalog(), cluster.authority
-    load_balancer, before_kubelet = _load_balancer_steps(spec, node, known_backends(cluster), catalog)
+    load_balancer = tuple(_load_balancer_steps(spec, node, known_backends(cluster), catalog))
+    pod_network = flannel.api_kubeconfig_steps(spec, node)
+    before_kubelet = _IMAGES | step_order.ids(pod_network) | (step_order.ids(load_balancer) & {MANIFEST})
     steps: tuple[Step, ...] = (
         *every_machine.steps(spec, node, source),
         *certificates.worker_steps(node, authority),
         *certificate.worker_steps(spec, node, authority),
         kubeconfig.worker_step(spec, node, authority),
         *load_balancer,
-        *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, _IMAGES | before_kubelet),
+        *pod_network,
+        *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.worker_steps(spec, node),
     )
     title = f"{spec.cluster_name}: worker {node.name} ({node.address}), {spec.kubernetes_version}"
@@ -96,8 +108,10 @@ def plan_control_plane(
     """
     catalog = source.catalog()
     backends = control_plane_backends(spec, node, cluster)
-    load_balancer, before_kubelet = _load_balancer_steps(spec, node, backends, catalog)
-    before_kubelet = (before_kubelet - {MANIFEST}) | joining_member.before_kubelet(spec)
+    # The kubelet starts etcd before all images are there. It registers the Node through haproxy, which waits.
+    load_balancer = tuple(_load_balancer_steps(spec, node, backends, catalog, requires=_IMAGES))
+    pod_network = flannel.api_kubeconfig_steps(spec, node)
+    before_kubelet = step_order.ids(pod_network) | joining_member.before_kubelet(spec)
     steps: tuple[Step, ...] = (
         *every_machine.steps(spec, node, source),
         *shared_certs.steps(node.name, shared_files),
@@ -113,7 +127,8 @@ def plan_control_plane(
         *_after_promotion(spec, control_plane.steps(spec, node, catalog)),
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane.READY}),
-        *_after_images(load_balancer),
+        *load_balancer,
+        *pod_network,
         *haproxy.ready_steps(spec, node, control_plane.READY),
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
@@ -151,16 +166,6 @@ def control_plane_backends(
     own = (node.name, node.address, spec.api_server.bind_port)
     others = (backend for backend in known_backends(cluster) if backend[1:] != own[1:])
     return (own, *others)
-
-
-def _after_images(load_balancer: tuple[Step, ...]) -> Iterator[Step]:
-    """haproxy and its stand-in start after the images are there: through them the kubelet registers the Node.
-
-    The kubelet itself waits for none of these, because it starts etcd.
-    """
-    for step in load_balancer:
-        images = _IMAGES if step.id in (MANIFEST, haproxy_stand_in.START) else frozenset[StepRef]()
-        yield dataclasses.replace(step, requires=step.requires | images)
 
 
 def _after_promotion(spec: ClusterSpec, steps: tuple[Step, ...]) -> Iterator[Step]:

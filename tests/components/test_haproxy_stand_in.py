@@ -34,14 +34,14 @@ def test_it_runs_from_before_the_kubelet_until_the_node_is_ready() -> None:
     assert "node/ready" in above(JOIN.steps, POD_LISTENS)
     assert POD_LISTENS in ended_before(STOP)
     world = JOIN.clean[0]
-    assert container_changes(world) == ["start_container", "remove_container"]
+    assert container_changes(world) == ["start_container", "end_container"]
     assert is_gone(world)
 
 
 def test_on_a_control_plane_it_waits_for_all_images_and_etcd_s_kubelet_does_not() -> None:
     assert "images/kube-proxy" in above(FURTHER.steps, START)
     assert not {START, "images/kube-proxy"} & above(FURTHER.steps, "kubelet/service")
-    assert container_changes(FURTHER.clean[0]) == ["start_container", "remove_container"]
+    assert container_changes(FURTHER.clean[0]) == ["start_container", "end_container"]
 
 
 def test_a_machine_that_has_the_pod_gets_none() -> None:

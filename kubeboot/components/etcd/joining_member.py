@@ -22,7 +22,7 @@ from kubeboot.components.etcd.learner import (
     NoOtherLearner,
     PromoteLearner,
 )
-from kubeboot.components.etcd.prefill import COPIED, COPY, CopyData, DataCopied, EndCopy
+from kubeboot.components.etcd.prefill import CONTAINER_ID, COPIED, COPY, CopyData, DataCopied
 from kubeboot.components.static_pod import StaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -31,7 +31,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd import PEER_PORT, Member
 from kubeboot.pki import addresses
-from kubeboot.steps import waits
+from kubeboot.steps import containers, waits
 
 TURN, LEARNER, STARTED = "etcd/turn", "etcd/learner", "etcd/started"
 PROMOTED, SERVES = "etcd/promoted", "etcd/serves"
@@ -182,12 +182,13 @@ def _copy_data(spec: ClusterSpec, node: NodeSettings, manifest: str) -> tuple[St
         data_dir=spec.etcd.data_dir,
         cost=1.0,
     )
-    copied = EndCopy(
+    copied = containers.RemoveContainer(
         id=COPIED,
         title="Stop the etcd that copied the data",
         on=node.name,
         after=frozenset({COPY}),
         triggered_by=frozenset({COPY}),
+        container=CONTAINER_ID,
         cost=0.5,
     )
     return (copy, copied)

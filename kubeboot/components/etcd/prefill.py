@@ -20,15 +20,14 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer
+from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer, container_log
 from kubeboot.steps import files
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 COPY = "etcd/copy"
 COPIED = "etcd/copied"
 CONTAINER_ID = f"{CONTAINER_PREFIX}etcd-copy"
-LOG = StandaloneContainer(CONTAINER_ID, "", ()).log
-"""Exists from the container's start until its removal, also where a run was killed in between."""
+LOG = container_log(CONTAINER_ID)
 _IDLE = ("inactive", "failed")
 _LOG_LINES = 8
 _SUPPORTED_FIELDS = frozenset(
@@ -81,18 +80,6 @@ class CopyData(Step):
         etcd = copy_container(target.host, self.manifest)
         if etcd is not None:
             target.host.start_container(etcd)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class EndCopy(Step):
-    """The container that copied the data does not exist, not even one of a killed run."""
-
-    def check(self, view: View, values: Values) -> Check:
-        return Ok() if view.host.stat(LOG) is None else Drift(f"stop {CONTAINER_ID}", "remove")
-
-    def apply(self, target: Target, values: Values) -> None:
-        target.host.stop_container(CONTAINER_ID)
-        target.host.remove(LOG)
 
 
 def copy_container(view: HostView, manifest: str) -> StandaloneContainer | None:

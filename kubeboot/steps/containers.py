@@ -1,0 +1,24 @@
+"""Steps for containers that run outside of pods, for a part of a run."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.model import container_log
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveContainer(Step):
+    """The container does not exist, not even one of a killed run. Its main process must end at SIGTERM."""
+
+    container: str
+
+    def check(self, view: View, values: Values) -> Check:
+        exists = view.host.stat(container_log(self.container)) is not None
+        return Drift(f"stop {self.container}", "remove") if exists else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.stop_container(self.container)
+        target.host.remove(container_log(self.container))
