@@ -28,6 +28,11 @@ MILESTONES = {
     "dns/answers": "DNS answers the machine",
 }
 """The critical path of init, by the steps that end it."""
+JOIN_MILESTONES = {
+    "kubelet/service": "the kubelet runs",
+    "node/registered": "it has registered the Node",
+    "node/ready": "flannel runs: the Node is Ready",
+}
 
 
 @dataclasses.dataclass
@@ -59,6 +64,8 @@ def lines(found: Results, steps: int) -> Iterator[str]:
         busy = shown(median([s.processor.busy for s in samples]))
         stolen = ", ".join(f"{s.processor.stolen:.1f}" for s in samples)
         yield f"{'':16} median {busy:>8} of processor time  stolen by the hypervisor [{stolen}]"
+        if own := [s.parts["own"] for s in samples if "own" in s.parts]:
+            yield f"{'':16} median {shown(median(own)):>8} of it by kubeboot and the programs that it runs"
     yield f"{'second run':16} median {shown(median(found.second)):>8}"
     yield f"{'--help':16} median {shown(median(found.help_cpu)):>8} of processor time"
     for name, value in ratios(found).items():
@@ -68,6 +75,9 @@ def lines(found: Results, steps: int) -> Iterator[str]:
     if ours:
         yield from path(ours, median(found.floors))
         yield from longest(ours, steps)
+    if joins := found.samples.get("kubeboot-join"):
+        yield "where the time of join goes, in seconds since the command"
+        yield from (f"  {at:6.2f}  {what}" for what, at in milestones(joins, JOIN_MILESTONES).items())
 
 
 def path(samples: Sequence[Sample], floor: float | None) -> Iterator[str]:
@@ -80,13 +90,13 @@ def path(samples: Sequence[Sample], floor: float | None) -> Iterator[str]:
         before = at
 
 
-def milestones(samples: Sequence[Sample]) -> dict[str, float]:
+def milestones(samples: Sequence[Sample], steps: Mapping[str, str] = MILESTONES) -> dict[str, float]:
     """Medians over the samples, in seconds since the command."""
     found = {"the plan begins: Python, facts, preflight": _median([s.parts["plan"] for s in samples])}
-    for step, what in MILESTONES.items():
+    for step, what in steps.items():
         ends = [s.parts["plan"] + s.parts["steps"][step]["at"] for s in samples if step in s.parts["steps"]]
         found |= {what: _median(ends)} if ends else {}
-    answered = {"a pod is answered": _median([s.seconds for s in samples])}
+    answered = {"the pod has written its answer": _median([s.seconds for s in samples])}
     return dict(sorted((found | answered).items(), key=lambda pair: pair[1]))
 
 

@@ -23,10 +23,14 @@ from tests.bench.machines import Machine, ProcessorTime, processor_time
 ANSWERED = "/var/lib/bench/answered"
 ADMIN = "/etc/kubernetes/admin.conf"
 ASK = """
-until timeout 0.3 nslookup kubernetes.default.svc.cluster.local >/tmp/said 2>&1 && grep -q 10.96.0.1 /tmp/said
-do sleep 0.1; done
-cp /tmp/said /bench/.said && mv /bench/.said /bench/answered; sleep 3600
+until [ -e /bench/answered ]; do
+    said=$(nslookup kubernetes.default.svc.cluster.local 2>&1) &&
+        echo "$said" | grep -qxF "Address: 10.96.0.1" && date >/bench/answered &
+    sleep 0.1
+done
+sleep 3600
 """
+"""No query waits for the one before: a lost one takes seconds, and busybox's `timeout` at least one."""
 RUNS = "date >/bench/.said && mv /bench/.said /bench/answered; sleep 3600"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import json
+import os
 import subprocess
 import threading
 import time
@@ -27,6 +28,11 @@ TUNED = f"""
  until {APPLY}; do sleep 0.2; done) &
 {INIT} && wait
 """
+TIMED = """
+kubeboot "$@" -o json && set -- $(cat /proc/$$/stat) &&
+    echo "{\\"kind\\": \\"ProcessorTime\\", \\"ticks\\": $((${16} + ${17}))}"
+"""
+"""kubeboot's events, and one more: the processor time of kubeboot and of the programs that it ran."""
 UNPACK = """set -e
 tar -xf /etc/bench/peer.tar -C /
 systemctl daemon-reload
@@ -151,7 +157,7 @@ def kubeboot(machine: Machine) -> Sample:
 
 
 def _run(machine: Machine, began: float, *argv: str) -> dict[str, Any]:
-    return steps(machine.lines("kubeboot", *argv, "-o", "json"), began)
+    return steps(machine.lines("sh", "-c", TIMED, "sh", *argv), began)
 
 
 def steps(lines: Iterable[str], began: float) -> dict[str, Any]:
@@ -161,6 +167,8 @@ def steps(lines: Iterable[str], began: float) -> dict[str, Any]:
         event = json.loads(line)
         if event["kind"] == "RunStarted":
             found["plan"] = time.monotonic() - began
+        elif event["kind"] == "ProcessorTime":
+            found["own"] = event["ticks"] / os.sysconf("SC_CLK_TCK")
         elif event["kind"] == "StepEvent" and "at" in event:
             found["steps"][event["step"]] = {name: event[name] for name in ("at", "seconds", "state")}
     return found

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
+import sys
 from pathlib import Path
 from unittest import mock
 
 import pytest
 from lablib import build
 
-from tests.bench import floor, init_main, init_report, peers
+from tests.bench import floor, init_main, init_report, observe, peers
 from tests.bench.init_report import Results
 from tests.bench.machines import ProcessorTime
 from tests.bench.peers import Sample
@@ -46,7 +49,7 @@ def test_the_path_counts_from_the_command_and_stands_beside_the_floor() -> None:
     at = init_report.milestones(results().samples["kubeboot"])
     assert [*at.values()] == sorted(at.values())
     assert at["the kubelet runs"] == 2.0
-    assert at["a pod is answered"] == 10.0
+    assert at["the pod has written its answer"] == 10.0
     shown = "\n".join(init_report.lines(results(), 2))
     assert "5.50   +3.50  the API server is ready  (floor 3.20 s)" in shown
 
@@ -56,6 +59,40 @@ def test_processor_time_stands_beside_the_clock() -> None:
     assert "15.00 s of processor time  stolen by the hypervisor [0.0, 2.0, 1.0]" in shown
     slowest = init_report.summary(results())["samples"]["kubeboot"][1]
     assert (slowest["processor_seconds"], slowest["stolen_seconds"]) == (18.0, 2.0)
+
+
+def test_a_join_has_its_own_path_and_kubeboot_s_share_of_the_processor_time() -> None:
+    steps = {"node/ready": {"at": 4.5, "seconds": 3.0, "state": "changed"}}
+    found = Results()
+    found.add(Sample("kubeboot-join", 6.0, 6.0, 1.0, 0, {"plan": 1.0, "steps": steps, "own": 1.75}))
+    shown = "\n".join(init_report.lines(found, 2))
+    assert "5.50  flannel runs: the Node is Ready" in shown
+    assert "1.75 s of it by kubeboot" in shown
+
+
+def test_the_shell_reports_the_processor_time_of_the_command(tmp_path: Path) -> None:
+    program = tmp_path / "kubeboot"
+    program.write_text(f"#!{sys.executable}\nimport time\nwhile time.process_time() < 0.2: pass\n")
+    program.chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.defpath}"}
+    said = subprocess.check_output(("sh", "-c", peers.TIMED, "sh", "init"), env=environment, text=True)
+    assert 0.15 < peers.steps(said.splitlines(), began=0.0)["own"] < 1.0
+
+
+def test_the_pod_takes_neither_its_server_s_address_nor_a_failure_for_the_answer(tmp_path: Path) -> None:
+    nslookup = f"""
+    nslookup() {{
+        echo >>{tmp_path}/asked
+        echo 'Server: 10.96.0.10'; echo 'Address: 10.96.0.10'
+        case $(wc -l <{tmp_path}/asked) in
+            1) ;;
+            2) echo 'Address: 10.96.0.1'; return 1 ;;
+            *) echo 'Address: 10.96.0.1' ;;
+        esac
+    }}"""
+    script = observe.ASK.replace("/bench", str(tmp_path)).replace("sleep 3600", "wait")
+    subprocess.run(("sh", "-c", nslookup + script), check=True, timeout=30)
+    assert len((tmp_path / "asked").read_text()) >= 3
 
 
 def test_a_sample_that_failed_is_told() -> None:
