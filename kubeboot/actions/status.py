@@ -293,7 +293,9 @@ def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
     if _is_over(pod):
         return None
     status: Mapping[str, Any] = pod.get("status", {})
-    containers, began = status.get("containerStatuses", ()), status.get("startTime")
+    containers = status.get("containerStatuses", ())
+    # A mirror pod has no status for its first seconds, although its static pod runs.
+    began = status.get("startTime") or pod["metadata"].get("creationTimestamp")
     is_new = began is not None and at - datetime.datetime.fromisoformat(began) < _STARTS_WITHIN
     ready, detail = _condition(status, "Ready"), _detail(pod, status)
     return PodStatus(

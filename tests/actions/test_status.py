@@ -121,6 +121,13 @@ def test_a_new_pod_may_start(seconds: int, reason: str, starting: bool) -> None:
     assert [each.starting for each in found.pods] == [starting]
 
 
+@pytest.mark.parametrize(("seconds", "starting"), [(5, True), (90, False)])
+def test_a_mirror_pod_without_a_status_yet_counts_from_its_creation(seconds: int, starting: bool) -> None:
+    created = (NOW - datetime.timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%SZ")
+    found = look(pod("Pending", owned("Node") | {"creationTimestamp": created}))
+    assert [each.starting for each in found.pods] == [starting]
+
+
 class LargeCluster(FakeApi):
     """A cluster with so many Nodes and system pods that nobody keeps them whole."""
 
