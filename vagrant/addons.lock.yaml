@@ -56,7 +56,7 @@ modules:
     packages:
       cert-manager: github.com/cert-manager/cert-manager/cmd/lab
   cloud-controller-manager:
-    version: v0.37.1
+    version: v0.37.3
     packages:
       cloud-controller-manager: kubeboot.io/lab/cloud-controller-manager
 
@@ -160,7 +160,7 @@ images:
     entrypoint: [/acmesolver]
     user: "1000:1000"
   addon-lab-cloud-manager:
-    name: lab.example/cloud-controller-manager:v0.37.1
+    name: lab.example/cloud-controller-manager:v0.37.3
     entrypoint: [/cloud-controller-manager]
   addon-lab-page: # the page of docs/addons.md; Debian's apache2 is of this version
     name: docker.io/library/httpd:2.4

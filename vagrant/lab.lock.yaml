@@ -1,21 +1,21 @@
 # What the lab is made of. `vagrant/lab build` turns this into one bundle.
 # The Go modules' own sums are in go.sum of components/<directory>; Debian's are in its signed package lists.
-kubernetes: v1.37.1
+kubernetes: v1.37.3
 toolchain: go1.26.8
 
 # Earlier minors, to try upgrades from (`vagrant/lab build --since 1.33`): what has another version there.
 earlier:
-  "1.33": {v1.37.1: v1.33.13, 3.10.2: 3.10.1, "37": "33", v3.7.3: v3.5.33, 3.7.3-0: 3.5.33-0}
-  "1.34": {v1.37.1: v1.34.12, 3.10.2: 3.10.1, "37": "34", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
-  "1.35": {v1.37.1: v1.35.12, 3.10.2: 3.10.1, "37": "35", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
-  "1.36": {v1.37.1: v1.36.5, "37": "36", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
+  "1.33": {v1.37.3: v1.33.13, 3.10.2: 3.10.1, "37": "33", v3.7.3: v3.5.33, 3.7.3-0: 3.5.33-0}
+  "1.34": {v1.37.3: v1.34.12, 3.10.2: 3.10.1, "37": "34", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
+  "1.35": {v1.37.3: v1.35.12, 3.10.2: 3.10.1, "37": "35", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
+  "1.36": {v1.37.3: v1.36.8, "37": "36", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
 
 # Executables from Go modules. From the upstream's release where one can be reached and has a published sum, else
 # from source: `{arch}` is Go's name of the architecture, `{name}` the executable's, `{url}` the release file's.
 modules:
   kubernetes:
     directory: cluster
-    version: v1.37.1
+    version: v1.37.3
     packages:
       kubelet: k8s.io/kubernetes/cmd/kubelet
       kube-apiserver: k8s.io/kubernetes/cmd/kube-apiserver
@@ -25,16 +25,16 @@ modules:
       kubectl: k8s.io/kubernetes/cmd/kubectl
       kubeadm: k8s.io/kubernetes/cmd/kubeadm
     variables:
-      k8s.io/component-base/version.gitVersion: v1.37.1
+      k8s.io/component-base/version.gitVersion: v1.37.3
       k8s.io/component-base/version.gitMajor: "1"
       k8s.io/component-base/version.gitMinor: "37"
       k8s.io/component-base/version.gitTreeState: clean
-      k8s.io/client-go/pkg/version.gitVersion: v1.37.1
+      k8s.io/client-go/pkg/version.gitVersion: v1.37.3
       k8s.io/client-go/pkg/version.gitMajor: "1"
       k8s.io/client-go/pkg/version.gitMinor: "37"
       k8s.io/client-go/pkg/version.gitTreeState: clean
     upstream:
-      url: https://dl.k8s.io/release/v1.37.1/bin/linux/{arch}/{name}
+      url: https://dl.k8s.io/release/v1.37.3/bin/linux/{arch}/{name}
       sums: "{url}.sha256"
   etcd:
     directory: cluster
@@ -48,41 +48,41 @@ modules:
       sums: https://github.com/etcd-io/etcd/releases/download/v3.7.3/SHA256SUMS
       member: etcd-v3.7.3-linux-{arch}/{name}
   containerd: # needs an earlier k8s.io/cri-api than the kubelet
-    version: v2.3.7
+    version: v2.3.8
     tags: [no_btrfs, no_zfs]
     packages:
       containerd: github.com/containerd/containerd/v2/cmd/containerd
       containerd-shim-runc-v2: github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
       ctr: github.com/containerd/containerd/v2/cmd/ctr
     variables:
-      github.com/containerd/containerd/v2/version.Version: v2.3.7
+      github.com/containerd/containerd/v2/version.Version: v2.3.8
     upstream:
-      url: https://github.com/containerd/containerd/releases/download/v2.3.7/containerd-static-2.3.7-linux-{arch}.tar.gz
+      url: https://github.com/containerd/containerd/releases/download/v2.3.8/containerd-static-2.3.8-linux-{arch}.tar.gz
       sums: "{url}.sha256sum"
       member: bin/{name}
   runc:
-    version: v1.5.2
+    version: v1.5.4
     static_c: true
     tags: [seccomp]
     packages:
       runc: github.com/opencontainers/runc
     variables:
-      main.version: 1.5.2
+      main.version: 1.5.4
     upstream:
-      url: https://github.com/opencontainers/runc/releases/download/v1.5.2/runc.{arch}
-      sums: https://github.com/opencontainers/runc/releases/download/v1.5.2/runc.sha256sum
+      url: https://github.com/opencontainers/runc/releases/download/v1.5.4/runc.{arch}
+      sums: https://github.com/opencontainers/runc/releases/download/v1.5.4/runc.sha256sum
   cni-plugins:
     directory: cluster
-    version: v1.9.1
+    version: v1.10.0
     packages:
       cni-bridge: github.com/containernetworking/plugins/plugins/main/bridge
       cni-loopback: github.com/containernetworking/plugins/plugins/main/loopback
       cni-portmap: github.com/containernetworking/plugins/plugins/meta/portmap
       cni-host-local: github.com/containernetworking/plugins/plugins/ipam/host-local
     variables:
-      github.com/containernetworking/plugins/pkg/utils/buildversion.BuildVersion: v1.9.1
+      github.com/containernetworking/plugins/pkg/utils/buildversion.BuildVersion: v1.10.0
     upstream:
-      url: https://github.com/containernetworking/plugins/releases/download/v1.9.1/cni-plugins-linux-{arch}-v1.9.1.tgz
+      url: https://github.com/containernetworking/plugins/releases/download/v1.10.0/cni-plugins-linux-{arch}-v1.10.0.tgz
       sums: "{url}.sha256"
       member: ./{plugin}
   cni-flannel: # its own repository is no Go module; this is the last version that shipped with the others
@@ -93,11 +93,11 @@ modules:
       github.com/containernetworking/plugins/pkg/utils/buildversion.BuildVersion: v0.9.1
   flannel: # releases have no published sums
     directory: cluster
-    version: v0.28.4
+    version: v0.28.11
     packages:
       flanneld: github.com/flannel-io/flannel
     variables:
-      github.com/flannel-io/flannel/pkg/version.Version: v0.28.4
+      github.com/flannel-io/flannel/pkg/version.Version: v0.28.11
   coredns:
     directory: cluster
     version: v1.14.7
@@ -270,12 +270,12 @@ layers:
 
 # Images by component: names, users, entry points and commands are the upstream's.
 images:
-  kube-apiserver: {name: "registry.k8s.io/kube-apiserver:v1.37.1", entrypoint: [/usr/local/bin/kube-apiserver]}
+  kube-apiserver: {name: "registry.k8s.io/kube-apiserver:v1.37.3", entrypoint: [/usr/local/bin/kube-apiserver]}
   kube-controller-manager:
-    name: registry.k8s.io/kube-controller-manager:v1.37.1
+    name: registry.k8s.io/kube-controller-manager:v1.37.3
     entrypoint: [/usr/local/bin/kube-controller-manager]
-  kube-scheduler: {name: "registry.k8s.io/kube-scheduler:v1.37.1", entrypoint: [/usr/local/bin/kube-scheduler]}
-  kube-proxy: {name: "registry.k8s.io/kube-proxy:v1.37.1", entrypoint: [/usr/local/bin/kube-proxy]}
+  kube-scheduler: {name: "registry.k8s.io/kube-scheduler:v1.37.3", entrypoint: [/usr/local/bin/kube-scheduler]}
+  kube-proxy: {name: "registry.k8s.io/kube-proxy:v1.37.3", entrypoint: [/usr/local/bin/kube-proxy]}
   etcd: {name: "registry.k8s.io/etcd:3.7.3-0", command: [/usr/local/bin/etcd], ports: [2379/tcp, 2380/tcp]}
   coredns:
     name: registry.k8s.io/coredns/coredns:v1.14.7
@@ -283,7 +283,7 @@ images:
     user: "65532:65532"
     ports: [53/tcp, 53/udp]
   pause: {name: "registry.k8s.io/pause:3.10.2", entrypoint: [/pause], user: "65535:65535"}
-  flannel: {name: "ghcr.io/flannel-io/flannel:v0.28.4", entrypoint: [/opt/bin/flanneld]}
+  flannel: {name: "ghcr.io/flannel-io/flannel:v0.28.11", entrypoint: [/opt/bin/flanneld]}
   kube-network-policies:
     name: registry.k8s.io/networking/kube-network-policies:v0.8.0
     command: [/bin/netpol]
