@@ -78,15 +78,20 @@ class Lab:
         etcd: int = 0,
         addons: bool = False,
         ipv6: bool = False,
+        debian: tuple[str, ...] = (),
+        arch: str = "",
     ) -> Iterator[Lab]:
         """Boot machines, and remove them in any case; their logs are kept when a test has failed.
 
         `addons`: their bundle has the images of addons. `ipv6`: they have IPv6 addresses, too.
+        `debian`: the releases that they get in turn. `arch`: the architecture that QEMU emulates.
         """
         name = f"test-{os.getpid()}"
         counts = ("--control-planes", str(control_planes), "--workers", str(workers))
         counts += ("--lb", str(balancers), "--etcd", str(etcd), *(("--addons",) if addons else ()))
         counts += ("--ipv6",) if ipv6 else ()
+        counts += tuple(f"--debian={suite}" for suite in debian)
+        counts += ("--arch", arch) if arch else ()
         subprocess.run((str(LAB), "up", *counts, "--name", name, "--provider", provider), check=True)
         made = cls(name, _machines(name))
         try:

@@ -15,6 +15,7 @@ from lablib import machine_image, machine_logs, machine_share, machine_state
 from tests.lab.support import TOP
 
 pytestmark = pytest.mark.usefixtures("lab_state")
+PYTHONS = (machine_share.Python("3.11", "image"),)
 
 # ---- what machines are made of
 
@@ -58,9 +59,9 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     packages = tmp_path / "packages-0123"
     packages.mkdir()
     (packages / "click.py").write_text("click")
-    monkeypatch.setattr(machine_share, "packages", lambda checkout, image: packages)
+    monkeypatch.setattr(machine_share, "packages", lambda checkout, python: packages)
 
-    def unpack(target: Path, checkout: Path, image: str) -> None:
+    def unpack(target: Path, checkout: Path, pythons: object) -> None:
         shutil.copytree(checkout / "kubeboot", target / "kubeboot")
 
     monkeypatch.setattr(machine_share, "_unpack_wheel", unpack)
@@ -68,12 +69,13 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def paths_of(share: Path) -> list[str]:
-    return re.findall(rf"'{machine_state.SHARE}/([^']+)'", (share / "bin/kubeboot").read_text())
+    """The directories that the script names: the code, then the packages."""
+    return sorted(re.findall(rf"'{machine_state.SHARE}/([^']+)'", (share / "bin/kubeboot").read_text()))
 
 
 def test_the_script_names_the_newest_code_before_the_packages(checkout: Path, tmp_path: Path) -> None:
     share = tmp_path / "share"
-    machine_share.refresh(share, checkout, "image", None)
+    machine_share.refresh(share, checkout, PYTHONS, None)
     code, packages = paths_of(share)
     assert (share / code / "kubeboot/a.py").read_text() == "one"
     assert (share / packages / "click.py").read_text() == "click"
@@ -83,9 +85,9 @@ def test_the_script_names_the_newest_code_before_the_packages(checkout: Path, tm
 
 def test_a_refresh_changes_nothing_if_nothing_changed(checkout: Path, tmp_path: Path) -> None:
     share = tmp_path / "share"
-    machine_share.refresh(share, checkout, "image", None)
+    machine_share.refresh(share, checkout, PYTHONS, None)
     before = {p: (p.stat().st_ino, p.stat().st_mtime_ns) for p in share.rglob("*")}
-    machine_share.refresh(share, checkout, "image", None)
+    machine_share.refresh(share, checkout, PYTHONS, None)
     assert before == {p: (p.stat().st_ino, p.stat().st_mtime_ns) for p in share.rglob("*")}
 
 
@@ -93,7 +95,7 @@ def test_new_code_leaves_the_code_before_it_to_those_who_run_it(checkout: Path, 
     share, seen = tmp_path / "share", []
     for text in ("one", "two", "three"):
         (checkout / "kubeboot/a.py").write_text(text)
-        machine_share.refresh(share, checkout, "image", None)
+        machine_share.refresh(share, checkout, PYTHONS, None)
         seen.append(paths_of(share)[0])
         assert (share / seen[-1] / "kubeboot/a.py").read_text() == text
     assert not (share / seen[0]).exists()
@@ -105,7 +107,7 @@ def test_a_changed_bundle_replaces_the_one_before(checkout: Path, tmp_path: Path
     for text in ("first", "second"):
         bundle = tmp_path / text
         bundle.write_text(text)
-        machine_share.refresh(share, checkout, "image", bundle)
+        machine_share.refresh(share, checkout, PYTHONS, bundle)
         assert (share / "bundle.tar").read_text() == text
         assert (share / "bundle.tar").samefile(bundle)
 

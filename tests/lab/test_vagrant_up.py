@@ -18,7 +18,7 @@ VANISHED = "Stderr: Error: No such object: 0251bc483d3b"
 def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
     monkeypatch.setattr(Lab, "directory", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    return Lab("demo", "docker", "", subnet="", image="")
+    return Lab("demo", "docker", "", subnet="")
 
 
 def write_vagrant(directory: Path, script: str) -> None:

@@ -63,7 +63,7 @@ def asked(provider: str, directory: Path, **more: str) -> dict[str, str]:
 def lab(home: Path, provider: str) -> Path:
     """The description of one with five machines."""
     machines = machine_state.layout("192.168.57.0/24", 3, 2)
-    made = Lab("many", provider, "/checkout", "192.168.57.0/24", "image:1", machines)
+    made = Lab("many", provider, "/checkout", "192.168.57.0/24", machines)
     folder = home / provider
     (folder / "share").mkdir(parents=True)
     (folder / "lab.json").write_text(json.dumps(dataclasses.asdict(made)))

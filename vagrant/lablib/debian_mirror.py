@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import platform
 import re
 import subprocess
 from pathlib import Path
@@ -22,7 +24,7 @@ _ASK = [
 
 def archive(suite: str) -> str:
     """The archive's URL: $KUBEBOOT_LAB_DEBIAN_MIRROR, else apt's own, else mmdebstrap's default."""
-    found = os.environ.get(OVERRIDE) or _configured(suite) or _default()
+    found = os.environ.get(OVERRIDE) or _configured(suite) or _configured(_own_suite()) or _default()
     if not found:
         raise errors.KubebootError(
             f"this computer names no mirror of Debian {suite}", hint=f"{OVERRIDE}=URL names one"
@@ -34,6 +36,13 @@ def security(suite: str) -> str:
     """The URL of security updates: apt's own, else beside the archive, where Debian's own mirror has it."""
     own = "" if os.environ.get(OVERRIDE) else _configured(suite)
     return own.rstrip("/") or f"{archive(suite.removesuffix('-security'))}-security"
+
+
+def _own_suite() -> str:
+    """This computer's release, whose mirror has the other releases, too."""
+    with contextlib.suppress(OSError):
+        return platform.freedesktop_os_release().get("VERSION_CODENAME", "")
+    return ""
 
 
 def _configured(suite: str) -> str:

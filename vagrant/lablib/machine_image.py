@@ -2,19 +2,35 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
+import shlex
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
 from kubeboot import errors
-from lablib import cache, debian_mirror, machine_host, tools
+from lablib import build_debian, cache, debian_mirror, machine_host, tools
 from lablib.machine_host import as_root
 from lablib.progress import say
 
-SUITE = os.environ.get("KUBEBOOT_LAB_SUITE", "bookworm")
-"""Which Debian the machines are: `trixie` is 13."""
+
+@dataclasses.dataclass(frozen=True)
+class Variant:
+    """What a Debian release needs besides PACKAGES: more packages, options of mmdebstrap, more sources."""
+
+    packages: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+    other_suites: tuple[str, ...] = ()
+
+
+SUITES: Mapping[str, Variant] = {
+    "bookworm": Variant(("usr-is-merged",), ("--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr",)),
+    "trixie": Variant(),
+}
+"""The releases that machines can run: Debian 12 and Debian 13."""
+DEFAULT_SUITE = os.environ.get("KUBEBOOT_LAB_SUITE", "bookworm")
 PACKAGES = (
-    "usr-is-merged",
     "systemd",
     "systemd-sysv",
     "dbus",
@@ -38,48 +54,61 @@ PACKAGES = (
 )
 LEFT_OUT = ("doc", "man", "locale")
 """Of /usr/share."""
-MERGED_USR = "/usr/share/mmdebstrap/hooks/merged-usr"
 FILES = Path(__file__).parent.parent / "machine"
+_PYTHON = "python"
 
 
-def ensure() -> str:
+def ensure(suite: str) -> str:
     """The image's name in the local Docker; made now if it is not there."""
-    base = f"kubeboot-lab/debian:{_base_key()}"
+    base = f"kubeboot-lab/debian:{_base_key(suite, '')}"
     name = f"kubeboot-lab/machine:{cache.key_of(base, *sorted(FILES.iterdir()))}"
     if machine_host.succeeds(["docker", "image", "inspect", name]):
         return name
-    if not machine_host.succeeds(["docker", "image", "inspect", base]):
-        tools.run(["docker", "import", str(base_root()), base])
-    say("dressing Debian as a Vagrant box")
-    tools.run(["docker", "build", "--quiet", "--build-arg", f"BASE={base}", "--tag", name, str(FILES)])
+    with cache.exclusive(f"machine-image-{suite}"):
+        if not machine_host.succeeds(["docker", "image", "inspect", base]):
+            tools.run(["docker", "import", str(base_root(suite)), base])
+        say(f"dressing Debian {suite} as a Vagrant box")
+        tools.run(["docker", "build", "--quiet", "--build-arg", f"BASE={base}", "--tag", name, str(FILES)])
     return name
 
 
-def base_root() -> Path:
-    """Debian with the packages that a machine starts with, as a tar archive in the cache."""
-    return cache.cached("machine", _base_key(), build_base) / "root.tar"
+def base_root(suite: str, arch: str = "") -> Path:
+    """Debian with the packages that a machine starts with, as a tar archive in the cache.
+
+    `arch`: Debian's name of an architecture that is not this computer's.
+    """
+    made = cache.cached("machine", _base_key(suite, arch), lambda into: _bootstrap(suite, arch, into))
+    return made / "root.tar"
 
 
-def build_base(into: Path) -> None:
-    """Fill a directory with root.tar."""
+def python_version(suite: str, arch: str = "") -> str:
+    """The version of the machines' `python3`, such as "3.11"."""
+    return base_root(suite, arch).with_name(_PYTHON).read_text().strip().removeprefix("python")
+
+
+def _bootstrap(suite: str, arch: str, into: Path) -> None:
     started = time.monotonic()
-    say("making the machines' Debian: half a minute, once")
-    mirror = debian_mirror.archive(SUITE)
+    say(f"making the machines' Debian {suite}: half a minute, once")
+    mirror, variant = debian_mirror.archive(suite), SUITES[suite]
     left_out = " ".join(f'"$1"/usr/share/{each}/*' for each in LEFT_OUT)
     options = [
         "--variant=minbase",
-        f"--hook-dir={MERGED_USR}",
-        f"--include={','.join(PACKAGES)}",
+        f"--keyring={build_debian.KEYRING}",
+        *([f"--architectures={arch}"] if arch else []),
+        *variant.options,
+        f"--include={','.join((*PACKAGES, *variant.packages))}",
         f"--customize-hook=rm -rf {left_out}",
+        f'--customize-hook=readlink "$1"/usr/bin/python3 >{shlex.quote(str(into / _PYTHON))}',
     ]
+    sources = [f"deb {mirror} {each} main" for each in (suite, *variant.other_suites)]
     try:
-        tools.run(as_root("mmdebstrap", *options, SUITE, str(into / "root.tar"), mirror))
+        tools.run(as_root("mmdebstrap", *options, suite, str(into / "root.tar"), *sources))
     except errors.KubebootError as error:
         raise errors.KubebootError(
             f"no Debian from {mirror}: {error.message}", hint=f"{debian_mirror.OVERRIDE} names another mirror"
         ) from None
-    say(f"made the machines' Debian in {time.monotonic() - started:.0f} s")
+    say(f"made the machines' Debian {suite} in {time.monotonic() - started:.0f} s")
 
 
-def _base_key() -> str:
-    return cache.key_of(SUITE, PACKAGES, LEFT_OUT)
+def _base_key(suite: str, arch: str) -> str:
+    return cache.key_of(suite, arch, dataclasses.astuple(SUITES[suite]), PACKAGES, LEFT_OUT)

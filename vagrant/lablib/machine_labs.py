@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import shutil
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kubeboot import errors
@@ -26,6 +27,11 @@ from lablib.machine_state import Lab, Machine
 from lablib.machine_vagrant import CHECKOUT, vagrant
 from lablib.progress import say
 
+_OWN_ROOTS = ("docker", "qemu")
+"""The providers whose machines boot a Debian that the lab has made. The others boot a box of Debian 12."""
+_PYTHON_OF_THE_BOX = "3.11"
+_SUITE_OF_PROVIDER = {"docker": machine_image.DEFAULT_SUITE, "qemu": "trixie"}
+
 
 def up(
     name: str,
@@ -37,8 +43,13 @@ def up(
     etcd: int = 0,
     *,
     ipv6: bool = False,
+    suites: Sequence[str] = (),
+    arch: str = "",
 ) -> Lab:
-    """A lab with at least these machines, all running; what this call made is removed if it fails."""
+    """A lab with at least these machines, all running; what this call made is removed if it fails.
+
+    New machines get the Debian releases in `suites` in turn.
+    """
     started = time.monotonic()
     machine_state.check_name(name)
     if provider == "qemu" and (control_planes, workers) != (1, 0):
@@ -47,6 +58,10 @@ def up(
         )
     if ipv6 and provider != "docker":
         raise errors.UsageProblem("only containers get IPv6 addresses", hint="--provider docker")
+    if suites and provider != "docker":
+        raise errors.UsageProblem("only containers can run a chosen Debian release", hint="--provider docker")
+    if arch and provider != "qemu":
+        raise errors.UsageProblem("only QEMU emulates another architecture", hint="--provider qemu")
     with machine_host.docker_in_use(), machine_state.locked(name):
         lab = _load_own(name)
         if lab and ipv6 and not lab.ipv6:
@@ -57,8 +72,9 @@ def up(
             machine_host.prepare_kernel()
         known = lab.machines if lab and lab.ssh_config.exists() else ()
         with _undone_on_failure(name, known):
-            lab = lab or _create(name, provider, ipv6=ipv6)
-            lab = _described(lab, control_planes, workers, balancers, etcd)
+            lab = lab or _create(name, provider, ipv6=ipv6, arch=arch)
+            lab = _described(lab, control_planes, workers, balancers, etcd, suites)
+            lab = _with_images(lab)
             _refresh(lab, bundle)
             _boot(lab)
     new = len(lab.machines) - len(known)
@@ -66,10 +82,12 @@ def up(
     return lab
 
 
-def fetch() -> None:
+def fetch(suites: Sequence[str] = ()) -> None:
     """What machines are made of, and kubeboot's packages for them."""
     with machine_host.docker_in_use():
-        machine_share.packages(CHECKOUT, machine_image.ensure())
+        for suite in suites or (machine_image.DEFAULT_SUITE,):
+            python = machine_share.Python(machine_image.python_version(suite), machine_image.ensure(suite))
+            machine_share.packages(CHECKOUT, python)
 
 
 def down(name: str, *, anybodys: bool = False) -> bool:
@@ -110,9 +128,17 @@ def sync(name: str, bundle: Path | None) -> None:
 
 
 def _refresh(lab: Lab, bundle: Path | None) -> None:
-    machine_share.refresh(lab.directory / "share", CHECKOUT, lab.image, bundle)
-    if lab.provider not in ("docker", "qemu") and lab.ssh_config.exists():
+    pythons = dict.fromkeys(_python(lab, machine) for machine in lab.machines)
+    machine_share.refresh(lab.directory / "share", CHECKOUT, tuple(pythons), bundle)
+    if lab.provider not in _OWN_ROOTS and lab.ssh_config.exists():
         vagrant(lab, "rsync")
+
+
+def _python(lab: Lab, machine: Machine) -> machine_share.Python:
+    if lab.provider not in _OWN_ROOTS:
+        return machine_share.Python(_PYTHON_OF_THE_BOX)
+    version = machine_image.python_version(machine.suite, lab.arch)
+    return machine_share.Python(version, machine.image, lab.arch)
 
 
 def _load_own(name: str) -> Lab | None:
@@ -126,10 +152,9 @@ def _load_own(name: str) -> Lab | None:
     return lab
 
 
-def _create(name: str, provider: str, *, ipv6: bool) -> Lab:
-    lab = Lab(name, provider, str(CHECKOUT), subnet="", image="", ipv6=ipv6)
+def _create(name: str, provider: str, *, ipv6: bool, arch: str) -> Lab:
+    lab = Lab(name, provider, str(CHECKOUT), subnet="", ipv6=ipv6, arch=arch)
     if provider == "docker":
-        lab = dataclasses.replace(lab, image=machine_image.ensure())
         machine_docker.remove(name)  # what an ended run may have left
         with machine_state.locked(machine_state.SUBNETS, wait=True):
             subnets = machine_state.free_subnets(machine_docker.taken_subnets())
@@ -144,13 +169,26 @@ def _create(name: str, provider: str, *, ipv6: bool) -> Lab:
     return lab
 
 
-def _described(lab: Lab, control_planes: int, workers: int, balancers: int, etcd: int = 0) -> Lab:
+def _described(
+    lab: Lab, control_planes: int, workers: int, balancers: int, etcd: int = 0, suites: Sequence[str] = ()
+) -> Lab:
     """The lab with the machines that are asked for, and those that it has."""
     wanted = machine_state.layout(lab.subnet, control_planes, workers, balancers, etcd, ipv6=lab.ipv6)
-    have = {m.name for m in wanted}
-    machines = (*wanted, *(m for m in lab.machines if m.name not in have))
-    numbered = sorted(machines, key=lambda m: (m.role, len(m.name), m.name))
+    in_turn = itertools.cycle(suites or (_SUITE_OF_PROVIDER.get(lab.provider, "bookworm"),))
+    new = [dataclasses.replace(m, suite=next(in_turn)) for m in wanted if lab.machine(m.name) is None]
+    numbered = sorted((*lab.machines, *new), key=lambda m: (m.role, len(m.name), m.name))
     lab = dataclasses.replace(lab, machines=tuple(numbered))
+    machine_state.save(lab)
+    return lab
+
+
+def _with_images(lab: Lab) -> Lab:
+    """The lab with a Docker image for each new container."""
+    if lab.provider != "docker":
+        return lab
+    images = {suite: machine_image.ensure(suite) for suite in {m.suite for m in lab.machines if not m.image}}
+    machines = tuple(dataclasses.replace(m, image=m.image or images[m.suite]) for m in lab.machines)
+    lab = dataclasses.replace(lab, machines=machines)
     machine_state.save(lab)
     return lab
 

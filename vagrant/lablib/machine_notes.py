@@ -12,13 +12,16 @@ from lablib import machine_inventory, machine_state
 NAME = click.option("--name", default="lab", show_default=True, help="Which lab.", metavar="LAB")
 
 
+_SHOWN = ("name", "role", "address", "ipv6")
+
+
 @click.command()
 @NAME
 def hosts(name: str) -> None:
     """Print name, addresses and role of the machines as JSON."""
     lab = machine_state.require(name)
     machines = (dataclasses.asdict(machine) for machine in lab.machines)
-    told = [{key: value for key, value in machine.items() if value} for machine in machines]
+    told = [{key: value for key, value in machine.items() if value and key in _SHOWN} for machine in machines]
     click.echo(json.dumps(told, indent=2))
 
 

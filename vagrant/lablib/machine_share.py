@@ -7,12 +7,13 @@ names the directories is renamed into place last.
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shutil
 import sys
 import tempfile
 import zipfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from kubeboot import errors
@@ -20,44 +21,59 @@ from lablib import cache, tools
 from lablib.machine_state import BUNDLE, SHARE
 from lablib.progress import say
 
-PYTHON = "3.11"  # Debian 12's, which is what runs on the machines
 SCRIPT = """#!/usr/bin/python3 -I
 import sys
 
-sys.path[1:1] = [{paths}]
+packages = {packages!r}
+sys.path[1:1] = [{code!r}, packages["%d.%d" % sys.version_info[:2]]]
 from kubeboot.cli.main import run
 
 run()
 """
 
 
-def refresh(share: Path, checkout: Path, image: str, bundle: Path | None) -> None:
+@dataclasses.dataclass(frozen=True)
+class Python:
+    """The Python of some machines. `image`: their Docker image, if they are containers.
+
+    `arch`: their architecture in Debian's words, where it is not this computer's.
+    """
+
+    version: str
+    image: str = ""
+    arch: str = ""
+
+
+def refresh(share: Path, checkout: Path, pythons: Sequence[Python], bundle: Path | None) -> None:
     """Bring the share up to date with the checkout; does nothing where nothing has changed."""
     (share / "bin").mkdir(parents=True, exist_ok=True)
-    installed = packages(checkout, image)
-    code = share / f"kubeboot-{cache.key_of(*_sources(checkout))}"
-    if not (share / installed.name).exists():
-        _link_tree(installed, share / installed.name)
+    installed = {python.version: packages(checkout, python) for python in pythons}
+    code = share / f"kubeboot-{cache.key_of(sorted(installed), *_sources(checkout))}"
+    for directory in installed.values():
+        if not (share / directory.name).exists():
+            _link_tree(directory, share / directory.name)
     if not code.exists():
-        _unpack_wheel(code, checkout, image)
-    _write_script(share / "bin" / "kubeboot", [code.name, installed.name])
-    _drop_old(share, {code.name, installed.name})
+        _unpack_wheel(code, checkout, pythons)
+    names = {version: directory.name for version, directory in installed.items()}
+    _write_script(share / "bin" / "kubeboot", code.name, names)
+    _drop_old(share, {code.name, *names.values()})
     if bundle is not None:
         _link_file(bundle, share / BUNDLE)
 
 
-def packages(checkout: Path, image: str) -> Path:
+def packages(checkout: Path, python: Python) -> Path:
     """The packages that kubeboot needs, from its lock, for the machines' Python."""
     lock = checkout / "requirements.lock"
 
     def build(into: Path) -> None:
         say("fetching kubeboot's packages")
-        argv = ["--python-version", PYTHON, "--only-binary", ":all:", "--require-hashes", "-r", str(lock)]
-        _install(["--target", str(into), *argv])
+        argv = ["--python-version", python.version, "--only-binary", ":all:", "--require-hashes"]
+        _install(["--target", str(into), *argv, "-r", str(lock)])
         shutil.rmtree(into / "bin", ignore_errors=True)
-        _compile(into, image)
+        _compile(into, python)
 
-    return cache.cached("packages", cache.key_of(PYTHON, os.uname().machine, bool(image), lock), build)
+    key = cache.key_of(python.version, python.arch or os.uname().machine, bool(python.image), lock)
+    return cache.cached("packages", key, build)
 
 
 def _install(argv: Sequence[str]) -> None:
@@ -70,7 +86,7 @@ def _install(argv: Sequence[str]) -> None:
         tools.run([sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", *argv])
 
 
-def _unpack_wheel(target: Path, checkout: Path, image: str) -> None:
+def _unpack_wheel(target: Path, checkout: Path, pythons: Sequence[Python]) -> None:
     """kubeboot's own wheel. Not in the cache: a developer makes many, and a lab needs only its last two."""
     say("building kubeboot's wheel")
     partial = target.with_name(f".partial-{target.name}")
@@ -79,7 +95,8 @@ def _unpack_wheel(target: Path, checkout: Path, image: str) -> None:
         tools.run([sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", out], cwd=checkout)
         for wheel in Path(out).glob("*.whl"):
             zipfile.ZipFile(wheel).extractall(partial)
-    _compile(partial, image)
+    for python in pythons:
+        _compile(partial, python)
     partial.rename(target)
 
 
@@ -90,21 +107,22 @@ def _sources(checkout: Path) -> list[object]:
     return [part for f in files for part in (str(f.relative_to(checkout)), f)]
 
 
-def _compile(tree: Path, image: str) -> None:
+def _compile(tree: Path, python: Python) -> None:
     """Compile with the machines' own Python: they see the share read-only and would do it on every start.
 
     Without an image the machines are VMs: this computer's Python compiles for them, where it is the same.
     """
-    if not image:
-        if python := shutil.which(f"python{PYTHON}"):
-            tools.run([python, "-m", "compileall", "-q", "-j", "0", str(tree)])
+    if not python.image:
+        if same := shutil.which(f"python{python.version}"):
+            tools.run([same, "-m", "compileall", "-q", "-j", "0", str(tree)])
         return
-    inside = ["--entrypoint", "python3", image, "-m", "compileall", "-q", "-j", "0", "/tree"]
+    inside = ["--entrypoint", "python3", python.image, "-m", "compileall", "-q", "-j", "0", "/tree"]
     tools.run(["docker", "run", "--rm", "--network", "none", "--volume", f"{tree}:/tree", *inside])
 
 
-def _write_script(path: Path, directories: list[str]) -> None:
-    text = SCRIPT.format(paths=", ".join(repr(f"{SHARE}/{d}") for d in directories))
+def _write_script(path: Path, code: str, packages_by_python: Mapping[str, str]) -> None:
+    paths = {version: f"{SHARE}/{name}" for version, name in sorted(packages_by_python.items())}
+    text = SCRIPT.format(code=f"{SHARE}/{code}", packages=paths)
     if path.exists() and path.read_text() == text:
         return
     partial = path.with_name(".kubeboot")

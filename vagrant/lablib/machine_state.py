@@ -33,12 +33,17 @@ _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """One machine of a lab. The addresses are those on the cluster's network; `ipv6` may be empty."""
+    """One machine of a lab. The addresses are those on the cluster's network; `ipv6` may be empty.
+
+    `suite` is its Debian release. `image` is the Docker image of that release; a virtual machine has none.
+    """
 
     name: str
     role: Role
     address: str
     ipv6: str = ""
+    suite: str = "bookworm"
+    image: str = ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,10 +54,11 @@ class Lab:
     provider: str
     checkout: str
     subnet: str
-    image: str
     machines: tuple[Machine, ...] = ()
     ipv6: bool = False
     """Its machines have IPv6 addresses, too."""
+    arch: str = ""
+    """The architecture of its machines in Debian's words, where it is not this computer's."""
 
     @property
     def prefix(self) -> str:

@@ -43,7 +43,7 @@ def ensure() -> Image:
     """The image in the lab's cache; made now if it is not there."""
     if os.uname().machine != "x86_64":
         raise errors.KubebootError("the lab's virtual machine is for x86_64 computers only")
-    base = machine_image.base_root()
+    base = machine_image.base_root("trixie")
     return Image(
         cache.cached("vm", cache.key_of(base.parent.name, SIZE, *SCRIPTS), lambda to: _make(base, to))
     )

@@ -14,6 +14,7 @@ from lablib import (
     build,
     machine_docker,
     machine_host,
+    machine_image,
     machine_labs,
     machine_logs,
     machine_state,
@@ -40,6 +41,14 @@ _ADDONS = click.option("--addons", is_flag=True, help="With the bundle that has 
     "--build/--no-build", "with_bundle", default=True, help="Build the bundle first if it is not there."
 )
 @click.option("--ipv6", is_flag=True, help="Machines have an IPv6 address beside their IPv4 address.")
+@click.option(
+    "--debian",
+    "suites",
+    type=click.Choice(list(machine_image.SUITES)),
+    multiple=True,
+    help="The Debian release of new containers. Given more than once, machines get the releases in turn.",
+)
+@click.option("--arch", type=click.Choice(["arm64"]), help="Emulate this architecture (QEMU only).")
 @_ADDONS
 def up(
     name: str,
@@ -50,14 +59,18 @@ def up(
     provider: str,
     with_bundle: bool,
     ipv6: bool,
+    suites: tuple[str, ...],
+    arch: str | None,
     addons: bool,
 ) -> None:
     """Boot machines; those that run already are left alone, and get the newest kubeboot."""
     known = machine_state.load(machine_state.check_name(name))
     provider = known.provider if known else provider
     requirements.ensure(provider, builds=with_bundle, addons=addons)
-    bundle = _built_beside(provider, addons=addons) if with_bundle else None
-    machine_labs.up(name, control_planes, workers, provider, bundle, lb, etcd, ipv6=ipv6)
+    bundle = _built_beside(provider, suites, addons=addons) if with_bundle else None
+    machine_labs.up(
+        name, control_planes, workers, provider, bundle, lb, etcd, ipv6=ipv6, suites=suites, arch=arch or ""
+    )
 
 
 @click.command()
@@ -159,10 +172,10 @@ def _running(lab: Lab, docker: bool) -> int | str:
     return len(machine_docker.running(lab.name)) if lab.provider == "docker" and docker else "?"
 
 
-def _built_beside(provider: str, *, addons: bool) -> Path:
+def _built_beside(provider: str, suites: tuple[str, ...], *, addons: bool) -> Path:
     """The bundle; what machines are made of is fetched at the same time."""
     with concurrent.futures.ThreadPoolExecutor(max_workers=1) as beside:
-        fetched = beside.submit(machine_labs.fetch) if provider == "docker" else None
+        fetched = beside.submit(machine_labs.fetch, suites) if provider == "docker" else None
         bundle = build.build(addons=addons)
         if fetched:
             fetched.result()
