@@ -80,7 +80,7 @@ def test_secrets_that_have_a_shape_are_taken_out(text: str) -> None:
     [
         "sha256:" + "0f" * 32,
         "/etc/kubernetes/pki/apiserver.crt",
-        "registry.k8s.io/kube-apiserver:v1.37.1",
+        "registry.k8s.io/kube-apiserver:v1.37.3",
         "kubeboot.io/v1alpha1",
         "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----",
         "10.244.0.0/16 cluster.local",

@@ -47,7 +47,7 @@ def _requirements(version: str, theirs: Path) -> str:
 
 
 def _library(version: str) -> str:
-    """Kubernetes v1.37.1 is published with libraries v0.37.1."""
+    """Kubernetes v1.37.3 is published with libraries v0.37.3."""
     return version.replace("v1.", "v0.", 1)
 
 

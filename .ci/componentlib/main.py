@@ -1,6 +1,6 @@
 """What the components of a Kubernetes minor accept, made of their source.
 
-.ci/components v1.37.1            write kubeboot/artifacts/components-1.37.json
+.ci/components v1.37.3            write kubeboot/artifacts/components-1.37.json
 .ci/components --removed 36 37    print which flags, feature gates and APIs 1.36 has and 1.37 has not
 
 It needs Go, and Go's module cache or proxy. A new minor is one more file, and one more entry in
@@ -26,7 +26,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("version", nargs="?", help="like v1.37.1")
+    parser.add_argument("version", nargs="?", help="like v1.37.3")
     parser.add_argument("--removed", nargs=2, type=int, metavar=("OLD", "NEW"), help="two minors")
     given = parser.parse_args()
     if given.removed:

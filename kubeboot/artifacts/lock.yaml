@@ -53,46 +53,50 @@ images:
   kube-network-policies:
     {project: kube-network-policies, name: "registry.k8s.io/networking/kube-network-policies:{version}", optional: true}
 
-# Versions by Kubernetes minor; coredns and pause as kubeadm of that patch pairs them, and etcd's minor. etcd can only
-# be upgraded to 3.6 from 3.5.32 or later, and to 3.7 from 3.6.11 or later.
-# haproxy is the series that the configuration is tested with.
+# Versions by Kubernetes minor. pause, and the minors of etcd and CoreDNS, are those that kubeadm pairs with it. etcd can
+# only be upgraded to 3.6 from 3.5.32 or later, and to 3.7 from 3.6.11 or later. tests/lab/test_locks_agree.py compares
+# these versions with the ones that the lab runs.
+#
+# A git tag does not prove that a file or an image is published, so each pin notes its evidence:
+#   release   the project's release process publishes the file or image for every tag, and the tag exists
+#   manifest  the project's own files of that release name the image
+#   in use    public repositories run this image
 releases:
   "1.37": &newest
-    kubernetes: v1.37.1
-    etcd: 3.7.0-0
-    coredns: v1.14.6
-    pause: "3.10.2"
-    containerd: v2.3.7
-    runc: v1.5.2
-    cni-plugins: v1.9.1
-    flannel-cni-plugin: v1.9.1-flannel1
-    flannel: v0.28.4
-    haproxy: "2.6.29"
-    keepalived: "2.0.20"
-    kube-network-policies: v1.1.1
+    kubernetes: v1.37.3 # release
+    etcd: 3.7.3-0 # in use; no use of 3.7.4 or 3.7.5 from registry.k8s.io was found
+    coredns: v1.14.7 # in use
+    pause: "3.10.2" # manifest: kubeadm's constants
+    containerd: v2.3.8 # release
+    runc: v1.5.4 # release
+    cni-plugins: v1.10.0 # release
+    flannel-cni-plugin: v1.10.0-flannel1 # manifest: kube-flannel.yml of flannel v0.28.11
+    flannel: v0.28.11 # manifest: kube-flannel.yml
+    haproxy: "3.0.28" # in use; 3.0 is a long-term series
+    keepalived: "2.3.4" # in use
+    kube-network-policies: v1.1.1 # manifest: see `known`
   "1.36":
     <<: *newest
-    kubernetes: v1.36.5
-    etcd: 3.6.16-0
-    coredns: v1.14.2
+    kubernetes: v1.36.8 # release
+    etcd: 3.6.16-0 # in use; no use of 3.6.17 or 3.6.18 was found
   "1.35":
     <<: *newest
-    kubernetes: v1.35.12
-    etcd: 3.6.16-0
-    coredns: v1.13.1
-    pause: "3.10.1"
+    kubernetes: v1.35.12 # release
+    etcd: 3.6.16-0 # in use
+    coredns: v1.13.1 # manifest: kubeadm's constants
+    pause: "3.10.1" # manifest: kubeadm's constants
   "1.34":
     <<: *newest
-    kubernetes: v1.34.12
-    etcd: 3.6.16-0
-    coredns: v1.12.1
-    pause: "3.10.1"
+    kubernetes: v1.34.12 # release
+    etcd: 3.6.16-0 # in use
+    coredns: v1.12.1 # manifest: kubeadm's constants
+    pause: "3.10.1" # manifest: kubeadm's constants
   "1.33":
     <<: *newest
-    kubernetes: v1.33.13
-    etcd: 3.5.32-0
-    coredns: v1.12.0
-    pause: "3.10"
+    kubernetes: v1.33.13 # release
+    etcd: 3.5.33-0 # in use, by way of a mirror of registry.k8s.io
+    coredns: v1.12.0 # manifest: kubeadm's constants
+    pause: "3.10" # manifest: kubeadm's constants
 
 # What is known of the bytes, in the form of a user's own lock. What is not here is asked of the upstream once, over
 # verified TLS, and kept in the user's own lock.

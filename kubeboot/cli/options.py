@@ -204,7 +204,7 @@ kubernetes_version_option = spec_option(
     "--kubernetes-version",
     field="kubernetesVersion",
     metavar="VERSION",
-    help="which Kubernetes; default v1.37.1",
+    help="which Kubernetes; default v1.37.3",
 )
 architecture_option = click.option(
     "--arch", type=click.Choice(_ARCHITECTURES), help="for which machines; default: this one's architecture"

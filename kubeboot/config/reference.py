@@ -46,7 +46,7 @@ EXAMPLE = """\
 apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
 clusterName: prod
-kubernetesVersion: v1.37.1
+kubernetesVersion: v1.37.3
 controlPlaneEndpoint: k8s.example.org:8443
 networking:
   podSubnet: 10.244.0.0/16

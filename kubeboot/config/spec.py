@@ -224,7 +224,7 @@ class Hooks(BaseModel):
 
 
 API_VERSION = "kubeboot.io/v1alpha1"
-DEFAULT_VERSION = "v1.37.1"
+DEFAULT_VERSION = "v1.37.3"
 
 
 DEFAULT_POD_SUBNET = "10.244.0.0/16"

@@ -19,8 +19,8 @@ RELEASES: Mapping[int, Release] = {
     33: Release("v1.33.13", etcd="3.5"),
     34: Release("v1.34.12", etcd="3.6"),
     35: Release("v1.35.12", etcd="3.6"),
-    36: Release("v1.36.5", etcd="3.6"),
-    37: Release("v1.37.1", etcd="3.7"),
+    36: Release("v1.36.8", etcd="3.6"),
+    37: Release("v1.37.3", etcd="3.7"),
 }
 """By minor."""
 
@@ -48,7 +48,7 @@ class Version:
 
 
 def parse(text: str) -> Version | None:
-    """Parse `v1.37.1` or `1.37.1`; a minor alone means its newest patch. None for anything else."""
+    """Parse `v1.37.3` or `1.37.3`; a minor alone means its newest patch. None for anything else."""
     match = _VERSION.match(text)
     if match is None:
         return None

@@ -226,7 +226,7 @@ class Client:
         return None
 
     def version(self) -> str:
-        """The server's version, such as `v1.37.1`."""
+        """The server's version, such as `v1.37.3`."""
         return str(self._decode(self._request("GET", "/version"))["gitVersion"])
 
     def service_account_key_ids(self) -> frozenset[str]:

@@ -30,7 +30,7 @@ class Upgrade(ChangeRecord):
 
     @property
     def sentence(self) -> str:
-        """`the upgrade from v1.36.5 to v1.37.1, which alice@ws1 started at …`."""
+        """`the upgrade from v1.36.8 to v1.37.3, which alice@ws1 started at …`."""
         way = f"from {self.source} to {self.target}"
         what = f"the way back from the upgrade {way}" if self.aborted else f"the upgrade {way}"
         return what + describe_start(self.started_by, self.started_at)

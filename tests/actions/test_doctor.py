@@ -60,13 +60,13 @@ ENDING = {
 }  # fmt: skip
 
 
-BEHIND = NodeStatus("worker-1", "worker", True, "v1.37.0", "192.0.2.12", "", behind="v1.37.1")
+BEHIND = NodeStatus("worker-1", "worker", True, "v1.37.0", "192.0.2.12", "", behind="v1.37.3")
 
 
 def held(name: str) -> Any:
     """A Node whose machine was off during an upgrade: its cordon is no news of its own."""
     node = a_node(name, 1) | {"spec": CORDONED}
-    return {**node, "metadata": {**node["metadata"], "annotations": {BY_UPGRADE: "v1.37.1"}}}
+    return {**node, "metadata": {**node["metadata"], "annotations": {BY_UPGRADE: "v1.37.3"}}}
 
 
 def test_a_cluster_that_is_well_has_no_finding() -> None:

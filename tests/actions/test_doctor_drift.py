@@ -37,7 +37,7 @@ def test_a_dead_control_plane_is_known_to_it_as_to_the_rerun(monkeypatch: pytest
     api, planned = Api(), []
     for name, address in (("cp-1", "192.0.2.11"), ("cp-2", "192.0.2.12")):
         api.apply(_plane(name, address))
-    cluster = ClusterFacts(b"", ClusterSpec(), "", (("192.0.2.12", 6443),), "v1.37.1")
+    cluster = ClusterFacts(b"", ClusterSpec(), "", (("192.0.2.12", 6443),), "v1.37.3")
     node = NodeSettings("cp-2", "192.0.2.12", "control_plane")
     home = examination._Machine(FakeHost("cp-2"), Facts("cp-2"), api, ClusterSpec(), node, cluster, "join")  # type: ignore[arg-type]
     monkeypatch.setattr(artifact_source, "select", lambda *given, **more: None)

@@ -81,7 +81,7 @@ def test_an_api_server_that_cannot_read_secrets_is_named(monkeypatch: pytest.Mon
         if "192.0.2.12" in self.server:
             raise ApiError("unable to transform key: no matching prefix found", status=500)
 
-    monkeypatch.setattr(client.Client, "version", lambda self: "v1.37.1")
+    monkeypatch.setattr(client.Client, "version", lambda self: "v1.37.3")
     monkeypatch.setattr(client.Client, "list", listed)
     [said] = control_plane.encryption(encrypted())
     assert said.name == "Encryption-192.0.2.12:6443" and "no matching prefix" in said.message

@@ -58,14 +58,14 @@ def test_a_machine_without_authorities_is_of_no_other_cluster() -> None:
 
 
 def test_a_new_machine_needs_the_settings_that_cannot_change() -> None:
-    own = ClusterSpec(kubernetes_version="v1.37.1")
-    restore.require_same_settings(own, own.model_copy(update={"kubernetes_version": "v1.37.3"}))
+    own = ClusterSpec(kubernetes_version="v1.37.3")
+    restore.require_same_settings(own, own.model_copy(update={"kubernetes_version": "v1.37.4"}))
     networking = Networking(pod_subnet="10.50.0.0/16")
-    stored = ClusterSpec(kubernetes_version="v1.36.5", networking=networking)
+    stored = ClusterSpec(kubernetes_version="v1.36.8", networking=networking)
     with pytest.raises(errors.ConfigInvalid) as raised:
         restore.require_same_settings(own, stored)
     assert "networking.podSubnet is 10.50.0.0/16 there and 10.244.0.0/16 here" in raised.value.message
-    assert "kubernetesVersion is v1.36.5 there and v1.37.1 here" in raised.value.message
+    assert "kubernetesVersion is v1.36.8 there and v1.37.3 here" in raised.value.message
 
 
 CURRENT, BEFORE, LOST = (shared_certs.new_encryption_config(name) for name in ("key-7", "key1", "key1"))

@@ -32,7 +32,7 @@ from tests.fakes.world import State, World
 pytestmark = pytest.mark.sim
 
 OWN = """
-kubernetesVersion: v1.36.5
+kubernetesVersion: v1.36.8
 clusterName: prod
 networking: {podSubnet: 10.50.0.0/16, serviceSubnet: 10.97.0.0/16, dnsDomain: prod.example}
 etcd: {dataDir: /var/lib/etcd-ssd}
@@ -138,7 +138,7 @@ def test_what_is_said_changes_and_the_rest_stays() -> None:
         ("networking: {serviceSubnet: 10.96.0.0/12}", "networking.serviceSubnet", "10.97.0.0/16"),
         ("networking: {dnsDomain: cluster.local}", "networking.dnsDomain", "prod.example"),
         ("clusterName: kubernetes", "clusterName", "prod"),
-        ("kubernetesVersion: v1.37.1", "kubernetesVersion", "v1.36.5"),
+        ("kubernetesVersion: v1.37.3", "kubernetesVersion", "v1.36.8"),
         ("apiServer: {bindPort: 7443}", "apiServer.bindPort", "6443"),
         ("loadBalancer: {port: 9443}", "loadBalancer.port", "8443"),
         ("apiServer: {encryptSecrets: false}", "apiServer.encryptSecrets", "true"),

@@ -22,7 +22,7 @@ from tests.fakes.world import State, World
 pytestmark = pytest.mark.sim
 
 OWN = """
-kubernetesVersion: v1.36.5
+kubernetesVersion: v1.36.8
 etcd: {dataDir: /var/lib/etcd-ssd, extraArgs: [{name: snapshot-count, value: "5000"}]}
 networking: {podSubnet: 10.50.0.0/16}
 """
@@ -56,14 +56,14 @@ def test_what_is_said_changes_and_the_rest_stays(machine: World) -> None:
     type_etcd(machine, "etcd: {extraArgs: [{name: snapshot-count, value: '6000'}]}")
     assert {"--data-dir=/var/lib/etcd-ssd", "--snapshot-count=6000"} <= set(flags(machine, "etcd"))
     spec = read_description(machine.host)
-    assert spec is not None and spec.kubernetes_version == "v1.36.5"
+    assert spec is not None and spec.kubernetes_version == "v1.36.8"
 
 
 def test_the_description_of_the_whole_cluster_may_be_given_again(machine: World) -> None:
     assert type_etcd(machine, OWN).changed == 0
 
 
-@pytest.mark.parametrize("said", ["etcd: {dataDir: /var/lib/etcd}", "kubernetesVersion: v1.37.1"])
+@pytest.mark.parametrize("said", ["etcd: {dataDir: /var/lib/etcd}", "kubernetesVersion: v1.37.3"])
 def test_what_etcd_is_made_with_is_refused_before_any_change(machine: World, said: str) -> None:
     assert unchanged(machine, lambda: type_etcd(machine, said)).reason == "KB_IMMUTABLE"
 

@@ -35,7 +35,7 @@ pytestmark = pytest.mark.sim
 
 OWN: Said = {
     "clusterName": "prod",
-    "kubernetesVersion": "v1.36.5",
+    "kubernetesVersion": "v1.36.8",
     "networking": {"podSubnet": "10.50.0.0/16", "serviceSubnet": "10.97.0.0/16", "dnsDomain": "prod.example"},
     "etcd": {"dataDir": "/var/lib/etcd-ssd", "extraArgs": [{"name": "snapshot-count", "value": "5000"}]},
     "apiServer": {"encryptSecrets": True, "certSANs": ["k8s.example.org"]},

@@ -56,9 +56,9 @@ def look(*objects: dict[str, Any]) -> status.Status:
 @pytest.mark.parametrize(
     ("record", "behind"),
     [
-        (Upgrade("v1.36.5", "v1.37.1", finished=True), "v1.37.1"),
-        (Upgrade("v1.36.5", "v1.37.1", finished=True, aborted=True), ""),
-        (Upgrade("v1.36.5", "v1.37.1"), ""),
+        (Upgrade("v1.36.8", "v1.37.3", finished=True), "v1.37.3"),
+        (Upgrade("v1.36.8", "v1.37.3", finished=True, aborted=True), ""),
+        (Upgrade("v1.36.8", "v1.37.3"), ""),
     ],
     ids=["after an upgrade", "after the way back", "meanwhile"],
 )
@@ -69,11 +69,11 @@ def test_a_machine_that_an_upgrade_left_out_is_named(record: Upgrade, behind: st
         "annotations": {Upgrade.ANNOTATION: record.encode()},
     }
     node = clusters.a_node()
-    node["status"]["nodeInfo"]["kubeletVersion"] = "v1.36.5"
+    node["status"]["nodeInfo"]["kubeletVersion"] = "v1.36.8"
     found = look(node, {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})
     assert [each.behind for each in found.nodes] == [behind]
     text = status_command._text(found)
-    assert ("cp-1 has v1.36.5, the cluster v1.37.1: run `sudo kubeboot upgrade node`" in text) is bool(behind)
+    assert ("cp-1 has v1.36.8, the cluster v1.37.3: run `sudo kubeboot upgrade node`" in text) is bool(behind)
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ BROUGHT = {  # as a registry gave it: its bytes, and so its digest, are not kube
 MANIFEST = bundle_writer.Blob.of(json.dumps(BROUGHT, indent=3).encode())
 KUBELET = b"\x7fELF kubelet " * 90
 CONTENTS = bundle_writer.Contents(
-    kubernetes_version="v1.37.1",
+    kubernetes_version="v1.37.3",
     arch="amd64",
     images=(
         bundle_writer.Image(
@@ -38,7 +38,7 @@ CONTENTS = bundle_writer.Contents(
         ),
     ),
     binaries=(
-        bundle_writer.Binary("kubelet", "v1.37.1", "/usr/local/bin/kubelet", bundle_writer.Blob.of(KUBELET)),
+        bundle_writer.Binary("kubelet", "v1.37.3", "/usr/local/bin/kubelet", bundle_writer.Blob.of(KUBELET)),
         bundle_writer.Binary("cni-bridge", "v1.9.1", "/opt/cni/bin/bridge", bundle_writer.Blob.of(b"bridge")),
     ),
 )

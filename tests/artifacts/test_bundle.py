@@ -62,11 +62,11 @@ def assembled(parts: dict[str, bytes]) -> bytes:
 
 def test_the_catalog_is_what_was_packed(written: bytes, scratch: Path) -> None:
     catalog = opened(scratch, written).catalog()
-    assert (catalog.kubernetes_version, catalog.arch) == ("v1.37.1", "amd64")
+    assert (catalog.kubernetes_version, catalog.arch) == ("v1.37.3", "amd64")
     assert [each.name for each in catalog.binaries] == ["cni-bridge", "kubelet"]
     kubelet = catalog.binary("kubelet")
     assert (kubelet.version, kubelet.path, kubelet.size) == (
-        "v1.37.1",
+        "v1.37.3",
         "/usr/local/bin/kubelet",
         len(KUBELET),
     )

@@ -27,7 +27,7 @@ def test_a_directory_is_filled_and_is_a_source_of_its_own(user: User, tmp_path: 
     stock, root = user.stock(), tmp_path / "usb"
     stock.verify()
     directory.copy_release(root, stock)
-    assert (root / "dl.k8s.io/release/v1.37.1/bin/linux/amd64/kubelet").is_file()
+    assert (root / "dl.k8s.io/release/v1.37.3/bin/linux/amd64/kubelet").is_file()
     offline = ReleaseSource(stock.release, directory.Directory(root, LockData()))
     offline.verify()
     assert offline.catalog() == stock.catalog()
@@ -148,9 +148,9 @@ def test_a_pushed_bundle_is_a_mirror(user: User, tmp_path: Path, authority: str,
         puts = [each for each in target.asked if each.method == "PUT" and "/uploads/" in each.path]
         assert len(puts) == len(target.blobs) == pushed.uploaded
         assert _push(other, tmp_path / "bundle.tar", prefix).uploaded == 0
-        assert f"{prefix}/coredns/coredns:v1.14.6" in pushed.names
-        assert f"{prefix}/coredns:v1.14.6" in pushed.names
-        assert f"{prefix}/kubeboot-binaries:v1.37.1-amd64" in pushed.names
+        assert f"{prefix}/coredns/coredns:v1.14.7" in pushed.names
+        assert f"{prefix}/coredns:v1.14.7" in pushed.names
+        assert f"{prefix}/kubeboot-binaries:v1.37.3-amd64" in pushed.names
         table = {
             **user.internet.mirrors().table,
             **{f"https://{h}": (f"https://{prefix}",) for h in internet.REGISTRIES},
@@ -200,7 +200,7 @@ def test_a_tag_names_every_architecture_that_was_pushed(user: User, tmp_path: Pa
                 with bundle_writer.collect(stock) as contents:
                     bundle_writer.write(tmp_path / "bundle.tar", contents)
                 _push(one, tmp_path / "bundle.tar", f"{server.address}/k8s")
-    index = json.loads(target.manifests["k8s/etcd", "3.7.0-0"][1])
+    index = json.loads(target.manifests["k8s/etcd", "3.7.3-0"][1])
     assert sorted(each["platform"]["architecture"] for each in index["manifests"]) == ["amd64", "arm64"]
 
 
@@ -228,7 +228,7 @@ def test_a_push_whose_token_ended_logs_in_again(user: User, tmp_path: Path) -> N
 
 def test_an_image_whose_digest_a_registry_could_not_have_is_not_pushed(user: User) -> None:
     image = Image("addon-mine-web", f"quay.io/team/web@sha256:{'0' * 64}", f"sha256:{'1' * 64}")
-    bundle = mock.Mock(spec=Bundle, catalog=lambda: Catalog("v1.37.1", "amd64", (), (image,)))
+    bundle = mock.Mock(spec=Bundle, catalog=lambda: Catalog("v1.37.3", "amd64", (), (image,)))
     ways = user.ways()
     registries = Registries(ways.web, Mirrors(), user.credentials, ways.retries)
     with pytest.raises(errors.ConfigInvalid, match="cannot be pushed: its digest is that of all"):

@@ -65,7 +65,7 @@ def test_before_anything_is_known_a_list_says_so_and_asks_nobody(desk: Desk) -> 
 def test_lock_says_what_it_found_and_where(desk: Desk) -> None:
     ran = desk("artifacts", "lock", "--arch", "amd64")
     assert (ran.code, ran.out) == (0, f"{desk.root}/lock.yaml\n")
-    assert "https://dl.k8s.io/release/v1.37.1/bin/linux/amd64/kubelet: sha256 " in ran.err
+    assert "https://dl.k8s.io/release/v1.37.3/bin/linux/amd64/kubelet: sha256 " in ran.err
     again = desk("artifacts", "list", "--arch", "amd64", "-o", "json")
     listed = data(again)
     assert all(each["sha256"] for each in listed["binaries"])  # type: ignore[attr-defined]
@@ -99,7 +99,7 @@ def test_from_a_connected_machine_to_a_site_with_nothing_but_a_file(desk: Desk) 
     assert made.out.endswith(f"  {file}\n") and len(made.out.split()[0]) == 64
     assert desk.internet.asked == []
     checked = run("bundle", "verify", str(file))
-    assert "valid; Kubernetes v1.37.1 for amd64, 11 binaries and 10 images" in checked.out
+    assert "valid; Kubernetes v1.37.3 for amd64, 11 binaries and 10 images" in checked.out
     shown = data(run("bundle", "show", str(file), "-o", "json"))
     listed = data(desk("artifacts", "list", "--arch", "amd64", "-o", "json"))
     assert [i["digest"] for i in shown["images"]] == sorted_digests(shown, listed)  # type: ignore[attr-defined]
@@ -154,7 +154,7 @@ def test_a_pushed_bundle_serves_the_site(desk: Desk) -> None:
         desk.configure(credentialsFile=str(login), mirrors=mirrors, **other)
         pushed = desk("bundle", "push", str(file), prefix)
         assert pushed.code == 0, pushed.err
-        assert f"{prefix}/etcd:3.7.0-0" in pushed.out.splitlines()
+        assert f"{prefix}/etcd:3.7.3-0" in pushed.out.splitlines()
         assert desk("artifacts", "lock", "--arch", "amd64").code == 0
     after = data(desk("artifacts", "list", "--arch", "amd64", "-o", "json"))
     assert after["images"] == before["images"]

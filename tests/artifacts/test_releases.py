@@ -11,8 +11,8 @@ from kubeboot.components import containerd
 from kubeboot.config import versions
 
 KUBEADM = {  # cmd/kubeadm/app/constants of each version: CoreDNS, pause, and etcd's minor in its newest patch
-    "v1.37.1": ("3.7.0-0", "v1.14.6", "3.10.2"),
-    "v1.36.5": ("3.6.16-0", "v1.14.2", "3.10.2"),
+    "v1.37.3": ("3.7.3-0", "v1.14.7", "3.10.2"),
+    "v1.36.8": ("3.6.16-0", "v1.14.7", "3.10.2"),
     "v1.35.12": ("3.6.16-0", "v1.13.1", "3.10.1"),
     "v1.34.12": ("3.6.16-0", "v1.12.1", "3.10.1"),
     "v1.33.13": ("3.5.32-0", "v1.12.0", "3.10"),
@@ -70,15 +70,15 @@ def test_no_sum_in_the_package_is_invented() -> None:
 
 def test_another_repository_follows_kubeadms_rule() -> None:
     found = {
-        e.component: e.name for e in releases.find_release("v1.37.1", "amd64", "r.example:5000/k8s").images
+        e.component: e.name for e in releases.find_release("v1.37.3", "amd64", "r.example:5000/k8s").images
     }
-    assert found["kube-apiserver"] == "r.example:5000/k8s/kube-apiserver:v1.37.1"
-    assert found["coredns"] == "r.example:5000/k8s/coredns:v1.14.6"
+    assert found["kube-apiserver"] == "r.example:5000/k8s/kube-apiserver:v1.37.3"
+    assert found["coredns"] == "r.example:5000/k8s/coredns:v1.14.7"
     assert found["haproxy"].startswith("docker.io/library/haproxy:")
 
 
 @pytest.mark.parametrize(
-    ("version", "arch"), [("v1.32.0", "amd64"), ("nonsense", "amd64"), ("v1.37.1", "riscv64")]
+    ("version", "arch"), [("v1.32.0", "amd64"), ("nonsense", "amd64"), ("v1.37.3", "riscv64")]
 )
 def test_what_is_not_supported_is_said(version: str, arch: str) -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:

@@ -21,9 +21,9 @@ from tests.artifacts.bundle_contents import CONTENTS
 
 def test_a_bundle_of_another_version_or_architecture_is_refused(tmp_path: Path) -> None:
     bundle_writer.write(tmp_path / "b", CONTENTS)
-    spec = ClusterSpec(kubernetes_version="v1.37.1", artifacts=Artifacts(bundle=str(tmp_path / "b")))
-    assert sources.select_source(spec, "amd64").catalog().kubernetes_version == "v1.37.1"
-    for version, arch in (("v1.36.5", "amd64"), ("v1.37.1", "arm64")):
+    spec = ClusterSpec(kubernetes_version="v1.37.3", artifacts=Artifacts(bundle=str(tmp_path / "b")))
+    assert sources.select_source(spec, "amd64").catalog().kubernetes_version == "v1.37.3"
+    for version, arch in (("v1.36.8", "amd64"), ("v1.37.3", "arm64")):
         with pytest.raises(errors.ConfigInvalid, match=r"holds Kubernetes v1\.37\.1 for amd64") as caught:
             sources.select_source(spec.model_copy(update={"kubernetes_version": version}), arch)
         assert f"--kubernetes-version {version} --arch {arch}" in str(caught.value.hint)
@@ -33,7 +33,7 @@ def test_a_bundle_of_another_version_or_architecture_is_refused(tmp_path: Path) 
 def test_a_bundle_does_not_decide_where_its_files_go(tmp_path: Path, path: str) -> None:
     kubelet = dataclasses.replace(CONTENTS.binaries[0], path=path)
     bundle_writer.write(tmp_path / "b", dataclasses.replace(CONTENTS, binaries=(kubelet,)))
-    spec = ClusterSpec(kubernetes_version="v1.37.1", artifacts=Artifacts(bundle=str(tmp_path / "b")))
+    spec = ClusterSpec(kubernetes_version="v1.37.3", artifacts=Artifacts(bundle=str(tmp_path / "b")))
     with pytest.raises(errors.ConfigInvalid, match=f"would install kubelet as {path}") as caught:
         sources.select_source(spec, "amd64")
     assert caught.value.reason == "KB_ARTIFACT"
@@ -43,13 +43,13 @@ def test_with_locked_a_bundle_holds_what_the_lock_says(tmp_path: Path) -> None:
     bundle_writer.write(tmp_path / "b", CONTENTS)
     lock = UserLock(tmp_path / "lock.yaml")
     artifacts = Artifacts(bundle=str(tmp_path / "b"), lock_file=str(lock.path), locked=True)
-    spec = ClusterSpec(kubernetes_version="v1.37.1", artifacts=artifacts)
+    spec = ClusterSpec(kubernetes_version="v1.37.3", artifacts=artifacts)
     with pytest.raises(
         errors.ConfigInvalid, match=r"5 artifacts of bundle .* are not in a lock file.*cni-bridge"
     ):
         sources.select_source(spec, "amd64")
     held = Bundle(tmp_path / "b").catalog()
-    url = {each.name: each.url for each in releases.find_release("v1.37.1", "amd64").executables}
+    url = {each.name: each.url for each in releases.find_release("v1.37.3", "amd64").executables}
     bridge = Entry(held.binary("cni-bridge").sha256)
     files = {
         url["kubelet"]: Entry(held.binary("kubelet").sha256),

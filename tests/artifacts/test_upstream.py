@@ -29,7 +29,7 @@ def test_the_first_run_asks_and_writes_down_what_everything_is(user: User) -> No
     assert {image.component for image in catalog.images} >= {"etcd", "pause", "haproxy", "kube-apiserver"}
     assert upstream.missing_entries(user.internet.release, user.lock.read()) == ()
     assert any("kubelet: sha256" in text and "kubelet.sha256" in text for text in user.said)
-    assert any(text.startswith("registry.k8s.io/etcd:3.7.0-0 for amd64: sha256:") for text in user.said)
+    assert any(text.startswith("registry.k8s.io/etcd:3.7.3-0 for amd64: sha256:") for text in user.said)
 
 
 def test_the_second_run_asks_nobody(user: User) -> None:
@@ -69,7 +69,7 @@ def test_everything_is_there_after_verify(user: User) -> None:
 def test_the_flannel_plugin_comes_out_of_its_image(user: User) -> None:
     stock = user.stock()
     binary = stock.catalog().binary("cni-flannel")
-    name = "ghcr.io/flannel-io/flannel-cni-plugin:v1.9.1-flannel1"
+    name = "ghcr.io/flannel-io/flannel-cni-plugin:v1.10.0-flannel1"
     assert b"".join(stock.binary(binary)) == f"flannel of {name} for amd64".encode()
 
 

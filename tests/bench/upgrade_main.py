@@ -16,7 +16,7 @@ from tests.bench.machines import TOP, Failed, Machine
 from tests.bench.versus import Contest, Sample
 
 PLANES, WORKERS = 3, 2
-OLD, NEW = "v1.36.5", "v1.37.1"
+OLD, NEW = "v1.36.8", "v1.37.3"
 CONFIG = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubernetesVersion: {OLD}\n"
 PROFILES = {"kubeboot": "default", "kubeadm": "kubeadm"}
 """Each upgrades API servers with the flags that its users have."""

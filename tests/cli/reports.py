@@ -32,7 +32,7 @@ def wait(last: str, host: str = "cp-1") -> StepWaiting:
 
 
 GOOD: tuple[Event, ...] = (
-    RunStarted("init", "kubernetes · Kubernetes v1.37.1", 5, ("cp-1",)),
+    RunStarted("init", "kubernetes · Kubernetes v1.37.3", 5, ("cp-1",)),
     Notice("warning", "swap is on; pods may be evicted oddly", "cp-1"),
     StepStarted("runtime/config", "cp-1", "Configure containerd"),
     StepStarted("pki/ca", "cp-1", "Make the cluster's CA"),
@@ -66,7 +66,7 @@ BAD: tuple[Event, ...] = (
 )
 
 PLAN: tuple[Event, ...] = (
-    RunStarted("init", "kubernetes · Kubernetes v1.37.1", 7, ("cp-1",)),
+    RunStarted("init", "kubernetes · Kubernetes v1.37.3", 7, ("cp-1",)),
     done("pki/ca", "Make the CA", "drift", summary="create /etc/kubernetes/pki/ca.crt", change="create"),
     done(
         "kubelet/config",

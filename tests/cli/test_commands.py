@@ -129,8 +129,8 @@ def test_token_generate_asks_nobody(acts: Actions) -> None:
 def test_status(acts: Actions) -> None:
     acts.answers["status"] = Status(
         nodes=(
-            NodeStatus("cp-1", "control-plane", True, "v1.37.1", "10.0.0.11", "containerd://2.3.7"),
-            NodeStatus("w-1", "worker", False, "v1.37.1", "10.0.0.12", "containerd://2.3.7"),
+            NodeStatus("cp-1", "control-plane", True, "v1.37.3", "10.0.0.11", "containerd://2.3.7"),
+            NodeStatus("w-1", "worker", False, "v1.37.3", "10.0.0.12", "containerd://2.3.7"),
         ),
         pods=(PodStatus("kube-system", "coredns-1", "cp-1", True, 0, "Running"),),
         certificates=(

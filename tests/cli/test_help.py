@@ -141,4 +141,4 @@ def test_version() -> None:
     )
     found = json.loads(run("version", "-o", "json").out)
     assert (found["apiVersion"], found["kind"]) == ("kubeboot.io/v1alpha1", "Version")
-    assert found["kubernetes"] == ["v1.33.13", "v1.34.12", "v1.35.12", "v1.36.5", "v1.37.1"]
+    assert found["kubernetes"] == ["v1.33.13", "v1.34.12", "v1.35.12", "v1.36.8", "v1.37.3"]

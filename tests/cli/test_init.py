@@ -46,7 +46,7 @@ def test_every_flag_of_init_reaches_the_options(acts: Actions, tmp_path: pathlib
     assert spec.api_server.cert_sans == ("a.example.org", "10.9.9.9", "b.example.org")
     assert spec.control_plane_endpoint == "k8s.example.org:8443"
     assert (spec.networking.pod_subnet, spec.networking.service_subnet) == ("10.10.0.0/16", "10.20.0.0/16")
-    assert (spec.networking.dns_domain, spec.kubernetes_version) == ("corp.local", "v1.36.5")
+    assert (spec.networking.dns_domain, spec.kubernetes_version) == ("corp.local", "v1.36.8")
     assert spec.artifacts.image_repository == "mirror.example.org:5000/k8s"
     assert spec.artifacts.bundle == str(tmp_path / "b")
     assert found.token == Secret(TOKEN)

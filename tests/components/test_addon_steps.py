@@ -30,7 +30,7 @@ pytestmark = pytest.mark.sim
 SPEC = ClusterSpec()
 NODE = NodeSettings("cp-1", "192.0.2.11", "control_plane")
 IMAGES = ("kube-proxy", "flannel", "coredns")
-CATALOG = Catalog("v1.37.1", "amd64", (), tuple(Image(n, f"example.org/{n}:1", "sha256:0") for n in IMAGES))
+CATALOG = Catalog("v1.37.3", "amd64", (), tuple(Image(n, f"example.org/{n}:1", "sha256:0") for n in IMAGES))
 CONDITION = coredns.DnsAnswers("10.96.0.10", "kubernetes.default.svc.cluster.local", "10.96.0.1")
 STEPS = [step for step in addon_steps(SPEC, NODE, CATALOG, *IMAGES) if isinstance(step, objects.EnsureObject)]
 

@@ -78,7 +78,7 @@ def test_harmless_commands_reach_kubeadm(tmp_path: Path, line: str) -> None:
 @pytest.mark.parametrize(
     ("line", "instead"),
     [
-        ("upgrade apply v1.37.1 -y", "upgrade apply"),
+        ("upgrade apply v1.37.3 -y", "upgrade apply"),
         ("-v 5 upgrade plan", "upgrade plan"),
         ("upgrade node", "upgrade node"),
         ("--v=2 certs renew all", "certs renew"),

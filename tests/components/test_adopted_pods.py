@@ -15,7 +15,7 @@ from kubeboot.components.static_pod import StaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, HostPathMount
 
-IMAGE = "registry.k8s.io/kube-scheduler:v1.36.5"
+IMAGE = "registry.k8s.io/kube-scheduler:v1.36.8"
 
 
 def pod() -> StaticPod:

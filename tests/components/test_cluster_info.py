@@ -63,7 +63,7 @@ def test_what_a_cluster_says_is_what_a_joining_machine_reads() -> None:
     found = cluster.read_facts(api, b"CA")
     assert found.spec == spec.model_copy(update={"control_plane_endpoint": WHERE, "node": ClusterSpec().node})
     assert found.control_planes == (("10.0.0.11", 6443), ("10.0.0.12", 6443))
-    assert found.version == "v1.37.1"
+    assert found.version == "v1.37.3"
     assert render.load(found.kubelet_config) == {"kind": "KubeletConfiguration"}
 
 

@@ -31,7 +31,7 @@ SPEC = ClusterSpec()
 NODE = NodeSettings("cp-1", "192.0.2.11", "control_plane")
 IMAGES = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "haproxy")
 CATALOG = Catalog(
-    "v1.37.1", "amd64", (), tuple(Image(n, f"registry.k8s.io/{n}:1", "sha256:0") for n in IMAGES)
+    "v1.37.3", "amd64", (), tuple(Image(n, f"registry.k8s.io/{n}:1", "sha256:0") for n in IMAGES)
 )
 BACKENDS = (("cp-1", "192.0.2.11", 6443),)
 MANIFEST = "/etc/kubernetes/manifests/kube-apiserver.yaml"

@@ -22,7 +22,7 @@ from tests.fakes.step_contract import converges
 pytestmark = pytest.mark.sim
 
 NODE = NodeSettings("cp-1", "192.0.2.11", "control_plane")
-CATALOG = Catalog("v1.37.1", "amd64", (), (Image("etcd", "registry.k8s.io/etcd:1", "sha256:0"),))
+CATALOG = Catalog("v1.37.3", "amd64", (), (Image("etcd", "registry.k8s.io/etcd:1", "sha256:0"),))
 SPEC = ClusterSpec(etcd=Etcd(data_dir="/srv/etcd"))
 FIRST = {step.id: step for step in stacked_etcd.steps(SPEC, NODE, CATALOG)}
 FURTHER = {step.id: step for step in joining_member.steps(SPEC, NODE, CATALOG)}

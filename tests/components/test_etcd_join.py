@@ -28,7 +28,7 @@ from tests.fakes.world import said_ready
 pytestmark = pytest.mark.sim
 
 NODE = NodeSettings("cp-2", "192.0.2.12", "control_plane")
-CATALOG = Catalog("v1.37.1", "amd64", (), (Image("etcd", "registry.k8s.io/etcd:1", "sha256:0"),))
+CATALOG = Catalog("v1.37.3", "amd64", (), (Image("etcd", "registry.k8s.io/etcd:1", "sha256:0"),))
 STEPS = {step.id: step for step in joining_member.steps(ClusterSpec(), NODE, CATALOG)}
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 PEER = "https://192.0.2.12:2380"

@@ -112,7 +112,7 @@ def test_a_reset_leaves_the_snapshots_and_names_them() -> None:
     name = f"{DIRECTORY}/etcd-000001-20261220T120000Z-cp-1-5f0c1e9a.db"
     world.host.write(name, b"all")
     world.host.write(f"{DIRECTORY}/.cp-1{snapshots.UNFINISHED}.part", b"a")
-    upgrade = f"{DIRECTORY}/before-v1.37.1.db"
+    upgrade = f"{DIRECTORY}/before-v1.37.3.db"
     world.host.write(upgrade, b"all")
     said = snapshots.describe_remaining(world.host, undo_list) or ""
     assert f"stay in {DIRECTORY} (2)" in said and said.endswith(f": rm -r {DIRECTORY}")

@@ -20,7 +20,7 @@ DIRECTORY = "/backup/etcd"
 URL = "https://192.0.2.11:2380"
 MEMBER = LocalMember("cp-1", "registry.k8s.io/etcd:3.6.16-0", "/var/lib/etcd", URL, URL)
 STEP = SaveData(
-    id="x", title="", on="cp-1", member=MEMBER, directory=DIRECTORY, version="v1.37.1", pause=lambda _: None
+    id="x", title="", on="cp-1", member=MEMBER, directory=DIRECTORY, version="v1.37.3", pause=lambda _: None
 )
 
 
@@ -46,7 +46,7 @@ class Tools(FakeHost):
 def machine(kind: type[Tools] = Tools) -> Tools:
     host = kind()
     host.mkdir(DIRECTORY)
-    host.files[f"{DIRECTORY}/before-v1.36.5.db"] = File(b"older")
+    host.files[f"{DIRECTORY}/before-v1.36.8.db"] = File(b"older")
     host.files[f"{DIRECTORY}/etcd-000001-20261220T120000Z.db"] = File(b"by schedule")
     return host
 
@@ -54,10 +54,10 @@ def machine(kind: type[Tools] = Tools) -> Tools:
 def test_the_data_are_saved_and_those_from_before_the_last_upgrade_go() -> None:
     host = machine()
     target = Target(host, NoApi())
-    assert STEP.check(target.view, Values()) == Drift(f"save etcd's data in {DIRECTORY}/before-v1.37.1.db")
+    assert STEP.check(target.view, Values()) == Drift(f"save etcd's data in {DIRECTORY}/before-v1.37.3.db")
     STEP.apply(target, Values())
     STEP.apply(target, Values())
-    assert host.listdir(DIRECTORY) == ("before-v1.37.1.db", "etcd-000001-20261220T120000Z.db")
+    assert host.listdir(DIRECTORY) == ("before-v1.37.3.db", "etcd-000001-20261220T120000Z.db")
     assert host.container_table == {} and not [path for path in host.files if path.endswith(".log")]
 
 
@@ -70,7 +70,7 @@ def test_without_a_good_snapshot_the_last_one_stays(saves: bool, status: str) ->
     with pytest.raises(errors.KubebootError) as caught:
         STEP.apply(Target(host, NoApi()), Values())
     assert caught.value.reason == "KB_SNAPSHOT_FAILED" and "Error: " in str(caught.value.output)
-    assert host.listdir(DIRECTORY) == ("before-v1.36.5.db", "etcd-000001-20261220T120000Z.db")
+    assert host.listdir(DIRECTORY) == ("before-v1.36.8.db", "etcd-000001-20261220T120000Z.db")
 
 
 def test_a_large_database_needs_room() -> None:

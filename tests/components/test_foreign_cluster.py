@@ -23,7 +23,7 @@ metadata:
 spec:
   containers:
   - command: [kube-apiserver, --advertise-address=192.0.2.11]
-    image: registry.k8s.io/kube-apiserver:v1.36.5
+    image: registry.k8s.io/kube-apiserver:v1.36.8
 """
 KUBELET = Process(7, "kubelet")
 
@@ -44,7 +44,7 @@ def kubeadms(*, control_plane: bool = True, runs: bool = True) -> FakeHost:
 @pytest.mark.parametrize(
     ("host", "said"),
     [
-        (kubeadms(), "a control plane of a cluster that kubeadm made (v1.36.5)"),
+        (kubeadms(), "a control plane of a cluster that kubeadm made (v1.36.8)"),
         (kubeadms(control_plane=False), "a worker of a cluster that kubeadm made"),
         (FakeHost(), None),
     ],

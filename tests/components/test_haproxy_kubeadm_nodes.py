@@ -36,7 +36,7 @@ pytestmark = pytest.mark.sim
 SPEC = ClusterSpec()
 FIRST = NodeSettings("cp-1", "192.0.2.11", "control_plane")
 SECOND = NodeSettings("cp-2", "fd00::12", "control_plane")
-CATALOG = Catalog("v1.37.1", "amd64", (), (Image("haproxy", "example.org/haproxy:1", "sha256:0"),))
+CATALOG = Catalog("v1.37.3", "amd64", (), (Image("haproxy", "example.org/haproxy:1", "sha256:0"),))
 SCRIPT = Path(__file__).parents[2] / "templates" / "haproxy" / "follow.sh"
 CONFIG_MAP = f"ConfigMap kube-system/{haproxy_kubeadm_nodes.NAME}"
 
@@ -74,7 +74,7 @@ def test_control_planes_come_and_go_each_with_its_own_line() -> None:
     assert list(servers(api)) == ["cp-2.server"]
 
 
-CLUSTER = ClusterFacts(b"", SPEC, render.dump({"kind": "K"}), (("192.0.2.11", 6443),), "v1.37.1")
+CLUSTER = ClusterFacts(b"", SPEC, render.dump({"kind": "K"}), (("192.0.2.11", 6443),), "v1.37.3")
 GIVEN = dict.fromkeys(sealed.FILES.values(), b"x")
 
 

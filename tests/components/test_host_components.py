@@ -346,10 +346,10 @@ def test_an_adopted_machine_keeps_its_containerd_until_the_next_minor() -> None:
         return node_settings.derive(ClusterSpec(kubernetes_version=version), facts, "control_plane")
 
     pid = host.unit(containerd.UNIT).pid
-    go(host, source, adopted("v1.37.1", kept="v1.37.1")).raise_for_failure()
+    go(host, source, adopted("v1.37.3", kept="v1.37.3")).raise_for_failure()
     assert host.unit(containerd.UNIT).pid == pid and host.stat("/usr/local/bin/containerd") is None
-    assert adopted("v1.37.3").keeps_containerd
+    assert adopted("v1.37.4").keeps_containerd
     go(host, source, adopted("v1.38.0")).raise_for_failure()
     assert host.unit(containerd.UNIT).pid != pid and host.stat("/usr/local/bin/containerd") is not None
     assert host.read(containerd.CONFIG) == theirs
-    assert not adopted("v1.37.1").keeps_containerd, "after `upgrade abort`"
+    assert not adopted("v1.37.3").keeps_containerd, "after `upgrade abort`"

@@ -138,7 +138,7 @@ OFF = (("feature-gates", f"AllAlpha=true,{ROTATE}=false"),)
         ({RELOAD: False}, True, False),
     ],
 )
-@pytest.mark.parametrize("version", ["v1.36.5", "v1.37.1"])
+@pytest.mark.parametrize("version", ["v1.36.8", "v1.37.3"])
 def test_a_kubelet_asks_for_a_certificate_and_is_verified_only_with_the_gates_for_it(
     gates: dict[str, bool], asks: bool, verified: bool, version: str
 ) -> None:

@@ -346,7 +346,7 @@ def test_a_missing_image_is_named_with_the_node(
         }
     )
     images = (Image("addon-mine-web", WEB, "sha256:0"),) if has_bundle else ()
-    steps = enabled_addons.steps(spec, Catalog("v1.37.1", "amd64", (), images), receivers=frozenset({"cp-1"}))
+    steps = enabled_addons.steps(spec, Catalog("v1.37.3", "amd64", (), images), receivers=frozenset({"cp-1"}))
     [step] = [step for step in steps if isinstance(step, enabled_addons.RequireImages)]
     api = FakeApi(*(a_node(name, *present) for name, present in nodes.items()))
     found = step.check(View(FakeHost(), api), Values())

@@ -50,7 +50,7 @@ def test_the_addon_of_the_page_is_enabled_and_disabled(tmp_path: pathlib.Path) -
 @pytest.mark.parametrize(
     ("file", "old", "new", "words"),
     [
-        ("addon.yaml", "busybox:1.36.1", "busybox:latest", "must have a registry and a version"),
+        ("addon.yaml", "busybox:1.37.0", "busybox:latest", "must have a registry and a version"),
         ("addon.yaml", "title: a greeting", "titel: a greeting", "titel: unknown field"),
         ("addon.yaml", "  path: /api", "  path: api", "question.path"),
         ("addon.yaml", "default: hello", "type: number\n    default: hello", "must be a number"),

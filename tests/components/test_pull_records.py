@@ -19,7 +19,7 @@ from tests.fakes.host import FakeHost
 
 pytestmark = pytest.mark.sim
 
-PROXY, OTHER = "registry.k8s.io/kube-proxy:v1.37.1", "docker.io/library/mine:1"
+PROXY, OTHER = "registry.k8s.io/kube-proxy:v1.37.3", "docker.io/library/mine:1"
 ID = "sha256:" + "8" * 64
 
 

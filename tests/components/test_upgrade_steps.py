@@ -37,7 +37,7 @@ CONFIG_MAP = {
     "kind": "ConfigMap",
     "metadata": {"name": "kubeboot-config", "namespace": "kube-system"},
 }
-RECORD = Upgrade("v1.36.5", "v1.37.1", "alice@ws1", "2026-12-20T02:00:00+00:00")
+RECORD = Upgrade("v1.36.8", "v1.37.3", "alice@ws1", "2026-12-20T02:00:00+00:00")
 OLD = b"an older kubelet" * (1 << 17)
 ON: dict[str, Any] = {"id": "upgrade/x", "title": "", "on": "cp-1"}
 STATIC_POD = "/kubepods.slice/kubepods-pod5aa96c6d65c174c983b188f0168a22d5.slice/cri-containerd-1.scope"
@@ -70,7 +70,7 @@ def test_the_record_is_read_by_everybody_who_reads_the_configuration() -> None:
     assert step.check(clusters.on(api).view, Values()) == Ok() and Upgrade.read(api) == RECORD
 
 
-@pytest.mark.parametrize("text", ["", "no JSON", "[1]", '{"source": "v1.36.5"}', '"x"'])
+@pytest.mark.parametrize("text", ["", "no JSON", "[1]", '{"source": "v1.36.8"}', '"x"'])
 def test_what_another_program_wrote_there_is_no_upgrade(text: str) -> None:
     meta = {**CONFIG_MAP["metadata"], "annotations": {Upgrade.ANNOTATION: text}}  # type: ignore[dict-item]
     assert Upgrade.decode({**CONFIG_MAP, "metadata": meta}) is None
@@ -79,7 +79,7 @@ def test_what_another_program_wrote_there_is_no_upgrade(text: str) -> None:
 @pytest.mark.parametrize(
     ("record", "command"),
     [
-        (RECORD, "kubeboot upgrade apply v1.37.1"),
+        (RECORD, "kubeboot upgrade apply v1.37.3"),
         (dataclasses.replace(RECORD, aborted=True), "kubeboot upgrade abort"),
     ],
 )
@@ -150,9 +150,9 @@ def test_the_catalog_of_a_machine_names_what_it_had_before() -> None:
     old = "registry.k8s.io/etcd:0.9"
     for name in (old, "registry.k8s.io/etcd:1.0", "registry.k8s.io/pause:1.0"):
         host.image_table[name] = Image(name, f"sha256:{name}", True)
-    found = upgrade_steps.read_installed(host, "v1.36.5", wanted)
+    found = upgrade_steps.read_installed(host, "v1.36.8", wanted)
     assert (found.image("etcd").name, found.image("pause").name) == (old, "registry.k8s.io/pause:1.0")
-    assert found.binary("kubelet").sha256 == digest(OLD) and found.kubernetes_version == "v1.36.5"
+    assert found.binary("kubelet").sha256 == digest(OLD) and found.kubernetes_version == "v1.36.8"
 
 
 def test_an_image_that_an_earlier_upgrade_has_left_is_no_way_back() -> None:
@@ -169,7 +169,7 @@ def test_an_image_that_an_earlier_upgrade_has_left_is_no_way_back() -> None:
 
 def test_only_a_node_that_the_upgrade_cordoned_is_uncordoned() -> None:
     api = FakeApi(clusters.a_node())
-    target, back = clusters.on(api), upgrade_steps.Uncordon(node="cp-1", version="v1.37.1", **ON)
+    target, back = clusters.on(api), upgrade_steps.Uncordon(node="cp-1", version="v1.37.3", **ON)
     drain.Cordon(node="cp-1", **ON).apply(target, Values())
     assert back.check(target.view, Values()) == Ok()
     api.patch_merge("v1", "Node", "cp-1", {"spec": {"unschedulable": None}})
@@ -183,22 +183,22 @@ def test_only_a_node_that_the_upgrade_cordoned_is_uncordoned() -> None:
 def test_a_machine_that_was_off_takes_no_pods_until_it_has_the_version() -> None:
     """Neither a drain that fails nor another upgrade changes that; the way back does."""
     node = clusters.a_node()
-    node["status"]["nodeInfo"]["kubeletVersion"] = "v1.36.5"
+    node["status"]["nodeInfo"]["kubeletVersion"] = "v1.36.8"
     api = FakeApi(node)
-    target, hold = clusters.on(api), upgrade_steps.HoldPods(node="cp-1", version="v1.37.1", **ON)
+    target, hold = clusters.on(api), upgrade_steps.HoldPods(node="cp-1", version="v1.37.3", **ON)
     converges(hold, FakeHost(), api=api)
-    assert upgrade_steps.Uncordon(node="cp-1", version="v1.37.1", **ON).check(target.view, Values()) == Ok()
+    assert upgrade_steps.Uncordon(node="cp-1", version="v1.37.3", **ON).check(target.view, Values()) == Ok()
     assert isinstance(
-        upgrade_steps.Uncordon(node="cp-1", version="v1.36.5", **ON).check(target.view, Values()), Drift
+        upgrade_steps.Uncordon(node="cp-1", version="v1.36.8", **ON).check(target.view, Values()), Drift
     )
-    api.patch_merge("v1", "Node", "cp-1", {"status": {"nodeInfo": {"kubeletVersion": "v1.37.1"}}})
-    upgrade_steps.Uncordon(node="cp-1", version="v1.37.1", **ON).apply(target, Values())
+    api.patch_merge("v1", "Node", "cp-1", {"status": {"nodeInfo": {"kubeletVersion": "v1.37.3"}}})
+    upgrade_steps.Uncordon(node="cp-1", version="v1.37.3", **ON).apply(target, Values())
     assert not (api.get("v1", "Node", "cp-1") or {})["spec"].get("unschedulable")
 
 
 def test_a_cordon_of_others_is_left_to_them() -> None:
     api = FakeApi({**clusters.a_node(), "spec": {"unschedulable": True}})
-    hold = upgrade_steps.HoldPods(node="cp-1", version="v1.37.1", **ON)
+    hold = upgrade_steps.HoldPods(node="cp-1", version="v1.37.3", **ON)
     assert hold.check(clusters.on(api).view, Values()) == Ok()
 
 
@@ -244,9 +244,9 @@ def daemon_pod(owner: str, ready: str) -> dict[str, Any]:
 
 def test_a_node_does_not_wait_for_pods_of_others() -> None:
     node = clusters.a_node()
-    node["status"]["nodeInfo"]["kubeletVersion"] = "v1.37.1"
+    node["status"]["nodeInfo"]["kubeletVersion"] = "v1.37.3"
     api = FakeApi(node, daemon_pod("kube-proxy", "False"), daemon_pod("gpu-plugin", "False"))
-    view, upgraded = clusters.on(api).view, upgrade_steps.NodeUpgraded("cp-1", version="v1.37.1")
+    view, upgraded = clusters.on(api).view, upgrade_steps.NodeUpgraded("cp-1", version="v1.37.3")
     assert upgraded.unmet_reason(view, Values()) == "kube-system/kube-proxy-1 is not Ready"
     api.put(daemon_pod("kube-proxy", "True"))
     assert upgraded.unmet_reason(view, Values()) is None
@@ -383,7 +383,7 @@ def test_pods_stay_when_the_kubelet_is_new_already() -> None:
 # etcd.
 
 KUBELET = EnsureBinary(
-    binary=Binary("kubelet", "v1.37.1", digest(b"new"), 3, "/usr/local/bin/kubelet"),
+    binary=Binary("kubelet", "v1.37.3", digest(b"new"), 3, "/usr/local/bin/kubelet"),
     source=FakeSource(),
     **ON,
 )

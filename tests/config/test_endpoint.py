@@ -49,7 +49,7 @@ VIRTUAL = spec(address="192.0.2.100")
 
 def facts(wanted: ClusterSpec) -> ClusterFacts:
     text = render.dump({"kind": "KubeletConfiguration"})
-    return ClusterFacts(CA, wanted, text, (("192.0.2.11", 6443),), "v1.37.1")
+    return ClusterFacts(CA, wanted, text, (("192.0.2.11", 6443),), "v1.37.3")
 
 
 def every_plan(wanted: ClusterSpec) -> dict[str, Plan]:

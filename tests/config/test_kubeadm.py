@@ -23,7 +23,7 @@ def test_cluster_configuration() -> None:
         kubeadm_document(
             "ClusterConfiguration",
             clusterName="example",
-            kubernetesVersion="v1.36.5",
+            kubernetesVersion="v1.36.8",
             controlPlaneEndpoint="10.100.0.1:6443",
             imageRepository="mirror.example.org/k8s",
             encryptionAlgorithm="RSA-3072",
@@ -59,7 +59,7 @@ def test_cluster_configuration() -> None:
     )
     spec = found.spec
     assert (spec.cluster_name, spec.kubernetes_version, spec.control_plane_endpoint) == (
-        "example", "v1.36.5", "10.100.0.1:6443",
+        "example", "v1.36.8", "10.100.0.1:6443",
     )  # fmt: skip
     assert (spec.networking.service_subnet, spec.networking.pod_subnet) == ("10.96.0.0/16", "10.245.0.0/16")
     assert spec.networking.dns_domain == "corp.local"

@@ -77,7 +77,7 @@ node:
   taints: [{{key: a, effect: NoSchedule}}]
 """
     spec = load(text).spec
-    assert (spec.cluster_name, spec.kubernetes_version, spec.single) == ("prod", "v1.37.1", True)
+    assert (spec.cluster_name, spec.kubernetes_version, spec.single) == ("prod", "v1.37.3", True)
     assert spec.api_server.cert_sans == ("a.example.org", "*.example.org", "10.9.9.9", "fd00::1")
     assert spec.api_server.extra_volumes[0].path_type == "DirectoryOrCreate"
     assert spec.node.taints is not None

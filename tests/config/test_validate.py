@@ -80,7 +80,7 @@ def test_any_punctuation(text: str) -> None:
 
 LONG = HEAD + "\n".join(
     [
-        "clusterName: prod", 'kubernetesVersion: "v1.37.1"', "networking:", "  podSubnet: 10.10.0.0/16",
+        "clusterName: prod", 'kubernetesVersion: "v1.37.3"', "networking:", "  podSubnet: 10.10.0.0/16",
         "  dnsDomain: corp.local", "apiServer:", "  certSANs: [a.example.org]", "  extraArgs:", "  - name: v",
         '    value: "4"', "etcd: {dataDir: /data/etcd}", "node:", "  labels: {a: b}",
         "  taints: [{key: a, effect: NoSchedule}]",

@@ -12,10 +12,10 @@ from kubeboot.config import syntax, versions
 @pytest.mark.parametrize(
     ("text", "version"),
     [
-        ("v1.37.1", "v1.37.1"),
-        ("1.37.1", "v1.37.1"),
-        ("v1.37", "v1.37.1"),
-        ("1.36", "v1.36.5"),
+        ("v1.37.3", "v1.37.3"),
+        ("1.37.3", "v1.37.3"),
+        ("v1.37", "v1.37.3"),
+        ("1.36", "v1.36.8"),
         ("v1.36.0", "v1.36.0"),
         ("nonsense", "nonsense"),
         ("1.35", "v1.35.12"),
@@ -42,9 +42,9 @@ def _v(text: str) -> versions.Version:
 @pytest.mark.parametrize(
     ("apiserver", "kubelet", "fits"),
     [
-        ("v1.37.1", "v1.37.9", True),
-        ("v1.37.1", "v1.34.0", True),
-        ("v1.37.1", "v1.33.9", False),
+        ("v1.37.3", "v1.37.9", True),
+        ("v1.37.3", "v1.34.0", True),
+        ("v1.37.3", "v1.33.9", False),
         ("v1.36.9", "v1.37.0", False),
     ],
 )
@@ -55,10 +55,10 @@ def test_kubelet_skew(apiserver: str, kubelet: str, fits: bool) -> None:
 @pytest.mark.parametrize(
     ("source", "target", "way"),
     [
-        ("v1.36.1", "v1.36.5", ["v1.36.5"]),
+        ("v1.36.1", "v1.36.8", ["v1.36.8"]),
         ("v1.36.1", "v1.37.0", ["v1.37.0"]),
-        ("v1.35.3", "v1.37.0", ["v1.36.5", "v1.37.0"]),
-        ("v1.37.1", "v1.37.1", ["v1.37.1"]),
+        ("v1.35.3", "v1.37.0", ["v1.36.8", "v1.37.0"]),
+        ("v1.37.3", "v1.37.3", ["v1.37.3"]),
     ],
 )
 def test_an_upgrade_goes_through_the_newest_patch_of_each_minor(
@@ -69,7 +69,7 @@ def test_an_upgrade_goes_through_the_newest_patch_of_each_minor(
 
 @pytest.mark.parametrize(
     ("one", "other", "fits"),
-    [("v1.37.1", "v1.36.0", True), ("v1.36.0", "v1.37.1", True), ("v1.37.1", "v1.35.9", False)],
+    [("v1.37.3", "v1.36.0", True), ("v1.36.0", "v1.37.3", True), ("v1.37.3", "v1.35.9", False)],
 )
 def test_control_plane_skew(one: str, other: str, fits: bool) -> None:
     assert (versions.control_plane_skew(_v(one), _v(other)) is None) is fits

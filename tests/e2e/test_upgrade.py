@@ -16,7 +16,7 @@ from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
-OLD, NEW = "v1.36.5", "v1.37.1"
+OLD, NEW = "v1.36.8", "v1.37.3"
 KUBECTL = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf")
 WEB = """\
 apiVersion: apps/v1

@@ -33,7 +33,7 @@ STAGES = (
     "Record the upgrade",
     "Start the API server again",
     "Wait for the addons on every Node",
-    "Wait for cp-1 with v1.37.1",
+    "Wait for cp-1 with v1.37.3",
 )
 """The last step of each."""
 

@@ -104,7 +104,7 @@ PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
     ],
     "module": lambda host: host.load_module("br_netfilter"),
     "image": lambda host: host.image_table.update(
-        {name: Image(name, "") for name in (f"{REGISTRY}/etcd:3.7.3-0", f"{REGISTRY}/kube-proxy:v1.37.1")}
+        {name: Image(name, "") for name in (f"{REGISTRY}/etcd:3.7.3-0", f"{REGISTRY}/kube-proxy:v1.37.3")}
     ),
     "cni-subnet": lambda host: host.write("/run/flannel/subnet.env", b""),
     "cni": lambda host: host.write("/etc/cni/net.d/10-flannel.conflist", b"{}"),

@@ -38,7 +38,7 @@ class FakeApi:
         """Pods (namespace/name) that may not be evicted, and what is said of them."""
         self.ending = False
         """Evicted pods begin to end, and nobody ends them."""
-        self.server_version = "v1.37.1"
+        self.server_version = "v1.37.3"
         self.time: float | None = None
         self.answers: dict[str, Mapping[str, Any]] = {}
         """What `ask` returns, by path."""

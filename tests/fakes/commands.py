@@ -68,7 +68,7 @@ def join_plan(world: World) -> Plan:
         SPEC.model_copy(update={"control_plane_endpoint": "192.0.2.1:8443"}),
         "",
         (("192.0.2.1", 6443),),
-        "v1.37.1",
+        "v1.37.3",
     )
     spec = join.cluster_spec(SPEC, cluster)
     return join.plan_worker(spec, node_settings.derive(spec, world.host.facts(), "worker"), SOURCE, cluster)
@@ -94,7 +94,7 @@ def further_plan(world: World) -> Plan:
         kube_cluster.cluster_spec(world.api),
         INIT.clean[0].host.files["/var/lib/kubelet/config.yaml"].data.decode(),
         (("192.0.2.11", 6443),),
-        "v1.37.1",
+        "v1.37.3",
     )
     node = node_settings.derive(cluster.spec, world.host.facts(), "control_plane")
     return join.plan_control_plane(cluster.spec, node, SOURCE, cluster, world.given)

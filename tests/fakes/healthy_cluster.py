@@ -16,7 +16,7 @@ from tests.fakes.host import FakeHost
 
 MAC = "b2:ef:99:a8:20:8f"
 WELL = Status(
-    nodes=(NodeStatus("cp-1", "control-plane", True, "v1.37.1", "192.0.2.11", "containerd://2.3.7"),),
+    nodes=(NodeStatus("cp-1", "control-plane", True, "v1.37.3", "192.0.2.11", "containerd://2.3.7"),),
     pods=(PodStatus("kube-system", "etcd-cp-1", "cp-1", True, 0, "Running"),),
     certificates=(CertificateStatus("/etc/kubernetes/pki/apiserver.crt", 364),),
 )
@@ -72,7 +72,7 @@ def well() -> DoctorContext:
             "192.0.2.11",
             "component",
             "kube-apiserver",
-            "r/kube-apiserver:v1.37.1",
+            "r/kube-apiserver:v1.37.3",
         ),
     )
     return DoctorContext("cp-1", "192.0.2.11", ClusterSpec(), host, api, WELL)

@@ -150,7 +150,7 @@ class User:
         )
 
 
-def a_release(version: str = "v1.37.1", arch: str = "amd64") -> Release:
+def a_release(version: str = "v1.37.3", arch: str = "amd64") -> Release:
     return releases.find_release(version, arch, optional=endpoint.optional_images(ClusterSpec()))
 
 

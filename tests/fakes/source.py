@@ -26,7 +26,7 @@ class FakeSource:
         paths = (*((name, f"/usr/local/bin/{name}") for name in IN_PATH), *cni)
         components = (*containerd.CONTROL_PLANE_IMAGES, "keepalived", *containerd.EXTRA_IMAGES)
         return Catalog(
-            "v1.37.1", "amd64", tuple(map(self._binary, paths)), tuple(map(self._image, components))
+            "v1.37.3", "amd64", tuple(map(self._binary, paths)), tuple(map(self._image, components))
         )
 
     def _binary(self, entry: tuple[str, str]) -> Binary:

@@ -115,13 +115,13 @@ def test_the_inventory_that_is_kept_comes_back_without_passwords() -> None:
 
 
 def facts(**spec: Any) -> ClusterFacts:
-    made = ClusterSpec(control_plane_endpoint="10.0.0.1:8443", kubernetes_version="v1.36.5", **spec)
-    return ClusterFacts(b"ca", made, "", (("10.0.0.1", 6443),), "v1.36.5")
+    made = ClusterSpec(control_plane_endpoint="10.0.0.1:8443", kubernetes_version="v1.36.8", **spec)
+    return ClusterFacts(b"ca", made, "", (("10.0.0.1", 6443),), "v1.36.8")
 
 
 def test_what_the_description_leaves_open_stays_as_it_is() -> None:
     found = up.with_requested_spec(ClusterSpec(), facts())
-    assert found.spec.kubernetes_version == "v1.36.5"
+    assert found.spec.kubernetes_version == "v1.36.8"
     assert found.spec.control_plane_endpoint == "10.0.0.1:8443"
 
 
@@ -152,7 +152,7 @@ def test_a_kubelet_setting_reaches_every_machine() -> None:
 @pytest.mark.parametrize(
     "asked",
     [
-        ClusterSpec(kubernetes_version="v1.37.1"),
+        ClusterSpec(kubernetes_version="v1.37.3"),
         ClusterSpec(cluster_name="other"),
         ClusterSpec(networking=Networking(pod_subnet="10.9.0.0/16")),
         ClusterSpec(load_balancer=LoadBalancer(mode="external")),

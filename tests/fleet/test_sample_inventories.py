@@ -111,7 +111,7 @@ def cluster(lead: ConnectedMachine, spec: ClusterSpec) -> Cluster:
     given |= {f"{name}.{end}": data for name in ("ca", "front-proxy-ca", "etcd/ca")
               for end, data in (("crt", ca.certificate), ("key", ca.key))}  # fmt: skip
     found = ClusterFacts(
-        ca.certificate, spec, "kind: KubeletConfiguration\n", (("192.0.2.9", 6443),), "v1.37.1"
+        ca.certificate, spec, "kind: KubeletConfiguration\n", (("192.0.2.9", 6443),), "v1.37.3"
     )
     return Cluster(lead, NoApi(), given, SshDialler({}), found, ClusterToJoin())  # type: ignore[arg-type]
 

@@ -1,7 +1,7 @@
 apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
 clusterName: kubernetes
-kubernetesVersion: v1.37.1
+kubernetesVersion: v1.37.3
 profile: default
 single: false
 openFirewall: false

@@ -47,7 +47,7 @@ class Cluster:
         bearer = request.headers["Authorization"].removeprefix("Bearer ")
         if bearer not in [token.text for token in self.known]:
             return failure(401, "Unauthorized")
-        return reply({"gitVersion": "v1.37.1"})
+        return reply({"gitVersion": "v1.37.3"})
 
     def info(self) -> dict[str, object]:
         made = configmaps.cluster_info(self.bundle, self.where)
@@ -86,7 +86,7 @@ def test_a_cluster_that_proves_itself_is_believed() -> None:
     with serving(cluster) as server:
         api, authority = discover(search(server.address, Clock()))
         with contextlib.closing(api):
-            assert api.version() == "v1.37.1"
+            assert api.version() == "v1.37.3"
     assert authority == tls.authority().certificate
     assert cluster.asked == 2
 

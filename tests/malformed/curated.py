@@ -62,7 +62,7 @@ KUBEADM = (
     ("ClusterConfiguration", "networking: {podSubnet: 10.244.0.0}"),
     ("ClusterConfiguration", "networking: {podSubnets: 10.244.0.0/16}"),
     ("ClusterConfiguration", "kubernetesVersion: latest"),
-    ("ClusterConfiguration", "kubernetesVersion: [v1.37.1]"),
+    ("ClusterConfiguration", "kubernetesVersion: [v1.37.3]"),
     ("ClusterConfiguration", "controlPlaneEndpoint: 'a b:6443'"),
     ("ClusterConfiguration", "controlPlaneEndpoint: k8s.example.org:99999"),
     ("ClusterConfiguration", "apiServer: {extraArgs: {v: '4'}}"),

@@ -91,8 +91,8 @@ VALUES = (
     # versions
     "kubernetesVersion: latest",
     "kubernetesVersion: stable-1",
-    "kubernetesVersion: v1.37.1-rc.0",
-    "kubernetesVersion: v1.37.1+k3s1",
+    "kubernetesVersion: v1.37.3-rc.0",
+    "kubernetesVersion: v1.37.3+k3s1",
     "kubernetesVersion: v1.32.0",
     "kubernetesVersion: v1.38.0",
     "kubernetesVersion: v2.0.0",

@@ -36,7 +36,7 @@ CA = tls.authority().certificate
 def facts(endpoint: str) -> tuple[ClusterSpec, ClusterFacts]:
     spec = ClusterSpec(control_plane_endpoint=endpoint)
     config = render.dump({"kind": "KubeletConfiguration"})
-    return spec, ClusterFacts(CA, spec, config, OTHERS, "v1.37.1")
+    return spec, ClusterFacts(CA, spec, config, OTHERS, "v1.37.3")
 
 
 def joining(endpoint: str = "192.0.2.11:8443") -> Plan:
@@ -118,13 +118,13 @@ def test_a_dead_one_is_known_by_its_node() -> None:
         kube_cluster.NodeInfo(name, addresses=(f"192.0.2.1{number}",), control_plane=name.startswith("cp"))
         for number, name in enumerate(("cp-1", "cp-2", "worker-1"), 1)
     ]
-    cluster = ClusterFacts(CA, ClusterSpec(), "", (("192.0.2.12", 6443),), "v1.37.1")
+    cluster = ClusterFacts(CA, ClusterSpec(), "", (("192.0.2.12", 6443),), "v1.37.3")
     assert kube_cluster.with_unavailable(cluster, peers).unavailable == {"192.0.2.11"}
 
 
 def test_its_haproxy_knows_every_control_plane_and_itself_once() -> None:
     spec, cluster = facts("192.0.2.11:8443")
-    again = ClusterFacts(CA, spec, "", (*OTHERS, ("192.0.2.12", 6443)), "v1.37.1")
+    again = ClusterFacts(CA, spec, "", (*OTHERS, ("192.0.2.12", 6443)), "v1.37.3")
     for known in (cluster, again):
         found = join.control_plane_backends(spec, NODE, known)
         assert sorted(address for _, address, _ in found) == ["192.0.2.11", "192.0.2.12", "192.0.2.13"]

@@ -48,7 +48,7 @@ def plans(spec: ClusterSpec) -> Mapping[str, Plan]:
     source, first = FakeSource(), machine(spec, 11, "control_plane")
     second, worker = machine(spec, 12, "control_plane"), machine(spec, 21, "worker")
     kubelet = render.dump(kubelet_config.kubelet_config(spec))
-    cluster = ClusterFacts(b"", spec, kubelet, ((first.address, 6443),), "v1.37.1")
+    cluster = ClusterFacts(b"", spec, kubelet, ((first.address, 6443),), "v1.37.3")
     shared = dict.fromkeys(sealed.FILES.values(), b"x")
     return {
         "init": init.plan(spec, first, source, ()),

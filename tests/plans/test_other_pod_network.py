@@ -29,7 +29,7 @@ def test_no_command_installs_what_the_cluster_has_from_others(spec: ClusterSpec)
     networking, made = spec.networking, plans(spec)
     node = machine(spec, 12, "control_plane")
     made = {**made, "upgrade": upgrade.plan_cluster_objects(made["up: control plane"])}
-    made = {**made, "upgrade of a machine": upgrade.plan_machine(made["up: control plane"], node, "v1.37.1")}
+    made = {**made, "upgrade of a machine": upgrade.plan_machine(made["up: control plane"], node, "v1.37.3")}
     for name, plan in made.items():
         assert engine_plan.topological_order(engine_plan.predecessors(plan)), name
         ids = {step.id for step in plan.steps}

@@ -58,7 +58,7 @@ class Never:
 def manifests() -> tuple[Step, Step]:
     """The upgrade's own step for etcd's manifest, with the old image and with the new one."""
     plan = plans.plan_machine(
-        whole("control_plane"), node("control_plane"), "v1.37.1", 6443, restarts_pods=True
+        whole("control_plane"), node("control_plane"), "v1.37.3", 6443, restarts_pods=True
     )
     (step,) = (step for step in plan.steps if step.id == MANIFEST)
     assert isinstance(step, EnsureStaticPod)

@@ -15,7 +15,7 @@ from kubeboot.plans import upgrade as plans
 from tests.fakes.source import FakeSource
 
 SPEC = ClusterSpec(control_plane_endpoint="192.0.2.11:8443")
-FACTS = ClusterFacts(b"", SPEC, "kind: KubeletConfiguration\n", (("192.0.2.11", 6443),), "v1.37.1")
+FACTS = ClusterFacts(b"", SPEC, "kind: KubeletConfiguration\n", (("192.0.2.11", 6443),), "v1.37.3")
 SOURCE = FakeSource()
 SHARED = dict.fromkeys(sealed.shared_files(False), b"")
 
@@ -34,8 +34,8 @@ def stages(role: Role) -> dict[str, Plan]:
     plan, own = whole(role), node(role)
     machine = {
         "prepare": plans.plan_preparation(plan, own, SOURCE),
-        "machine": plans.plan_machine(plan, own, "v1.37.1", 6443),
-        "other minor": plans.plan_machine(plan, own, "v1.37.1", 6443, restarts_pods=True),
+        "machine": plans.plan_machine(plan, own, "v1.37.3", 6443),
+        "other minor": plans.plan_machine(plan, own, "v1.37.3", 6443, restarts_pods=True),
     }
     if role != "control_plane":
         return machine

@@ -13,7 +13,7 @@ NOT_READY = [{"type": "Ready", "status": "False"}]
 
 
 def node(
-    name: str, *, ready: bool = True, version: str = "v1.36.5", control_plane: bool = False, taint: str = ""
+    name: str, *, ready: bool = True, version: str = "v1.36.8", control_plane: bool = False, taint: str = ""
 ) -> Any:
     labels = {"node-role.kubernetes.io/control-plane": ""} if control_plane else {}
     conditions = READY if ready else [{"type": "Ready", "status": "Unknown", "message": "it is off"}]
@@ -38,5 +38,5 @@ def context(*objects: Any, etcd: FakeEtcd | None = None, **changed: Any) -> Upgr
     api = changed.pop("api", None) or FakeApi()
     for each in (node("cp-1", control_plane=True), node("w-1"), *objects):
         api.put(each)
-    given = {"source": "v1.36.5", "target": "v1.37.1", "machines": frozenset({"cp-1", "w-1"}), **changed}
+    given = {"source": "v1.36.8", "target": "v1.37.3", "machines": frozenset({"cp-1", "w-1"}), **changed}
     return UpgradeContext(api, etcd=etcd, etcd_version="3.7.3", **given)

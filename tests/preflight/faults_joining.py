@@ -50,7 +50,7 @@ FAULTS = (
         all_of(peer(product_uuid="4C4C4544-0001"), put("/sys/class/dmi/id/product_uuid", "4c4c4544-0001\n")),
     ),
     Fault("50", "DuplicateAddress", "error", _API, peer(addresses=("192.0.2.11",))),
-    Fault("91", "VersionSkew", "error", "the API server's version", cluster(version="v1.36.5")),
+    Fault("91", "VersionSkew", "error", "the API server's version", cluster(version="v1.36.8")),
     Fault(
         "88",
         "EvenControlPlanes",

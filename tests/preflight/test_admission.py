@@ -106,7 +106,7 @@ def test_only_pods_about_which_a_webhook_is_asked_are_tried(objects: tuple[Any, 
 
 def test_the_clusters_own_pods_are_replaced_by_a_patch_too() -> None:
     proxy = pod("kube-proxy-x", owner="DaemonSet", namespace="kube-system")
-    patch = {"source": "v1.36.4", "target": "v1.36.5"}
+    patch = {"source": "v1.36.4", "target": "v1.36.8"}
     (finding,) = findings(_Api(DOWN), namespace("kube-system"), proxy, webhook(), **patch)
     assert "kube-system/kube-proxy-x" in finding.message
 
@@ -115,5 +115,5 @@ def test_a_webhook_with_one_pod_is_away_while_that_moves() -> None:
     api = _Api()
     (finding,) = findings(api, pod("a"), webhook(), backends(1))
     assert (finding.name, finding.level) == ("SingleWebhook", "warning")
-    new = (node("cp-1", version="v1.37.1"), node("w-1", version="v1.37.1"))
+    new = (node("cp-1", version="v1.37.3"), node("w-1", version="v1.37.3"))
     assert findings(_Api(), *new, pod("a"), webhook(), backends(1)) == []

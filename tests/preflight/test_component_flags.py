@@ -14,7 +14,7 @@ from kubeboot.preflight.component_flags import Change, Place
 from kubeboot.preflight.upgrade_context import Correction
 from tests.fakes.host import FakeHost
 
-UP, PATCH, BACK = Change("v1.36.5", "v1.37.1"), Change("v1.36.4", "v1.36.5"), Change("v1.37.1", "v1.36.5")
+UP, PATCH, BACK = Change("v1.36.8", "v1.37.3"), Change("v1.36.4", "v1.36.8"), Change("v1.37.3", "v1.36.8")
 HERE = Place("in a patch")
 OWN = f"{kubelet_service.CONFIG_DIR}/90-own.conf"
 GATES = "featureGates: {SidecarContainers: true}\n"

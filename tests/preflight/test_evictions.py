@@ -81,7 +81,7 @@ def test_why_a_budget_allows_nothing(status: dict[str, Any], reason: str) -> Non
 def test_pods_that_stay_where_they_are_cause_no_findings() -> None:
     stays = (pod("a", owner=""), budget(0), backends(1))
     assert findings(*stays, machines=frozenset()) == []
-    new = (node("cp-1", version="v1.37.1"), node("w-1", version="v1.37.1"))
+    new = (node("cp-1", version="v1.37.3"), node("w-1", version="v1.37.3"))
     assert findings(*stays, *new) == []
 
 
@@ -103,4 +103,4 @@ def test_pods_that_nobody_can_take_are_told_to_stay() -> None:
     assert (finding.name, finding.level) == ("PodsStay", "warning")
     assert "the pods of w-1" in finding.message and "which Kubernetes does not support" in finding.message
     assert findings(tainted, pod("a"), node("w-2")) == []
-    assert findings(tainted, pod("a"), target="v1.36.6") == []
+    assert findings(tainted, pod("a"), target="v1.36.9") == []

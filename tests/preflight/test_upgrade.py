@@ -49,8 +49,8 @@ def test_what_would_stop_it_or_hurt_somebody(objects: tuple[Any, ...], expected:
 
 def test_the_way_back_is_judged_by_what_runs() -> None:
     """Days after the upgrade: pods move again, and 1.36 cannot read what only 1.37 has."""
-    nodes = (node("cp-1", control_plane=True, version="v1.37.1"), node("w-1", version="v1.37.1"))
-    back = {"source": "v1.37.1", "target": "v1.36.5"}
+    nodes = (node("cp-1", control_plane=True, version="v1.37.3"), node("w-1", version="v1.37.3"))
+    back = {"source": "v1.37.3", "target": "v1.36.8"}
     objects = (*nodes, pod("a", owner=""), workload("v1beta1"))
     assert found(*objects, **back) == {"UnmanagedPods": "error", "RemovedApi": "error"}
 
@@ -59,7 +59,7 @@ def test_the_way_back_is_judged_by_what_runs() -> None:
     ("others", "drained"),
     [
         ((), {"cp-1", "w-1"}),
-        ((node("w-1", version="v1.37.1"),), {"cp-1"}),
+        ((node("w-1", version="v1.37.3"),), {"cp-1"}),
         ((node("cp-1", control_plane=True, taint="control-plane"),), {"cp-1"}),
         ((node("w-1", ready=False),), {"w-1"}),
     ],

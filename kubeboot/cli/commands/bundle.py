@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     help="create, check and push bundles for offline sites",
     examples=(
         "kubeboot bundle create",
-        "kubeboot bundle verify kubeboot-v1.37.1-amd64.bundle",
-        "kubeboot bundle push kubeboot-v1.37.1-amd64.bundle registry.example.org/k8s",
+        "kubeboot bundle verify kubeboot-v1.37.3-amd64.bundle",
+        "kubeboot bundle push kubeboot-v1.37.3-amd64.bundle registry.example.org/k8s",
     ),
 )
 def bundle() -> None:

@@ -124,7 +124,7 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     outputs=("text", "json"),
     examples=(
         "kubeboot upgrade apply 1.37 -i hosts.ini",
-        "kubeboot upgrade apply v1.37.1 -i hosts.ini --bundle site.bundle --max-unavailable 3",
+        "kubeboot upgrade apply v1.37.3 -i hosts.ini --bundle site.bundle --max-unavailable 3",
         "sudo kubeboot upgrade apply 1.37                # a cluster of this machine alone",
     ),
 )

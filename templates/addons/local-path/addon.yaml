@@ -1,7 +1,7 @@
 title: volumes on the disk of the Node where their pod runs
 images:
   provisioner: docker.io/rancher/local-path-provisioner:v0.0.37
-  helper: docker.io/library/busybox:1.36.1
+  helper: docker.io/library/busybox:1.37.0
 options:
   path:
     title: the directory of the volumes on each machine

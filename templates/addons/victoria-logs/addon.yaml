@@ -1,8 +1,8 @@
 title: the logs of all pods in one place, with search
 images:
-  store: docker.io/victoriametrics/victoria-logs:v1.52.2
-  agent: docker.io/victoriametrics/vlagent:v1.52.2
-  limit: docker.io/library/busybox:1.36.1
+  store: docker.io/victoriametrics/victoria-logs:v1.54.0
+  agent: docker.io/victoriametrics/vlagent:v1.54.0
+  limit: docker.io/library/busybox:1.37.0
 options:
   size:
     title: size of the volume

@@ -183,7 +183,7 @@ def test_the_way_back_ends_with_the_machine_that_has_the_record(
     [
         (Adoption(), None, "was not adopted"),
         (None, None, "kubeboot made this cluster"),
-        (dataclasses.replace(BEGUN, finished=True), Upgrade("v1.36.5", "v1.37.1"), "has ended with"),
+        (dataclasses.replace(BEGUN, finished=True), Upgrade("v1.36.8", "v1.37.3"), "has ended with"),
     ],
 )
 def test_without_a_way_back_nothing_happens(

@@ -28,7 +28,7 @@ KUBEADM = {
     "encryptionAlgorithm": "RSA-2048",
     "etcd": {"local": {"dataDir": "/var/lib/etcd"}},
     "imageRepository": "registry.k8s.io",
-    "kubernetesVersion": "v1.36.5",
+    "kubernetesVersion": "v1.36.8",
     "networking": {"dnsDomain": "cluster.local", "serviceSubnet": "10.96.0.0/12"},
     "proxy": {},
     "scheduler": {},
@@ -88,7 +88,7 @@ def cluster(
 def test_a_cluster_with_flannel_keeps_its_ranges_and_kube_proxys_mode() -> None:
     spec = settings.read_spec(cluster({"networking": SUBNET}, backend="vxlan"))
     assert (spec.networking.pod_network, spec.networking.pod_subnet) == ("flannel", "10.42.0.0/16")
-    assert spec.kubernetes_version == "v1.36.5" and spec.certificates.algorithm == "RSA-2048"
+    assert spec.kubernetes_version == "v1.36.8" and spec.certificates.algorithm == "RSA-2048"
     assert spec.api_server.extra_args == (), "the manifests say which flags there are"
     assert spec.kubelet == {"maxPods": 50}
     assert spec.kube_proxy == {

@@ -64,7 +64,7 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
 
 def options(world: World, *names: str, **changed: Any) -> UpgradeOptions:
     made = world.options(names or NAMES, ())
-    world.described = world.described.model_copy(update={"kubernetes_version": "v1.36.5"})
+    world.described = world.described.model_copy(update={"kubernetes_version": "v1.36.8"})
     return UpgradeOptions(made, **changed)
 
 
@@ -92,7 +92,7 @@ def test_api_servers_are_new_before_any_kubelet_is(fleet: World) -> None:
     assert set(fleet.states(result).values()) == {"changed"}
 
 
-@pytest.mark.parametrize("version", ["1.37", "v1.36.6"])
+@pytest.mark.parametrize("version", ["1.37", "v1.36.9"])
 def test_each_stage_works_on_the_machines_that_the_plan_names(
     fleet: World, monkeypatch: pytest.MonkeyPatch, version: str
 ) -> None:
@@ -130,7 +130,7 @@ def test_etcds_data_are_saved_before_the_first_member_changes(
     work = [entry for entry in fleet.worked if entry[1] in ("saving etcd's data", "replacing the kubelet")]
     kubelets = [(name, "replacing the kubelet") for name in ("w-1", "w-2", "w-3", *PLANES)]
     assert work == [*kubelets[:3], *([("cp-1", "saving etcd's data")] * saves), *kubelets[3:]]
-    notices = [event for event in fleet.told if isinstance(event, Notice) and "/s/v1.37.1" in event.message]
+    notices = [event for event in fleet.told if isinstance(event, Notice) and "/s/v1.37.3" in event.message]
     assert [notice.host for notice in notices] == ["cp-1"] * saves
 
 
@@ -139,7 +139,7 @@ def test_the_way_back_begins_with_etcds_data_and_ends_with_the_api_servers(
     fleet: World, has_ended: bool
 ) -> None:
     asked = options(fleet)
-    record = Upgrade("v1.36.5", "v1.37.1", aborted=has_ended, finished=has_ended)
+    record = Upgrade("v1.36.8", "v1.37.3", aborted=has_ended, finished=has_ended)
     seen = fleet.answering
 
     def upgraded(states: Any, *_: object) -> Any:
@@ -244,12 +244,12 @@ def from_1_35(world: World) -> UpgradeOptions:
 
 def test_an_upgrade_over_two_minors_is_two_upgrades(fleet: World, two_minors: list[str]) -> None:
     result = upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
-    assert two_minors == ["v1.36.5", "v1.37.1"]
+    assert two_minors == ["v1.36.8", "v1.37.3"]
     announced = [
         event.message for event in fleet.told if isinstance(event, Notice) and ": API" in event.message
     ]
-    assert [message.split(":")[0] for message in announced] == ["v1.36.5", "v1.37.1"]
-    assert fleet.described.kubernetes_version == "v1.37.1"
+    assert [message.split(":")[0] for message in announced] == ["v1.36.8", "v1.37.3"]
+    assert fleet.described.kubernetes_version == "v1.37.3"
     assert set(fleet.states(result).values()) == {"changed"}
 
 
@@ -263,7 +263,7 @@ def test_the_checks_know_the_etcd_of_each_minor_on_the_way(
     monkeypatch.setattr(ArtifactSources, "source_for", source_for)
     monkeypatch.setattr(checks, "require_ready", lambda run, cluster, tasks, made, _: checked.append(made))
     upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
-    assert checked[0].etcd == {"v1.36.5": "3.6.16", "v1.37.1": "3.7.0"}
+    assert checked[0].etcd == {"v1.36.8": "3.6.16", "v1.37.3": "3.7.3"}
 
 
 def test_the_second_minor_does_not_begin_after_a_failure(fleet: World, two_minors: list[str]) -> None:
@@ -282,7 +282,7 @@ def test_an_interruption_between_two_minors_is_not_a_success(
         stage._run.runner.stop.set()
 
     monkeypatch.setattr(upgrade_stages.ClusterUpgrade, "finish", finish_interrupted)
-    with pytest.raises(errors.Interrupted, match=r"has v1.36.5, on its way to v1.37.1"):
+    with pytest.raises(errors.Interrupted, match=r"has v1.36.8, on its way to v1.37.3"):
         upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
 
 
@@ -292,8 +292,8 @@ def test_a_bundle_without_one_of_the_minors_is_refused_before_anything_happens(
     (tmp_path / "site.bundle").touch()
 
     def open_source(sources: ArtifactSources, arch: str) -> None:
-        if sources._spec.kubernetes_version == "v1.36.5":
-            raise errors.ConfigInvalid("the bundle holds v1.37.1", hint="another", reason="KB_ARTIFACT")
+        if sources._spec.kubernetes_version == "v1.36.8":
+            raise errors.ConfigInvalid("the bundle holds v1.37.3", hint="another", reason="KB_ARTIFACT")
 
     monkeypatch.setattr(ArtifactSources, "source", open_source)
     asked = from_1_35(fleet)
@@ -301,12 +301,12 @@ def test_a_bundle_without_one_of_the_minors_is_refused_before_anything_happens(
     made = dataclasses.replace(asked, fleet=dataclasses.replace(asked.fleet, spec=spec))
     with pytest.raises(errors.ConfigInvalid) as raised:
         upgrade.apply(made, "1.37", fleet.told.append, fleet._open)
-    command = "kubeboot bundle create --kubernetes-version v1.37.1 --also-version v1.36.5"
+    command = "kubeboot bundle create --kubernetes-version v1.37.3 --also-version v1.36.8"
     assert command in (raised.value.hint or "") and fleet.worked == []
 
 
 @pytest.mark.parametrize(
-    ("under_way", "asked", "goes_on"), [("v1.36.5", "1.37", True), ("v1.37.1", "1.36", False)]
+    ("under_way", "asked", "goes_on"), [("v1.36.8", "1.37", True), ("v1.37.3", "1.36", False)]
 )
 def test_an_upgrade_to_a_minor_on_the_way_is_continued(
     fleet: World,
@@ -327,7 +327,7 @@ def test_an_upgrade_to_a_minor_on_the_way_is_continued(
     monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", upgrading)
     if goes_on:
         upgrade.apply(made, asked, fleet.told.append, fleet._open)
-        assert fleet.described.kubernetes_version == "v1.37.1"
+        assert fleet.described.kubernetes_version == "v1.37.3"
     else:
         with pytest.raises(errors.Occupied, match="has not ended"):
             upgrade.apply(made, asked, fleet.told.append, fleet._open)
@@ -390,7 +390,7 @@ def test_how_many_workers_are_replaced_at_once(world: World, share: str, at_once
 
 
 def test_plan_and_up_say_that_an_upgrade_is_under_way(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    record, seen = Upgrade("v1.36.5", "v1.37.1", "alice@ws1"), fleet.answering
+    record, seen = Upgrade("v1.36.8", "v1.37.3", "alice@ws1"), fleet.answering
 
     def upgrading(states: Any, *_: object) -> Any:
         cluster = seen(states)
@@ -403,7 +403,7 @@ def test_plan_and_up_say_that_an_upgrade_is_under_way(fleet: World, monkeypatch:
         assert raised.value.reason == "KB_UPGRADE" and fleet.worked == []
 
 
-def node(name: str, version: str = "v1.36.5", *taints: str) -> Any:
+def node(name: str, version: str = "v1.36.8", *taints: str) -> Any:
     status = {"conditions": [{"type": "Ready", "status": "True"}], "nodeInfo": {"kubeletVersion": version}}
     spec = {"taints": [{"key": taint, "effect": "NoSchedule"} for taint in taints]}
     return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": spec, "status": status}
@@ -420,16 +420,16 @@ class CountingApi(FakeApi):
 
 
 def find_draining(api: FakeApi, *names: str) -> frozenset[str]:
-    """Which of these workers are drained for v1.37.1."""
+    """Which of these workers are drained for v1.37.3."""
     tasks = [
         SimpleNamespace(name=name, node=SimpleNamespace(name=name), machine=SimpleNamespace(role="worker"))
         for name in names
     ]
-    spec = SimpleNamespace(kubernetes_version="v1.37.1")
+    spec = SimpleNamespace(kubernetes_version="v1.37.3")
     stage = SimpleNamespace(
         _options=SimpleNamespace(drains=True),
         _cluster=SimpleNamespace(api=api),
-        _record=Upgrade("v1.36.5", "v1.37.1"),
+        _record=Upgrade("v1.36.8", "v1.37.3"),
         _run=SimpleNamespace(factory=SimpleNamespace(spec=spec)),
     )
     return upgrade_stages.ClusterUpgrade._find_draining(stage, tasks)  # type: ignore[arg-type]
@@ -438,10 +438,10 @@ def find_draining(api: FakeApi, *names: str) -> frozenset[str]:
 @pytest.mark.parametrize(
     ("others", "version", "moves"),
     [
-        ((node("w-2"),), "v1.36.5", True),
+        ((node("w-2"),), "v1.36.8", True),
         ((node("w-2"),), "v1.37.0", False),
-        ((node("cp-1", "v1.36.5", "control-plane"),), "v1.36.5", False),
-        ((), "v1.36.5", False),
+        ((node("cp-1", "v1.36.8", "control-plane"),), "v1.36.8", False),
+        ((), "v1.36.8", False),
     ],
 )
 def test_pods_move_if_the_minor_changes_and_another_node_takes_them(
@@ -492,9 +492,9 @@ def test_a_machine_that_was_off_is_named_and_gets_no_pods_without_services(
     monkeypatch.setattr(upgrade_stages.plans, "plan_hold", plan_hold, raising=False)
     made = dataclasses.replace(asked, fleet=dataclasses.replace(asked.fleet, spec=spec))
     upgrade.apply(made, "1.37", fleet.told.append, fleet._open)
-    assert held == (["w-9", "v1.37.1"] if offline else [])
+    assert held == (["w-9", "v1.37.3"] if offline else [])
     last = [event for event in fleet.told if isinstance(event, Notice)][-1]
-    assert last.level == "warning" and "not on v1.37.1 yet: w-9 (v1.36.5)" in last.message
+    assert last.level == "warning" and "not on v1.37.3 yet: w-9 (v1.36.8)" in last.message
     assert "`sudo kubeboot upgrade node` there" in last.message
 
 

@@ -35,7 +35,7 @@ from tests.preflight.cluster import node, pod
 
 pytestmark = pytest.mark.sim
 
-APPLY = Upgrade("v1.36.5", "v1.37.1")
+APPLY = Upgrade("v1.36.8", "v1.37.3")
 STEPS = tuple(f"control-plane/kube-{name}" for name in ("apiserver", "controller-manager", "scheduler"))
 
 
@@ -43,7 +43,7 @@ class Cluster:
     """One control plane, and a worker beside it."""
 
     def __init__(self, text: str = "{}") -> None:
-        fields = {"kubernetesVersion": "v1.37.1", **render.load(text)}
+        fields = {"kubernetesVersion": "v1.37.3", **render.load(text)}
         self.spec = ClusterSpec.model_validate_json(json.dumps(fields))
         self.host = machine()
         self.host.free = 1 << 40
@@ -115,22 +115,22 @@ def test_an_edited_manifest_stops_the_upgrade_before_it_is_written_anew() -> Non
 
 def test_what_a_later_minor_refuses_is_found_before_the_first_one_begins() -> None:
     argument = "{name: experimental-corrupt-check-time, value: 5h}"
-    cluster = Cluster(f"{{kubernetesVersion: v1.36.5, etcd: {{extraArgs: [{argument}]}}}}")
-    first = Upgrade("v1.35.12", "v1.36.5")
+    cluster = Cluster(f"{{kubernetesVersion: v1.36.8, etcd: {{extraArgs: [{argument}]}}}}")
+    first = Upgrade("v1.35.12", "v1.36.8")
     assert cluster.check(first) == ()
-    (finding,) = cluster.check(first, later=("v1.37.1",))
+    (finding,) = cluster.check(first, later=("v1.37.3",))
     assert finding.name == "RemovedFlag" and "etcd 3.7 has no flag" in finding.message
 
 
 def test_a_stop_of_etcd_that_a_later_minor_would_skip_is_found_before_the_first_one_begins() -> None:
-    cluster = Cluster("{kubernetesVersion: v1.36.5}")
+    cluster = Cluster("{kubernetesVersion: v1.36.8}")
     cluster.etcd = FakeEtcd(member(1))
-    first, later = Upgrade("v1.35.12", "v1.36.5"), ("v1.37.1",)
-    assert cluster.check(first, later=later, etcd={"v1.36.5": "3.6.11", "v1.37.1": "3.7.0"}) == ()
-    (finding,) = cluster.check(first, later=later, etcd={"v1.36.5": "3.6.8", "v1.37.1": "3.7.0"})
+    first, later = Upgrade("v1.35.12", "v1.36.8"), ("v1.37.3",)
+    assert cluster.check(first, later=later, etcd={"v1.36.8": "3.6.11", "v1.37.3": "3.7.0"}) == ()
+    (finding,) = cluster.check(first, later=later, etcd={"v1.36.8": "3.6.8", "v1.37.3": "3.7.0"})
     assert (finding.name, finding.level) == ("EtcdTooOld", "error")
-    assert "v1.36.5 comes with etcd 3.6.8, and etcd 3.7.0 of v1.37.1 needs 3.6.11" in finding.message
-    assert "bundle create --kubernetes-version v1.37.1 --also-version v1.36.5" in finding.hint
+    assert "v1.36.8 comes with etcd 3.6.8, and etcd 3.7.0 of v1.37.3 needs 3.6.11" in finding.message
+    assert "bundle create --kubernetes-version v1.37.3 --also-version v1.36.8" in finding.hint
 
 
 @pytest.mark.parametrize(
@@ -217,7 +217,7 @@ def test_a_run_that_is_under_way_says_what_it_loses() -> None:
     [
         (None, {}, "run `kubeboot up`"),
         (None, {"is_local": True}, "run `sudo kubeboot init`"),
-        (Upgrade("v1.36.5", "v1.37.1", finished=True), {}, "run `kubeboot up`"),
+        (Upgrade("v1.36.8", "v1.37.3", finished=True), {}, "run `kubeboot up`"),
         (APPLY, {}, "`kubeboot upgrade abort` goes back; then run `kubeboot up`"),
     ],
     ids=["before", "without an inventory", "after the last one", "while it is under way"],
@@ -245,9 +245,9 @@ def test_a_flag_in_a_patch_is_found() -> None:
 @pytest.mark.parametrize(
     ("record", "version", "drains", "names"),
     [
-        (APPLY, "v1.36.5", True, ["UnmanagedPods"]),
-        (APPLY, "v1.36.5", False, []),
-        (Upgrade("v1.36.5", "v1.37.1", aborted=True), "v1.37.1", True, ["UnmanagedPods"]),
+        (APPLY, "v1.36.8", True, ["UnmanagedPods"]),
+        (APPLY, "v1.36.8", False, []),
+        (Upgrade("v1.36.8", "v1.37.3", aborted=True), "v1.37.3", True, ["UnmanagedPods"]),
     ],
     ids=["apply", "apply --no-drain", "abort after the end"],
 )

@@ -17,9 +17,9 @@ from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 from kubeboot.kube.upgrade_record import Upgrade
 
 
-@pytest.mark.parametrize(("target", "has_notes"), [("v1.37.1", True), ("v1.36.6", False)])
+@pytest.mark.parametrize(("target", "has_notes"), [("v1.37.3", True), ("v1.36.9", False)])
 def test_another_minor_has_notes_that_users_must_read(target: str, has_notes: bool) -> None:
-    plan = UpgradePlan("v1.36.5", target, (VersionChange("kubelet", ("v1.36.5",), target),), (), ())
+    plan = UpgradePlan("v1.36.8", target, (VersionChange("kubelet", ("v1.36.8",), target),), (), ())
     page = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.37.md#urgent-upgrade-notes"
     assert command._plan_data(plan)["notes"] == (page if has_notes else "")
     assert (f"read before you upgrade: {page}" in command._plan_text(plan)) is has_notes
@@ -27,22 +27,22 @@ def test_another_minor_has_notes_that_users_must_read(target: str, has_notes: bo
 
 def test_a_plan_over_two_minors_names_both_and_the_notes_of_both() -> None:
     stage = Stage(lambda: None, "copy images", ("cp-1",))
-    change = VersionChange("kubelet", ("v1.35.12",), "v1.37.1")
-    plan = UpgradePlan("v1.35.12", "v1.37.1", (change,), (stage,), (), ("v1.36.5",))
+    change = VersionChange("kubelet", ("v1.35.12",), "v1.37.3")
+    plan = UpgradePlan("v1.35.12", "v1.37.3", (change,), (stage,), (), ("v1.36.8",))
     data, text = command._plan_data(plan), command._plan_text(plan)
-    assert [step["to"] for step in data["steps"]] == ["v1.36.5", "v1.37.1"]
+    assert [step["to"] for step in data["steps"]] == ["v1.36.8", "v1.37.3"]
     assert data["notes"] == data["steps"][-1]["notes"] != data["steps"][0]["notes"]
-    assert "stages, for v1.36.5 and then for v1.37.1:\n  1. copy images: cp-1" in text
+    assert "stages, for v1.36.8 and then for v1.37.3:\n  1. copy images: cp-1" in text
     assert all(step["notes"] in text for step in data["steps"])
-    assert text.endswith("`kubeboot upgrade apply v1.37.1` does it")
+    assert text.endswith("`kubeboot upgrade apply v1.37.3` does it")
 
 
 @pytest.mark.parametrize(
     ("source", "roles", "end"),
     [
-        ("v1.36.5", ("control_plane",), ["save", "kubelet"]),
+        ("v1.36.8", ("control_plane",), ["save", "kubelet"]),
         ("v1.37.0", ("control_plane",), ["kubelet", "save", "etcd:"]),
-        ("v1.36.5", ("control_plane", "etcd"), ["kubelet", "save", "etcd:"]),
+        ("v1.36.8", ("control_plane", "etcd"), ["kubelet", "save", "etcd:"]),
     ],
 )
 def test_etcds_data_are_saved_before_the_stage_that_changes_it(
@@ -57,8 +57,8 @@ def test_etcds_data_are_saved_before_the_stage_that_changes_it(
     cluster = SimpleNamespace(lead=tasks["control_plane"], facts=SimpleNamespace(spec=ClusterSpec()))
     place: Any = SimpleNamespace(task=tasks[roles[-1]], path=lambda version: f"/s/before-{version}.db")
     run: Any = SimpleNamespace(cluster=cluster)
-    upgrade = ClusterUpgrade(run, tasks, NextUpgrade(Upgrade(source, "v1.37.1")), UpgradeOptions(run))
+    upgrade = ClusterUpgrade(run, tasks, NextUpgrade(Upgrade(source, "v1.37.3")), UpgradeOptions(run))
     stages = [stage for stage in upgrade.stages(place) if stage.machines]
     assert [stage.title.split()[0].strip(",") for stage in stages[3:]] == end
     (save,) = (stage for stage in stages if stage.title.startswith("save"))
-    assert (save.title, save.machines) == ("save etcd's data in /s/before-v1.37.1.db", (roles[-1],))
+    assert (save.title, save.machines) == ("save etcd's data in /s/before-v1.37.3.db", (roles[-1],))

@@ -35,15 +35,15 @@ def etcd(*versions: str) -> FakeEtcd:
 
 def find(*tasks: Any, members: FakeEtcd | None) -> str | None:
     place = snapshot_place.find_place(tasks, "cp-2", members, "3.7.3")
-    return f"{place.task.name}:{place.path('v1.37.1')}" if place else None
+    return f"{place.task.name}:{place.path('v1.37.3')}" if place else None
 
 
 def test_one_machine_saves_them_before_any_member_changes() -> None:
     planes, old = (task("cp-1"), task("cp-2")), etcd("3.6.16", "3.6.16")
-    assert find(*planes, members=old) == f"cp-2:{DIRECTORY}/before-v1.37.1.db"
+    assert find(*planes, members=old) == f"cp-2:{DIRECTORY}/before-v1.37.3.db"
     assert find(*planes, members=etcd("3.7.3", "3.6.16")) is None, "an earlier run has begun"
     bare = (task("cp-1", has_etcd=False), task("cp-2", has_etcd=False))
-    assert find(*bare, task("e-1", "etcd"), members=old) == f"e-1:{DIRECTORY}/before-v1.37.1.db"
+    assert find(*bare, task("e-1", "etcd"), members=old) == f"e-1:{DIRECTORY}/before-v1.37.3.db"
     assert find(*bare, members=None) is None, "it is not kubeboot's"
 
 
