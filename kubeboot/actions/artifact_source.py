@@ -9,6 +9,8 @@ from kubeboot.artifacts import download, sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.components import containerd
+from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.transfer import AssembledOnMachine, FileSlice
@@ -42,15 +44,25 @@ class OnThisMachine:
         self.source.verify()
 
 
-def select(spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False) -> Source:
-    """The source of this machine's binaries and images; downloads are reported as notices."""
-    return OnThisMachine(open_source(spec, arch, emit, dry=dry))
+def select(
+    spec: ClusterSpec, arch: str, emit: Emit, *, role: Role = "control_plane", dry: bool = False
+) -> Source:
+    """The source of this machine's binaries and images; downloads are reported as notices.
+
+    Images that a machine of this role does not run are neither resolved nor downloaded.
+    """
+    source = open_source(spec, arch, emit, dry=dry)
+    if isinstance(source, ReleaseSource):
+        source = source.with_images(lambda component: containerd.runs_image(spec, role, component))
+    return OnThisMachine(source)
 
 
-def open_source(spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False) -> Bundle | ReleaseSource:
-    """The source of binaries and images for any machine."""
+def open_source(
+    spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False, stored: Catalog | None = None
+) -> Bundle | ReleaseSource:
+    """The source of binaries and images for any machine. `stored`: the catalog whose versions are wanted."""
     progress = download.text_progress(lambda text: emit(Notice("info", text)))
-    selected = sources.select_source(spec, arch, progress=progress, offline=dry)
+    selected = sources.select_source(spec, arch, progress=progress, offline=dry, stored=stored)
     missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()
     for name in sorted(missing):
         emit(Notice("warning", f"{name} is not installed: {_NO_IMAGE}"))

@@ -63,7 +63,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
     if options.role == "control_plane":
         machine = _fetch_shared_files(machine)
-    source = artifact_source.select(machine.spec, machine.facts.arch, emit, dry=options.dry_run)
+    source = artifact_source.select(
+        machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run
+    )
     _run_preflight(machine, emit)
     plan = _plan(machine, source).without(options.skip, strict=True)
     local_api, access = _access(machine, emit)

@@ -122,7 +122,7 @@ def _plan(
     merged = existing_settings.merge_existing_node(host, facts, member, "worker", spec, single=spec.single)
     address = host.route_source(cluster.control_planes[0][0]) if cluster.control_planes else None
     node = node_settings.derive(merged.spec, facts, "worker", address, timeout_scale, **merged.taints)
-    source = artifact_source.select(merged.spec, facts.arch, emit)
+    source = artifact_source.select(merged.spec, facts.arch, emit, role="worker")
     plan = join_plan.plan_worker(merged.spec, node, source, cluster)
     return node, plans.plan_machine(plan, node, version)
 

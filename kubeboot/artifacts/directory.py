@@ -53,6 +53,11 @@ class Directory:
         }
         return lock_data.merge(LockData(files, images))
 
+    def contents(self) -> LockData:
+        """What the directory holds, by its own lock file; a directory without one relies on the others."""
+        own = UserLock(self.root / LOCK).read()
+        return self._others if own == LockData() else own
+
     def without_missing(self, release: Release, components: frozenset[str]) -> Release:
         """The release without those of these components' images that no lock file has."""
         lock_data = self._others.merge(UserLock(self.root / LOCK).read())

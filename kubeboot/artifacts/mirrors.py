@@ -9,6 +9,11 @@ from collections.abc import Mapping
 DOCKER_HUB = "docker.io"
 DOCKER_HUB_API = "registry-1.docker.io"
 DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
+SECOND_SOURCES: Mapping[str, tuple[str, ...]] = {
+    "https://docker.io/library": ("https://docker.io/library", "https://public.ecr.aws/docker/library"),
+}
+"""Used where no mirror is configured. Docker Hub limits anonymous pulls by address, and Docker publishes its
+official images, haproxy's among them, with the same digests in a second registry."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,20 +51,20 @@ class Mirrors:
 
     def urls(self, url: str) -> tuple[str, ...]:
         """The URLs to download a file from, first choice first."""
-        prefix = self._prefix(url)
-        if prefix is None:
-            return (url,)
-        return tuple(mirror.rstrip("/") + url[len(prefix.rstrip("/")) :] for mirror in self.table[prefix])
+        return _by_table(self.table, url) or _by_table(SECOND_SOURCES, url) or (url,)
 
     def repositories(self, reference: Reference) -> tuple[str, ...]:
         """The API URLs of an image's repository, such as `https://registry.k8s.io/v2/pause`."""
         url = f"https://{reference.host}/{reference.repository}"
         return tuple(map(registry_api_url, self.urls(url)))
 
-    def _prefix(self, url: str) -> str | None:
-        """The longest prefix of the URL that has mirrors; it must end at a `/` of the path."""
-        prefixes = [p for p in self.table if f"{url}/".startswith(f"{p.rstrip('/')}/")]
-        return max(prefixes, key=len, default=None)
+
+def _by_table(table: Mapping[str, tuple[str, ...]], url: str) -> tuple[str, ...]:
+    """The URL below each mirror of its longest prefix in the table; a prefix ends at a `/` of the path."""
+    prefix = max((p for p in table if f"{url}/".startswith(f"{p.rstrip('/')}/")), key=len, default=None)
+    if prefix is None:
+        return ()
+    return tuple(mirror.rstrip("/") + url[len(prefix.rstrip("/")) :] for mirror in table[prefix])
 
 
 def registry_api_url(url: str) -> str:

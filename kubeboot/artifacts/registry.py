@@ -45,7 +45,7 @@ class Registries:
         """
 
         def ask(base: str, reference: Reference) -> Manifest:
-            is_mirror = (base,) != Mirrors().repositories(reference)
+            is_mirror = base not in Mirrors().repositories(reference)
             return self._resolve(base, reference.tag, arch, "" if is_mirror else index)
 
         return self._from_first_registry(name, ask)

@@ -97,7 +97,7 @@ def find_release(
         )
     table = _lock_file()
     executables = tuple(
-        _executable(name, entry, component_versions, arch)
+        find_executable(name, component_versions[entry["project"]], arch)
         for name, entry in table["binaries"].items()
         if name not in unused
     )
@@ -127,10 +127,10 @@ def _component_versions(version: str) -> Mapping[str, str]:
     return {**release_versions, "kubernetes": str(kubernetes)}
 
 
-def _executable(
-    name: str, entry: Mapping[str, str], component_versions: Mapping[str, str], arch: str
-) -> Executable:
-    version, project = component_versions[entry["project"]], _lock_file()["projects"][entry["project"]]
+def find_executable(name: str, version: str, arch: str) -> Executable:
+    """Where upstream publishes this version of a binary."""
+    entry = _lock_file()["binaries"][name]
+    project = _lock_file()["projects"][entry["project"]]
     url = _fill(project.get("url", ""), version, arch=arch, name=name)
     return Executable(
         name=name,

@@ -93,6 +93,11 @@ class ReleaseSource:
         images = tuple(image for image in self.release.images if image.component in components)
         return ReleaseSource(dataclasses.replace(self.release, executables=(), images=images), self.storage)
 
+    def with_images(self, is_wanted: Callable[[str], bool]) -> ReleaseSource:
+        """All binaries, and the images of the components that are wanted."""
+        images = tuple(image for image in self.release.images if is_wanted(image.component))
+        return ReleaseSource(dataclasses.replace(self.release, images=images), self.storage)
+
     def catalog(self) -> api.Catalog:
         """The catalog, from the lock data."""
         release = self.release

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot.artifacts import cache, registry, releases
+from kubeboot import errors
+from kubeboot.artifacts import cache, directory, recorded, registry, releases
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.artifacts.directory import Directory
 from kubeboot.artifacts.download import ProgressCallbacks, RetryPolicy
 from kubeboot.artifacts.http import HttpClient, invalid_artifact
 from kubeboot.artifacts.lock import LockData, UserLock
@@ -18,25 +19,72 @@ from kubeboot.artifacts.registry import Credentials
 from kubeboot.artifacts.releases import Executable
 from kubeboot.artifacts.source import ReleaseSource, locked_executable
 from kubeboot.artifacts.upstream import Upstream, UpstreamSettings
-from kubeboot.config import addons, endpoint
+from kubeboot.config import addons, endpoint, existing_cluster, versions
 from kubeboot.config.spec import Artifacts, ClusterSpec
 
 SYSTEM_LOCK = Path("/etc/kubeboot/lock.yaml")
 
 
 def select_source(
-    spec: ClusterSpec, arch: str, *, progress: ProgressCallbacks | None = None, offline: bool = False
+    spec: ClusterSpec,
+    arch: str,
+    *,
+    progress: ProgressCallbacks | None = None,
+    offline: bool = False,
+    stored: Catalog | None = None,
 ) -> Bundle | ReleaseSource:
     """The source of artifacts for machines of one architecture; ConfigInvalid (KB_ARTIFACT) if it is invalid.
 
     `offline`: for a dry run, without requests and writes; unknown checksums are empty in the catalog.
+    `stored`: the catalog that a cluster stores, whose versions are used in place of the pinned ones.
     """
     settings = spec.artifacts
     require_paths(settings)
-    if settings.bundle is not None and not os.path.isdir(settings.bundle):  # noqa: PTH112 - no name is an error
+    if (bundle := _bundle_file(settings)) is not None:
         lock_data = releases.shipped_lock().merge(user_lock(settings).read()) if settings.locked else None
-        return open_bundle(Path(settings.bundle), spec.kubernetes_version, arch, lock_data)
-    return release_source(spec, arch, progress=progress, offline=offline)
+        return open_bundle(bundle, spec.kubernetes_version, arch, lock_data)
+    return release_source(spec, arch, progress=progress, offline=offline, stored=stored)
+
+
+def _bundle_file(settings: Artifacts) -> Path | None:
+    """The configured bundle, unless that is a directory."""
+    is_file = settings.bundle is not None and not os.path.isdir(settings.bundle)  # noqa: PTH112 - never raises
+    return Path(str(settings.bundle)) if is_file else None
+
+
+def with_available_patch(spec: ClusterSpec) -> ClusterSpec:
+    """The spec with the Kubernetes patch that its source holds, unless the configuration names a patch."""
+    if not spec.leaves_patch_open:
+        return spec
+    return existing_cluster.with_open_patch(spec, available_patch(spec.artifacts, spec.kubernetes_version))
+
+
+def available_patch(settings: Artifacts, newest: str) -> str:
+    """The Kubernetes version that a minor means with this source. `newest`: the patch that kubeboot pins.
+
+    A bundle, a directory or a required lock file that an earlier kubeboot wrote holds an earlier patch.
+    """
+    try:
+        held = _kubernetes_versions(settings)
+    except errors.KubebootError:  # whoever opens the source reports this
+        return newest
+    patches = filter(
+        None, (versions.parse(each) for each in held if not versions.is_other_minor(each, newest))
+    )
+    return newest if newest in held else str(max(patches, default=newest))
+
+
+def _kubernetes_versions(settings: Artifacts) -> frozenset[str]:
+    """The versions that the source is limited to; none for upstream."""
+    if (bundle := _bundle_file(settings)) is not None:
+        return frozenset(Bundle(bundle).versions())
+    if (root := settings.directory or settings.bundle) is not None:
+        return recorded.kubernetes_versions(_open_directory(root, settings).contents())
+    return recorded.kubernetes_versions(user_lock(settings).read()) if settings.locked else frozenset()
+
+
+def _open_directory(root: str, settings: Artifacts) -> directory.Directory:
+    return directory.Directory(Path(root), releases.shipped_lock().merge(user_lock(settings).read()))
 
 
 def require_paths(settings: Artifacts) -> None:
@@ -62,9 +110,8 @@ def open_bundle(path: Path, version: str, arch: str, lock_data: LockData | None 
             f" and not {version} for {arch}",
             f"`kubeboot bundle create --kubernetes-version {version} --arch {arch}` creates the right one",
         )
-    executables = {
-        executable.name: executable for executable in releases.find_release(version, arch).executables
-    }
+    release = recorded.from_catalog(releases.find_release(version, arch), catalog)
+    executables = {executable.name: executable for executable in release.executables}
     for binary in catalog.binaries:
         if binary.name in executables and binary.path != executables[binary.name].path:
             raise invalid_artifact(
@@ -110,9 +157,14 @@ def _require_locked(
 
 
 def release_source(
-    spec: ClusterSpec, arch: str, *, progress: ProgressCallbacks | None = None, offline: bool = False
+    spec: ClusterSpec,
+    arch: str,
+    *,
+    progress: ProgressCallbacks | None = None,
+    offline: bool = False,
+    stored: Catalog | None = None,
 ) -> ReleaseSource:
-    """The release from a directory or from upstream."""
+    """The release from a directory or from upstream; the arguments are those of `select_source`."""
     settings = spec.artifacts
     release = releases.find_release(
         spec.kubernetes_version,
@@ -122,19 +174,20 @@ def release_source(
         addons.images(spec),
         endpoint.unused_components(spec),
     )
-    directory = settings.directory or settings.bundle
-    if directory is not None:
-        other_locks = releases.shipped_lock().merge(user_lock(settings).read())
-        depot = Directory(Path(directory), other_locks)
+    if stored is not None:
+        release = recorded.from_catalog(release, stored)
+    of_own_addons = frozenset(name for addon in addons.enabled(spec) if addon.own for name in addon.images)
+    if (root := settings.directory or settings.bundle) is not None:
+        depot = _open_directory(root, settings)
+        release = recorded.from_lock(release, depot.contents(), of_own_addons)
         return ReleaseSource(depot.without_missing(release, LATER_IMAGES), depot)
-    return ReleaseSource(
-        release,
-        Upstream(
-            upstream_settings(settings, progress or ProgressCallbacks()),
-            locked=settings.locked,
-            offline=offline,
-        ),
-    )
+    upstream = upstream_settings(settings, progress or ProgressCallbacks())
+    if settings.locked:
+        release = recorded.from_lock(release, upstream.shipped.merge(upstream.lock.read()), of_own_addons)
+    elif stored is not None:
+        digests = recorded.image_digests(stored, upstream.shipped.merge(upstream.lock.read()))
+        upstream = dataclasses.replace(upstream, shipped=upstream.shipped.merge(digests))
+    return ReleaseSource(release, Upstream(upstream, locked=settings.locked, offline=offline))
 
 
 def missing_images(spec: ClusterSpec, catalog: Catalog) -> frozenset[str]:

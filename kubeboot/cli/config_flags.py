@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -47,6 +48,10 @@ def load_config(
     loaded = loader.load(sources, purpose)
     for warning in loaded.warnings:
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {warning}")
+    if loaded.spec.artifacts.is_offline or loaded.spec.artifacts.locked:
+        from kubeboot.artifacts import sources as artifact_sources
+
+        return dataclasses.replace(loaded, spec=artifact_sources.with_available_patch(loaded.spec))
     return loaded
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import errors, render
 from kubeboot.artifacts import mirrors, registry
-from kubeboot.artifacts.api import Catalog, Image, Source
+from kubeboot.artifacts.api import LATER_IMAGES, Catalog, Image, Source
 from kubeboot.components import addons, network_policies
 from kubeboot.config import endpoint
 from kubeboot.config.addons import IMAGE_PREFIX
@@ -301,19 +301,33 @@ _SETTINGS: Mapping[str, str] = {
 """The settings with which a bundle has images that not every cluster needs."""
 
 
-def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Image, ...]:
-    """The images for a machine of this role; KeyError for a required one that the source lacks.
+def runs_image(spec: ClusterSpec, role: Role, component: str) -> bool:
+    """Whether a machine of this role gets the image of a component."""
+    return component in _components(spec, role) or _is_extra(role, component)
 
-    Machines with a Node get those of all addons that the source has: it has those of the enabled ones.
-    """
+
+def _components(spec: ClusterSpec, role: Role) -> list[str]:
     is_used = {
         "haproxy": endpoint.runs_haproxy(spec, role),
         "keepalived": endpoint.runs_keepalived(spec, role),
         "etcd": role == "etcd" or spec.etcd.external is None,
-        network_policies.NAME: network_policies.is_used(spec) and catalog.has_image(network_policies.NAME),
+        network_policies.NAME: network_policies.is_used(spec),
         **dict.fromkeys(endpoint.unused_components(spec), False),
     }
-    components = [name for name in (*_BY_ROLE[role], "keepalived") if is_used.get(name, True)]
+    return [name for name in (*_BY_ROLE[role], "keepalived") if is_used.get(name, True)]
+
+
+def _is_extra(role: Role, component: str) -> bool:
+    """Machines with a Node get the images of all addons that the source has, which are the enabled ones."""
+    has_node = role in ("control_plane", "worker")
+    return has_node and (component in EXTRA_IMAGES or component.startswith(IMAGE_PREFIX))
+
+
+def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Image, ...]:
+    """The images for a machine of this role; KeyError for a required one that the source lacks."""
+    components = [
+        name for name in _components(spec, role) if name not in LATER_IMAGES or catalog.has_image(name)
+    ]
     for name in components:
         if name in _SETTINGS and not catalog.has_image(name):
             raise errors.ConfigInvalid(
@@ -321,12 +335,7 @@ def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Im
                 hint=f"`kubeboot bundle create --config FILE`, with {_SETTINGS[name]} in FILE, includes it",
                 reason="KB_ARTIFACT",
             )
-    extra_images = (
-        image
-        for image in catalog.images
-        if role in ("control_plane", "worker")
-        and (image.component in EXTRA_IMAGES or image.component.startswith(IMAGE_PREFIX))
-    )
+    extra_images = (image for image in catalog.images if _is_extra(role, image.component))
     return (*(catalog.image(component) for component in components), *extra_images)
 
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from kubeboot import errors
-from kubeboot.config import derived
+from kubeboot.config import derived, versions
 from kubeboot.config.problems import ConfigProblems, Problem
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec, Model
@@ -82,8 +82,11 @@ def apply_changes(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
     """The cluster's spec with the requested changes; ConfigInvalid (KB_IMMUTABLE) if one is not possible.
 
     Only fields that were set count. Mappings are merged and lists replaced, so a setting is undone by its
-    default value, not by leaving it out.
+    default value, not by leaving it out. A Kubernetes minor without a patch means the cluster's own patch.
     """
+    is_same_minor = not versions.is_other_minor(existing.kubernetes_version, requested.kubernetes_version)
+    if requested.leaves_patch_open and is_same_minor:
+        requested = without_version(requested)
     merged = _merge_with_local(existing, requested)
     _require_fixed(existing, merged)
     for fixed in FIXED:
@@ -140,6 +143,12 @@ def without_version(requested: ClusterSpec) -> ClusterSpec:
     """The spec as if no Kubernetes version had been set in it."""
     fields = requested.model_fields_set - {"kubernetes_version"}
     return ClusterSpec.model_construct(_fields_set=fields, **dict(requested))
+
+
+def with_open_patch(requested: ClusterSpec, version: str) -> ClusterSpec:
+    """The spec with another patch of its minor for a new cluster. An existing cluster keeps its own."""
+    changed = requested.model_copy(update={"kubernetes_version": version})
+    return changed if "kubernetes_version" in requested.model_fields_set else without_version(changed)
 
 
 def require_no_default_conflicts(doubts: Sequence[Problem]) -> None:

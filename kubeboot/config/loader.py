@@ -87,6 +87,8 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         certain, doubts = _split_doubts(invalid, merged.origins)
         if problems := certain if may_exist else invalid:
             raise ConfigProblems(problems)
+    if versions.is_minor(str(merged.data.get("kubernetesVersion"))):
+        spec = spec.naming_minor_only()
     warnings = (*base.warnings, *named.warnings, *ignored, *notes)
     names = (*base.sources, *named.sources)
     return LoadedConfig(

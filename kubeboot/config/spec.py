@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PrivateAttr
 from pydantic.alias_generators import to_camel
 
 
@@ -425,6 +425,19 @@ class ClusterSpec(Model):
     node: NodeOptions = NodeOptions()
     hosts: tuple[HostEntry, ...] = ()
     hooks: Hooks = Hooks()
+
+    _names_minor_only: bool = PrivateAttr(default=False)
+
+    @property
+    def leaves_patch_open(self) -> bool:
+        """Whether the configuration names no Kubernetes version, or only a minor such as `1.37`."""
+        return self._names_minor_only or "kubernetes_version" not in self.model_fields_set
+
+    def naming_minor_only(self) -> ClusterSpec:
+        """The spec as if its Kubernetes version had been written without the patch."""
+        copy = self.model_copy()
+        copy._names_minor_only = True
+        return copy
 
     @property
     def component_sections(self) -> tuple[tuple[str, Component], ...]:

@@ -65,6 +65,12 @@ def normalize(text: str) -> str:
     return str(version) if version else text
 
 
+def is_minor(text: str) -> bool:
+    """Whether this is a version without a patch, such as `1.37`."""
+    match = _VERSION.match(text)
+    return match is not None and match[3] is None
+
+
 def is_other_minor(running: str, target: str) -> bool:
     """Whether both are versions, of different minors."""
     old, new = parse(running), parse(target)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
@@ -187,7 +188,7 @@ class ArtifactSources:
     def _find_source(self, arch: str) -> Source:
         catalog = self._stored_catalogs.get(arch)
         if catalog is not None and self._is_complete(catalog):
-            known = KnownCatalog(catalog, lambda: self._open_source(arch))
+            known = KnownCatalog(catalog, functools.cache(lambda: self._open_source(arch, catalog)))
             return self._with_later_images(known, arch)
         return self._open_source(arch)
 
@@ -217,8 +218,8 @@ class ArtifactSources:
         is_current = catalog.kubernetes_version == self._spec.kubernetes_version
         return is_current and all(map(catalog.has_image, addons.images(self._spec)))
 
-    def _open_source(self, arch: str) -> Source:
-        source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._peek)
+    def _open_source(self, arch: str, stored: Catalog | None = None) -> Source:
+        source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._peek, stored=stored)
         machines_download = self._spec.artifacts.delivery == "fetch"
         if not (self._peek or machines_download or isinstance(source, Bundle)):
             source.verify()

@@ -45,7 +45,7 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
         first, *_ = member_hosts(invited)
         open_way_to(first, etcd.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
     spec, node = _settings(options.spec, host, facts, invited, scale)
-    source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
+    source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)
     if "preflight" not in options.skip:
         others = (each for each in member_hosts(invited) if not (existing and existing.address == each))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import errors
+from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components import upgrade_steps
 from kubeboot.config import versions
@@ -32,12 +33,12 @@ class NextUpgrade:
 def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     """The next upgrade on the way to this version, or the one under way; the run installs its target."""
     cluster = require_cluster(run)
-    target, current = parse_version(version), cluster.facts.upgrade
+    target, current = _find_target(run, version), cluster.facts.upgrade
     if current is not None and not current.finished:
         _require_same_way(current, target)
         use_version(run, current.target, dry_run=dry_run)
-        return NextUpgrade(current, _versions_after(current.target, target))
-    first, *others = _find_way(target, cluster)
+        return NextUpgrade(current, _versions_after(run, current.target, target))
+    first, *others = _with_available_patches(run, _find_way(target, cluster))
     source, later = cluster.facts.spec.kubernetes_version, tuple(map(str, others))
     use_version(run, str(first), dry_run=dry_run)
     etcd = later_minors.require_artifacts(run, later, dry_run=dry_run) if later else {}
@@ -65,6 +66,17 @@ def begin_return(run: FleetRun) -> NextUpgrade:
     return NextUpgrade(dataclasses.replace(current, aborted=True, finished=False))
 
 
+def _find_target(run: FleetRun, text: str) -> Version:
+    """The version that is asked for. A minor means the patch of an upgrade in progress, else the source's."""
+    newest = parse_version(text)
+    if not versions.is_minor(text):
+        return newest
+    current = require_cluster(run).facts.upgrade
+    if current is not None and not current.finished and not versions.is_other_minor(current.target, text):
+        return parse_version(current.target)
+    return _available(run, newest)
+
+
 def parse_version(text: str) -> Version:
     """A version that this kubeboot can install; ConfigInvalid (KB_VERSION) for any other."""
     version = versions.parse(text)
@@ -78,13 +90,11 @@ def parse_version(text: str) -> Version:
     return version
 
 
-def newest_step(cluster: Cluster) -> Version:
+def newest_step(run: FleetRun) -> Version:
     """The newest version that the cluster can have in one step."""
-    current = versions.parse(cluster.facts.spec.kubernetes_version)
+    current = versions.parse(require_cluster(run).facts.spec.kubernetes_version)
     minor = min(current.minor + 1, versions.NEWEST) if current else versions.NEWEST
-    newest = versions.parse(versions.RELEASES[max(minor, versions.OLDEST)].version)
-    if newest is None:
-        raise ValueError(f"the release of minor {minor} has no version")
+    newest = _available(run, parse_version(versions.RELEASES[max(minor, versions.OLDEST)].version))
     return max(newest, current) if current and current.minor == newest.minor else newest
 
 
@@ -102,9 +112,20 @@ def _find_way(target: Version, cluster: Cluster) -> tuple[Version, ...]:
     return versions.upgrade_path(current, target)
 
 
-def _versions_after(version: str, target: Version) -> tuple[str, ...]:
+def _versions_after(run: FleetRun, version: str, target: Version) -> tuple[str, ...]:
     current = versions.parse(version)
-    return () if current in (None, target) else tuple(map(str, versions.upgrade_path(current, target)))
+    if current is None or current == target:
+        return ()
+    return tuple(map(str, _with_available_patches(run, versions.upgrade_path(current, target))))
+
+
+def _with_available_patches(run: FleetRun, path: Sequence[Version]) -> tuple[Version, ...]:
+    """The versions of an upgrade, with the source's patch for each minor before the last."""
+    return (*(_available(run, each) for each in path[:-1]), path[-1])
+
+
+def _available(run: FleetRun, newest: Version) -> Version:
+    return parse_version(sources.available_patch(run.options.spec.artifacts, str(newest)))
 
 
 def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str, Catalog]:

@@ -60,7 +60,7 @@ def plan(
     """Examine the cluster for a version, by default the newest that it can have in one step."""
     with staged_run.preview_cluster("upgrade", options.fleet, emit, opener) as run:
         run.connect_pending()
-        version = version or str(begin.newest_step(staged_run.require_cluster(run)))
+        version = version or str(begin.newest_step(run))
         upgrade = begin.begin(run, version, dry_run=True)
         record = upgrade.record
         *between, target = (record.target, *upgrade.later)
