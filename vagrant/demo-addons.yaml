@@ -10,7 +10,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
         - name: busy
-          image: busybox:1.36.1
+          image: busybox:1.37.0
           imagePullPolicy: IfNotPresent
           command: [sh, -c, "while true; do :; done"]
           resources: {requests: {cpu: 50m}, limits: {cpu: 100m}}
@@ -45,7 +45,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
         - name: notebook
-          image: busybox:1.36.1
+          image: busybox:1.37.0
           imagePullPolicy: IfNotPresent
           command: [sh, -c, "echo \"$HOSTNAME was here\" | tee -a /data/pages; exec sleep 86400"]
           volumeMounts: [{name: data, mountPath: /data}]

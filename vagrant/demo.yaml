@@ -15,7 +15,7 @@ spec:
           labelSelector: {matchLabels: {app: web}}
       containers:
         - name: httpd
-          image: httpd
+          image: httpd:2.4-alpine
           imagePullPolicy: IfNotPresent
           command: [sh, -c, hostname >htdocs/index.html && exec httpd-foreground]
           ports: [{containerPort: 80}]

@@ -1,4 +1,5 @@
 # What the lab is made of. `vagrant/lab build` turns this into one bundle.
+# It has the versions; what is inside each image is recorded in images/.
 # The Go modules' own sums are in go.sum of components/<directory>; Debian's are in its signed package lists.
 kubernetes: v1.37.3
 toolchain: go1.26.8
@@ -36,6 +37,11 @@ modules:
     upstream:
       url: https://dl.k8s.io/release/v1.37.3/bin/linux/{arch}/{name}
       sums: "{url}.sha256"
+  kube-log-runner: # /go-runner in Kubernetes' images
+    directory: cluster
+    version: v0.37.3
+    packages:
+      kube-log-runner: k8s.io/component-base/logs/kube-log-runner
   etcd:
     directory: cluster
     version: v3.7.3
@@ -117,11 +123,17 @@ modules:
 sources:
   pause: {version: 3.10.2, file: components/pause/pause.c}
 
-# Debian packages that layers take files from: unpacked, never installed; from where this computer's apt has its own.
+# Debian packages that images take files from: unpacked, never installed; from where this computer's apt has its own.
 debian:
-  suites: [bookworm, bookworm-updates]
-  security: bookworm-security
-  packages: [apache2-bin, busybox, ca-certificates, conntrack, haproxy, iptables, keepalived, libc6, libgcc-s1, netbase, nftables]
+  trixie:
+    suites: [trixie, trixie-updates]
+    security: trixie-security
+    packages: [apache2-bin, busybox, ca-certificates, coreutils, dash, grep, haproxy, iptables, keepalived, libgcc-s1,
+               netbase, nftables]
+  bookworm:
+    suites: [bookworm, bookworm-updates]
+    security: bookworm-security
+    packages: [busybox, ca-certificates, coreutils, dash, grep, haproxy, iptables, keepalived, libgcc-s1, netbase, nftables]
 
 # Executables that a machine gets, and where.
 binaries:
@@ -137,173 +149,32 @@ binaries:
   cni-host-local: /opt/cni/bin/host-local
   cni-flannel: /opt/cni/bin/flannel
 
-# Layers, shared by images. `debian` takes files with the libraries that they need (less what the layers below have);
-# `concat` joins files; `capabilities` are file capabilities.
-layers:
-  static:
-    directories: {/tmp: "1777", /etc/ssl/certs: "0755"}
-    concat: {/etc/ssl/certs/ca-certificates.crt: /usr/share/ca-certificates/mozilla/*.crt}
-    text:
-      /etc/passwd: |
-        root:x:0:0:root:/root:/sbin/nologin
-        www-data:x:33:33:www-data:/var/www:/sbin/nologin
-        haproxy:x:99:99:haproxy:/var/lib/haproxy:/sbin/nologin
-        nobody:x:65534:65534:nobody:/nonexistent:/sbin/nologin
-        nonroot:x:65532:65532:nonroot:/home/nonroot:/sbin/nologin
-      /etc/group: |
-        root:x:0:
-        www-data:x:33:
-        haproxy:x:99:
-        nogroup:x:65534:
-        nonroot:x:65532:
-      /etc/nsswitch.conf: |
-        passwd: files
-        group: files
-        hosts: files dns
-  base:
-    below: static
-    directories: {/run: "0755", /var/lib: "0755", /root: "0700"}
-    links: {/bin: usr/bin, /sbin: usr/sbin, /lib: usr/lib, /lib64: usr/lib64, /var/run: /run}
-    debian: [/usr/lib*/ld-linux-*.so.*, /usr/lib/*-linux-gnu/libc.so.6, /usr/lib/*-linux-gnu/libgcc_s.so.1,
-             /etc/protocols, /etc/services, /usr/bin/busybox]
-    applets: [awk, base64, basename, cat, chmod, chown, cp, cut, date, dd, df, dirname, du, env, false, find, grep, head,
-              hostname, id, ip, kill, ln, ls, md5sum, mkdir, mktemp, mount, mv, nc, netstat, nslookup, ping, printf, ps,
-              pwd, readlink, rm, rmdir, sed, seq, sh, sha256sum, sleep, sort, stat, sync, tail, tar, tee, test, timeout,
-              touch, tr, traceroute, true, uname, uniq, vi, wc, wget, which, xargs]
-  netfilter:
-    below: base
-    debian: [/usr/sbin/nft, /usr/sbin/conntrack, "/usr/sbin/iptables-[lnrt]*", "/usr/sbin/ip6tables-[lnrt]*", "/usr/sbin/xtables-*",
-             /usr/lib/*-linux-gnu/xtables/*.so]
-    links:
-      /usr/sbin/iptables: iptables-nft
-      /usr/sbin/iptables-save: iptables-nft-save
-      /usr/sbin/iptables-restore: iptables-nft-restore
-      /usr/sbin/ip6tables: ip6tables-nft
-      /usr/sbin/ip6tables-save: ip6tables-nft-save
-      /usr/sbin/ip6tables-restore: ip6tables-nft-restore
-  kube-apiserver: {below: static, binaries: {kube-apiserver: /usr/local/bin/kube-apiserver}}
-  kube-controller-manager: {below: static, binaries: {kube-controller-manager: /usr/local/bin/kube-controller-manager}}
-  kube-scheduler: {below: static, binaries: {kube-scheduler: /usr/local/bin/kube-scheduler}}
-  kube-proxy: {below: netfilter, binaries: {kube-proxy: /usr/local/bin/kube-proxy}}
-  etcd:
-    below: static
-    binaries: {etcd: /usr/local/bin/etcd, etcdctl: /usr/local/bin/etcdctl, etcdutl: /usr/local/bin/etcdutl}
-    directories: {/var/etcd: "0700", /var/lib/etcd: "0700"}
-  coredns:
-    below: static
-    binaries: {coredns: /coredns}
-    capabilities: {/coredns: cap_net_bind_service}
-  pause: {binaries: {pause: /pause}}
-  flannel: {below: netfilter, binaries: {flanneld: /opt/bin/flanneld, cni-flannel: /flannel}}
-  kube-network-policies: {below: static, binaries: {netpol: /bin/netpol}}
-  haproxy:
-    below: base
-    debian: [/usr/sbin/haproxy]
-    links: {/usr/local/sbin/haproxy: /usr/sbin/haproxy}
-    directories: {/usr/local/etc/haproxy: "0755", /var/lib/haproxy: "0755"}
-    owners: {/var/lib/haproxy: "99:99"}
-    scripts:
-      /usr/local/bin/docker-entrypoint.sh: |
-        #!/bin/sh
-        # Options alone mean haproxy; haproxy runs as master and worker, in the foreground.
-        set -e
-        case "${1:-}" in
-          -*) set -- haproxy "$@" ;;
-        esac
-        if [ "${1:-}" = haproxy ]; then
-          shift
-          set -- haproxy -W -db "$@"
-        fi
-        exec "$@"
-  keepalived:
-    below: base
-    debian: [/usr/sbin/keepalived]
-    directories: {/etc/keepalived: "0755"}
-  httpd:
-    below: base
-    debian: [/usr/sbin/apache2, /usr/lib/apache2/modules/mod_mpm_event.so, /usr/lib/apache2/modules/mod_authz_core.so,
-             /usr/lib/apache2/modules/mod_dir.so, /usr/lib/apache2/modules/mod_mime.so,
-             /usr/lib/apache2/modules/mod_autoindex.so]
-    links: {/usr/local/apache2/bin/httpd: /usr/sbin/apache2, /usr/local/apache2/modules: /usr/lib/apache2/modules}
-    directories: {/usr/local/apache2/logs: "0755"}
-    text:
-      /usr/local/apache2/htdocs/index.html: |
-        <html><body><h1>It works!</h1></body></html>
-      /usr/local/apache2/conf/mime.types: |
-        text/html html htm
-        text/plain txt
-        text/css css
-        application/json json
-        image/png png
-      /usr/local/apache2/conf/httpd.conf: |
-        ServerRoot /usr/local/apache2
-        ServerName localhost
-        Listen 80
-        LoadModule mpm_event_module modules/mod_mpm_event.so
-        LoadModule authz_core_module modules/mod_authz_core.so
-        LoadModule dir_module modules/mod_dir.so
-        LoadModule mime_module modules/mod_mime.so
-        LoadModule autoindex_module modules/mod_autoindex.so
-        User www-data
-        Group www-data
-        PidFile logs/httpd.pid
-        ErrorLog /proc/self/fd/2
-        LogLevel warn
-        LogFormat "%h %l %u %t \"%r\" %>s %b" common
-        CustomLog /proc/self/fd/1 common
-        TypesConfig conf/mime.types
-        DocumentRoot /usr/local/apache2/htdocs
-        DirectoryIndex index.html
-        <Directory />
-          Require all denied
-        </Directory>
-        <Directory /usr/local/apache2/htdocs>
-          Options Indexes FollowSymLinks
-          Require all granted
-        </Directory>
-    scripts:
-      /usr/local/bin/httpd-foreground: |
-        #!/bin/sh
-        set -e
-        rm -f /usr/local/apache2/logs/httpd.pid
-        exec /usr/local/apache2/bin/httpd -f /usr/local/apache2/conf/httpd.conf -DFOREGROUND "$@"
-
-# Images by component: names, users, entry points and commands are the upstream's.
+# Images by component. `record`: its description in images/, if that is not named as the component. `debian`: the release
+# that its files come from, if that is not trixie. `package`: the Debian package whose version the tag must be.
 images:
-  kube-apiserver: {name: "registry.k8s.io/kube-apiserver:v1.37.3", entrypoint: [/usr/local/bin/kube-apiserver]}
-  kube-controller-manager:
-    name: registry.k8s.io/kube-controller-manager:v1.37.3
-    entrypoint: [/usr/local/bin/kube-controller-manager]
-  kube-scheduler: {name: "registry.k8s.io/kube-scheduler:v1.37.3", entrypoint: [/usr/local/bin/kube-scheduler]}
-  kube-proxy: {name: "registry.k8s.io/kube-proxy:v1.37.3", entrypoint: [/usr/local/bin/kube-proxy]}
-  etcd: {name: "registry.k8s.io/etcd:3.7.3-0", command: [/usr/local/bin/etcd], ports: [2379/tcp, 2380/tcp]}
-  coredns:
-    name: registry.k8s.io/coredns/coredns:v1.14.7
-    entrypoint: [/coredns]
-    user: "65532:65532"
-    ports: [53/tcp, 53/udp]
-  pause: {name: "registry.k8s.io/pause:3.10.2", entrypoint: [/pause], user: "65535:65535"}
-  flannel: {name: "ghcr.io/flannel-io/flannel:v0.28.11", entrypoint: [/opt/bin/flanneld]}
-  kube-network-policies:
-    name: registry.k8s.io/networking/kube-network-policies:v0.8.0
-    command: [/bin/netpol]
-  haproxy:
-    name: docker.io/library/haproxy:2.6.12
-    package: haproxy
-    entrypoint: [docker-entrypoint.sh]
-    command: [haproxy, -f, /usr/local/etc/haproxy/haproxy.cfg]
-    user: haproxy
-    workdir: /var/lib/haproxy
-    stop_signal: SIGUSR1
-  keepalived:
-    name: docker.io/osixia/keepalived:2.2.7
-    package: keepalived
-    entrypoint: [keepalived]
-    command: [--dont-fork, --log-console]
-  httpd:
-    name: docker.io/library/httpd:latest
-    command: [httpd-foreground]
-    path: /usr/local/apache2/bin
-    workdir: /usr/local/apache2
-    stop_signal: SIGWINCH
-    ports: [80/tcp]
+  kube-apiserver: {name: "registry.k8s.io/kube-apiserver:v1.37.3"}
+  kube-controller-manager: {name: "registry.k8s.io/kube-controller-manager:v1.37.3"}
+  kube-scheduler: {name: "registry.k8s.io/kube-scheduler:v1.37.3"}
+  # Upstream has nft 1.0.6.1, which is Debian 12's 1.0.6 with fixes, among them one for a crash at the sets of nft 1.1.3.
+  kube-proxy: {name: "registry.k8s.io/kube-proxy:v1.37.3", debian: bookworm}
+  etcd: {name: "registry.k8s.io/etcd:3.7.3-0"}
+  coredns: {name: "registry.k8s.io/coredns/coredns:v1.14.7"}
+  pause: {name: "registry.k8s.io/pause:3.10.2"}
+  flannel: {name: "ghcr.io/flannel-io/flannel:v0.28.11"}
+  kube-network-policies: {name: "registry.k8s.io/networking/kube-network-policies:v0.8.0"}
+  haproxy: {name: "docker.io/library/haproxy:3.0.11", package: haproxy}
+  keepalived: {name: "docker.io/osixia/keepalived:2.3.3", package: keepalived}
+  httpd: {name: "docker.io/library/httpd:2.4-alpine", record: httpd-alpine}
+
+# Images that only a registry has: kubeboot takes an executable out of them, and no bundle holds them.
+registry_images:
+  flannel-cni-plugin: {name: "ghcr.io/flannel-io/flannel-cni-plugin:v0.9.1"}
+
+# With `lock.load(previous=True)`: the images of clusters that the previous release of kubeboot made.
+previous:
+  haproxy: {name: "docker.io/library/haproxy:2.6.12", package: haproxy, debian: bookworm}
+  keepalived: {name: "docker.io/osixia/keepalived:2.2.7", package: keepalived, debian: bookworm, record: keepalived-2.0}
+
+# With `lock.load(own_kernel=True)`: the patches that a module needs only on the kernel that containers share.
+own_kernel:
+  kube-network-policies: [github.com/google/nftables.patch]

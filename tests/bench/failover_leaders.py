@@ -32,7 +32,7 @@ DEPLOYMENT = {
                 "containers": [
                     {
                         "name": "it",
-                        "image": "docker.io/library/httpd:latest",
+                        "image": "docker.io/library/httpd:2.4-alpine",
                         "imagePullPolicy": "IfNotPresent",
                         "command": ["sleep", "3600"],
                     }

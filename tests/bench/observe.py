@@ -48,7 +48,7 @@ def pod(name: str, node: str, command: str) -> dict[str, Any]:
             "containers": [
                 {
                     "name": "probe",
-                    "image": "docker.io/library/httpd:latest",
+                    "image": "docker.io/library/httpd:2.4-alpine",
                     "imagePullPolicy": "IfNotPresent",
                     "command": ["sh", "-c", command],
                     "volumeMounts": [{"name": "bench", "mountPath": "/bench"}],

@@ -37,7 +37,7 @@ spec:
            labelSelector: {matchLabels: {app: %(name)s}}}
       containers:
         - name: web
-          image: httpd
+          image: httpd:2.4-alpine
           imagePullPolicy: IfNotPresent
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
           readinessProbe: {httpGet: {port: 80}, timeoutSeconds: 5}

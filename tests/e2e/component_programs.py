@@ -33,7 +33,7 @@ def build_tests(directory: str, package: str) -> Path:
     recipe = lock.GoRecipe(home, package, locked.data["toolchain"])
 
     def make(target: Path) -> None:
-        go, _, *options = build_source.go_command(build_go.command(locked.arch), recipe, [package], target)
+        go, _, *options = build_source.go_command(build_go.command(), recipe, [package], target)
         tools.run(
             [go, "test", "-c", "-vet=off", *options],
             cwd=home,
@@ -48,7 +48,7 @@ def build_tests(directory: str, package: str) -> Path:
 def module_files(directory: str, module: str) -> Path:
     """The sources of a module that this directory's go.mod has, as upstream published them."""
     locked = lock.load()
-    command = [build_go.command(locked.arch), "mod", "download", "-json", module]
+    command = [build_go.command(), "mod", "download", "-json", module]
     environment = {"GOTOOLCHAIN": locked.data["toolchain"], "GOFLAGS": "", "GOWORK": "off"}
     found = tools.run(command, cwd=COMPONENTS / directory, env=environment)
     return Path(json.loads(found)["Dir"])

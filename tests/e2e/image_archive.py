@@ -9,28 +9,30 @@ import tarfile
 from collections.abc import Mapping
 from pathlib import Path
 
-from lablib import build_debian, build_files, build_layers, cache, lock
+from lablib import build, build_debian, build_files, build_layers, cache, lock
 
-SHELL = lock.Layer(
-    debian=("/usr/lib*/ld-linux-*.so.*", "/usr/bin/busybox", "/usr/bin/curl", "/usr/bin/nc.openbsd"),
-    applets=("cat", "echo", "grep", "ls", "printf", "seq", "sh", "sleep", "timeout", "wc"),
-    links={
-        "/bin": "usr/bin",
-        "/lib": "usr/lib",
-        "/lib64": "usr/lib64",
-        "/usr/bin/nc": "nc.openbsd",
-    },
+SHELL = lock.Record(
+    debian={"/bin/": ["/bin/busybox"], "/usr/bin/": ["/usr/bin/curl"], "/usr/bin/nc": ["/bin/nc.openbsd"]},
+    applets={"/bin": ["cat", "echo", "grep", "ls", "printf", "seq", "sh", "sleep", "timeout", "wc"]},
 )
 """What Kubernetes' specs run in their pods, beside their own program."""
 _PACKAGES = ("busybox", "curl", "netcat-openbsd")
 
 
-def write(name: str, program: Path, directory: Path, tools: lock.Layer | None = None) -> bytes:
+def write(name: str, program: Path, directory: Path, tools: lock.Record | None = None) -> bytes:
     """The archive. The program's name is the entry point. `tools`: files of Debian's beside it."""
     path = f"/{program.name}"
-    others = build_layers.nodes(tools, _debian_files(), {}, frozenset()) if tools else {}
+    others = build_layers.nodes(tools, _debian_files(), {}, {}) if tools else {}
     files = {**others, path: build_layers.Node(program, 0o755)}
     return write_files(lock.Image(name, entrypoint=(path,)), files, directory)
+
+
+def write_busybox(name: str, directory: Path) -> bytes:
+    """The archive of the busybox image, for a cluster whose bundle has no images of addons."""
+    locked = lock.load()
+    image, record = lock.Image(name, command=("sh",)), locked.records["busybox"]
+    root = build_files.Root(build.debian_root(locked, image.debian) / build_debian.ROOT, locked.arch)
+    return write_files(image, build_layers.nodes(record, root, {}, {}), directory)
 
 
 def write_files(image: lock.Image, files: Mapping[str, build_layers.Node], directory: Path) -> bytes:

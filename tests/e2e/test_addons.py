@@ -31,7 +31,7 @@ pytestmark = [
     pytest.mark.machines(control_planes=1, workers=1, addons=True),
 ]
 
-IMAGE = "docker.io/library/busybox:1.36.1"
+IMAGE = "docker.io/library/busybox:1.37.0"
 CLAIM = """\
 apiVersion: v1
 kind: PersistentVolumeClaim

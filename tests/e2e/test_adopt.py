@@ -33,7 +33,7 @@ metadata: {name: %s}
 spec:
   %s
   terminationGracePeriodSeconds: 0
-  containers: [{name: web, image: httpd, imagePullPolicy: IfNotPresent, %s}]
+  containers: [{name: web, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent, %s}]
 """
 RUNTIME = "{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: own}, handler: own}"
 HOSTS = "    hosts {\n       192.0.2.7 printer.example\n       fallthrough\n    }\n"

@@ -155,7 +155,11 @@ def make_cluster(lab: Lab) -> None:
     kubeadm_cluster.make(lab, OLD, before_init=before_init, settings=settings, has_flannel=False)
     script = "trap exit TERM; while :; do sleep 1; done"
     reader = static_pod(
-        "reader", "httpd", "/etc/kubernetes/admin.conf", "/admin.conf", command=["sh", "-c", script]
+        "reader",
+        "httpd:2.4-alpine",
+        "/etc/kubernetes/admin.conf",
+        "/admin.conf",
+        command=["sh", "-c", script],
     )
     write(lab["cp-2"], f"{MANIFESTS}/reader.yaml", reader)
     kubeadm_cluster.wait_until_ready(machines.of(lab.name)["cp-1"])

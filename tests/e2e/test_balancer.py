@@ -30,7 +30,7 @@ spec:
   nodeName: worker-1
   containers:
     - name: talker
-      image: httpd
+      image: httpd:2.4-alpine
       imagePullPolicy: IfNotPresent
       command: [sh, -c, "echo first; until [ -e /tmp/go ]; do sleep 1; done; echo last; sleep 600"]
 """

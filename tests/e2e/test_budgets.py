@@ -22,7 +22,9 @@ spec:
   selector: {{matchLabels: {{app: {name}}}}}
   template:
     metadata: {{labels: {{app: {name}}}}}
-    spec: {{containers: [{{name: main, image: httpd, imagePullPolicy: IfNotPresent, command: [{command}]}}]}}
+    spec:
+      containers:
+        - {{name: main, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent, command: [{command}]}}
 ---
 """
 BUDGET = """

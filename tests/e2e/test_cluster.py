@@ -41,7 +41,7 @@ spec:
           nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: {app: web}}
       containers:
-        - {name: httpd, image: httpd, imagePullPolicy: IfNotPresent, ports: [{containerPort: 80}]}
+        - {name: httpd, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent, ports: [{containerPort: 80}]}
 ---
 apiVersion: v1
 kind: Service
@@ -178,7 +178,7 @@ def test_every_pod_of_the_cluster_is_ready_without_a_restart(cp: Machine) -> Non
 
 
 def test_a_service_is_reached_by_name_across_machines(cp: Machine) -> None:
-    image = ("--image=httpd", "--image-pull-policy=IfNotPresent")
+    image = ("--image=httpd:2.4-alpine", "--image-pull-policy=IfNotPresent")
     cp.run("kubectl", "--kubeconfig", ADMIN, "apply", "-f", "-", stdin=WEB.encode())
     kubectl(cp, "run", "client", *image, "--command", "--", "sleep", "3600")
     kubectl(cp, "rollout", "status", "deployment/web", "--timeout=180s")

@@ -32,7 +32,7 @@ spec:
     metadata: {labels: {app: web}}
     spec:
       tolerations: [{operator: Exists}]
-      containers: [{name: httpd, image: httpd, imagePullPolicy: IfNotPresent}]
+      containers: [{name: httpd, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent}]
 ---
 apiVersion: v1
 kind: Service

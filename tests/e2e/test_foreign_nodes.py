@@ -26,7 +26,7 @@ spec:
   nodeName: worker-1
   containers:
     - name: asks
-      image: httpd
+      image: httpd:2.4-alpine
       imagePullPolicy: IfNotPresent
       command: [sleep, "3600"]
 """

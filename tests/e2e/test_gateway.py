@@ -64,11 +64,11 @@ spec:
         labelSelector: {matchLabels: {app: web}}
       containers:
       - name: web
-        image: docker.io/library/busybox:1.36.1
+        image: docker.io/library/busybox:1.37.0
         command: [busybox, httpd, -f, -p, "8080", -h, /www]
         volumeMounts: [{name: www, mountPath: /www}]
       - name: socket
-        image: docker.io/library/busybox:1.36.1
+        image: docker.io/library/busybox:1.37.0
         command: [busybox, nc, -ll, -p, "8081", -e, /www/socket]
         volumeMounts: [{name: www, mountPath: /www}]
       volumes:

@@ -33,7 +33,7 @@ spec:
     metadata: {labels: {app: everywhere}}
     spec:
       tolerations: [{operator: Exists}]
-      containers: [{name: httpd, image: httpd, imagePullPolicy: IfNotPresent}]
+      containers: [{name: httpd, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent}]
 """
 
 

@@ -19,7 +19,7 @@ metadata: {{name: web}}
 spec:
   containers:
     - name: httpd
-      image: httpd
+      image: httpd:2.4-alpine
       imagePullPolicy: IfNotPresent
       ports: [{{containerPort: 80, hostPort: {PORT}}}]
 """

@@ -24,7 +24,7 @@ AT_ONCE = 2.0
 HTTPD = """
   containers:
   - name: httpd
-    image: httpd
+    image: httpd:2.4-alpine
     imagePullPolicy: IfNotPresent
     command: [httpd-foreground, -c, Listen 8080]
     readinessProbe: {httpGet: {port: 80}, periodSeconds: 1}
@@ -198,7 +198,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 0
       containers:
-      - {{name: idle, image: httpd, imagePullPolicy: IfNotPresent, command: [sleep, "100000"]}}
+      - {{name: idle, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent, command: [sleep, "100000"]}}
 """
     apply(cp, crowd)
     kubectl(cp, "-n", "shop", "rollout", "status", "deployment/crowd", "--timeout=600s")

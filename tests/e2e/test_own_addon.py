@@ -14,14 +14,14 @@ from collections.abc import Iterator
 import pytest
 
 from tests.components.test_own_addon import write_files
+from tests.e2e import image_archive
 from tests.e2e.harness import Lab, Machine, ill
 from tests.e2e.test_ha import eventually, kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 
-IMAGE = "docker.io/library/busybox:1.36.1"
-PRESENT = "ghcr.io/flannel-io/flannel:v0.28.4"
-"""The lab's has busybox too, and is on every machine."""
+IMAGE = "docker.io/library/busybox:1.37.0"
+"""Its busybox has httpd, which Alpine's lacks."""
 ENABLE = ("kubeboot", "addon", "enable", "hello", "--templates", "/root/addons")
 
 
@@ -51,11 +51,14 @@ def same_objects(cp: Machine) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def cluster(lab: Lab) -> Machine:
-    """A control plane, with a worker."""
+def cluster(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Machine:
+    """A control plane, with a worker; both have the image."""
     cp = lab["cp-1"]
     cp.run("kubeboot", "init")
     lab["worker-1"].run(*cp.run("kubeboot", "token", "create", "--print-join-command").out.split())
+    archive = image_archive.write_busybox(IMAGE, tmp_path_factory.mktemp("image"))
+    for machine in lab.machines:
+        machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=archive)
     return cp
 
 
@@ -78,7 +81,7 @@ def test_an_image_that_no_machine_has_is_named_before_anything_changes(
 
 
 def test_an_addon_made_by_the_documentation_alone(cluster: Machine, tmp_path: pathlib.Path) -> None:
-    give_files(cluster, tmp_path, PRESENT)
+    give_files(cluster, tmp_path, IMAGE)
     with same_objects(cluster):
         assert "create Deployment hello/hello" in cluster.run(*ENABLE, "--dry-run").out
         cluster.run(*ENABLE, "--set", "greeting=welcome")
@@ -97,7 +100,7 @@ def test_an_addon_made_by_the_documentation_alone(cluster: Machine, tmp_path: pa
 
 def test_a_page_with_a_login_of_its_own(cluster: Machine, tmp_path: pathlib.Path) -> None:
     page = "page: /api/v1/namespaces/hello/services/hello:80/proxy/index.json\nlogin: hello/default\n"
-    give_files(cluster, tmp_path, PRESENT, page)
+    give_files(cluster, tmp_path, IMAGE, page)
     cluster.run(*ENABLE)
     config = tmp_path / "admin.conf"
     config.write_text(cluster.run("kubeboot", "kubeconfig").out)

@@ -39,7 +39,7 @@ spec:
   selector: {matchLabels: {app: late}}
   template:
     metadata: {labels: {app: late}}
-    spec: {containers: [{name: httpd, image: httpd, imagePullPolicy: IfNotPresent}]}
+    spec: {containers: [{name: httpd, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent}]}
 """
 
 

@@ -31,7 +31,7 @@ metadata: {{name: {name}, namespace: {namespace}}}
 spec:
   hostPID: {host_pid}
   containers:
-    - {{name: httpd, image: httpd, imagePullPolicy: IfNotPresent}}
+    - {{name: httpd, image: httpd:2.4-alpine, imagePullPolicy: IfNotPresent}}
 """
 
 

@@ -116,7 +116,7 @@ def test_a_machine_that_joined_since_stays(lab: Lab, cp: Machine, server: str) -
     before = kubectl(cp, *query)
     cp.run("kubeboot", "etcd", "snapshot", "restore", "latest", "--yes")
     assert kubectl(cp, *query) == before
-    kubectl(cp, "run", "web", "--image=httpd", "--image-pull-policy=IfNotPresent")
+    kubectl(cp, "run", "web", "--image=httpd:2.4-alpine", "--image-pull-policy=IfNotPresent")
     kubectl(cp, "wait", "--for=condition=Ready", "pod/web", "--timeout=120s")
     kubectl(cp, "delete", "pod", "web", "--now")
 

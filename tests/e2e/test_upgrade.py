@@ -35,7 +35,7 @@ spec:
       tolerations: [{operator: Exists, effect: NoSchedule, key: node-role.kubernetes.io/control-plane}]
       containers:
       - name: web
-        image: docker.io/library/httpd:latest
+        image: docker.io/library/httpd:2.4-alpine
         imagePullPolicy: IfNotPresent
         lifecycle: {preStop: {exec: {command: [sleep, "8"]}}}
         readinessProbe: {httpGet: {path: /, port: 80}, periodSeconds: 1}

@@ -27,7 +27,7 @@ spec:
     metadata: {labels: {app: operator}}
     spec:
       tolerations: [{operator: Exists}]
-      containers: [{name: operator, image: docker.io/library/httpd:latest, imagePullPolicy: IfNotPresent}]
+      containers: [{name: operator, image: docker.io/library/httpd:2.4-alpine, imagePullPolicy: IfNotPresent}]
 """
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import fcntl
 import re
 import shutil
@@ -117,6 +118,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     home = tmp_path / "vagrant"
     home.mkdir()
     shutil.copytree(lock.COMPONENTS, home / "components")
+    shutil.copytree(lock.HERE / "images", home / "images")
     shutil.copy(lock.HERE / "lab.lock.yaml", home)
     monkeypatch.setattr(lock, "HERE", home)
     monkeypatch.setattr(lock, "COMPONENTS", home / "components")
@@ -150,9 +152,9 @@ def test_a_changed_component_rebuilds_only_itself(checkout: Path, path: str, reb
 @pytest.mark.parametrize(
     ("old", "new", "rebuilt"),
     [
-        ("version: v1.5.2", "version: v1.5.3", {"runc"}),
+        ("version: v1.5.4", "version: v1.5.5", {"runc"}),
         ("version: 3.10.2", "version: 3.10.3", {"pause"}),
-        ("stop_signal: SIGUSR1", "stop_signal: SIGTERM", set()),
+        ("httpd:2.4-alpine", "httpd:2-alpine", set()),
     ],
 )
 def test_a_changed_lock_rebuilds_what_it_changes(
@@ -178,10 +180,43 @@ def test_another_architecture_shares_nothing(checkout: Path) -> None:
 
 
 def test_an_unknown_field_in_the_lock_is_an_error(checkout: Path) -> None:
-    path = checkout / "lab.lock.yaml"
+    path = checkout / "images/cluster.yaml"
     path.write_text(path.read_text().replace("stop_signal: SIGUSR1", "stop_sginal: SIGUSR1"))
     with pytest.raises(TypeError, match="stop_sginal"):
-        lock.load(path)
+        lock.load(checkout / "lab.lock.yaml")
+
+
+@pytest.mark.parametrize(("name", "is_used"), [("bases", True), ("cluster", True), ("addons", False)])
+def test_a_changed_record_changes_only_the_bundles_that_use_it(
+    checkout: Path, name: str, is_used: bool
+) -> None:
+    before, path = lock.load(checkout / "lab.lock.yaml"), checkout / f"images/{name}.yaml"
+    path.write_text(path.read_text().replace('user: "655', 'user: "155'))
+    after = lock.load(checkout / "lab.lock.yaml")
+    assert after.records != before.records and after.executables == before.executables
+    assert (build.bundle_key((after,)) != build.bundle_key((before,))) == is_used
+
+
+@pytest.mark.parametrize("arch", ["amd64", "arm64"])
+def test_a_kernel_of_its_own_rebuilds_only_the_network_policies(arch: str) -> None:
+    shared, own = lock.load(arch=arch), lock.load(arch=arch, own_kernel=True)
+    assert {name for name, each in own.executables.items() if each.key != shared.executables[name].key} == {
+        "netpol"
+    }
+    recipe = own.executables["netpol"].recipe
+    assert isinstance(recipe, lock.GoRecipe) and recipe.without == ("github.com/google/nftables.patch",)
+    assert build.bundle_key((own,)) != build.bundle_key((shared,))
+
+
+def test_the_previous_release_differs_in_two_images() -> None:
+    now, previous = lock.load(), lock.load(previous=True)
+    assert previous.executables == now.executables
+    other = {each.name: each.debian for name, each in previous.images.items() if each != now.images[name]}
+    assert other == {
+        "docker.io/library/haproxy:2.6.12": "bookworm",
+        "docker.io/osixia/keepalived:2.2.7": "bookworm",
+    }
+    assert build.bundle_key((previous,)) != build.bundle_key((now,))
 
 
 @pytest.mark.parametrize("path", ["go.sum", "patches/github.com/google/nftables.patch", "coredns/main.go"])
@@ -235,10 +270,8 @@ def test_the_lock_is_consistent() -> None:
         "etcd", "coredns", "pause", "flannel", "haproxy", "httpd", "keepalived", "kube-network-policies",
     }  # fmt: skip
     assert set(locked.binaries) <= set(locked.executables)
-    for component in locked.images:
-        assert locked.chain(component)[-1] == component
     assert set(locked.executables) - locked.in_bundle == {"kubeadm"}, "what is never used"
-    assert locked.chain("flannel") == ("static", "base", "netfilter", "flannel")
+    assert locked.images["flannel"].layers == ("alpine", "alpine-netfilter", "flannel")
     assert locked.images["kube-apiserver"].name.endswith(locked.kubernetes)
 
 
@@ -249,8 +282,6 @@ def test_the_lab_has_the_images_that_addons_use() -> None:
     assert described
     for addon in described:
         assert {component: images.get(component) for component in addon.images} == addon.images
-    for component in locked.images:
-        assert locked.chain(component)[-1] == component
     assert set(locked.executables) - locked.in_bundle == {"kubeadm"}, "what is never used"
 
 
@@ -261,7 +292,7 @@ def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
     command = build_source.go_command("go", recipe, [recipe.package], tmp_path)
     assert command[:6] == ["go", "build", "-v", "-trimpath", "-buildvcs=false", "-mod=readonly"]
     assert command[6] == "-tags=netgo,osusergo,seccomp"
-    assert "-extldflags -static" in command[8] and "-X main.version=1.5.2" in command[8]
+    assert "-extldflags -static" in command[8] and "-X main.version=1.5.4" in command[8]
     assert command[-2:] == [f"{tmp_path}/", "github.com/opencontainers/runc"]
     env = build_source.go_environment(recipe, "arm64")
     assert (env["GOARCH"], env["CGO_ENABLED"], env["GOFLAGS"]) == ("arm64", "1", "")
@@ -271,7 +302,7 @@ def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
 def test_pause_is_built_and_knows_its_version(tmp_path: Path) -> None:
     if not shutil.which("gcc"):
         pytest.skip("no C compiler here")
-    build_source.build([lock.load().executables["pause"]], "amd64", tmp_path)
+    build_source.build([lock.load().executables["pause"]], lock.own_arch(), tmp_path)
     assert tools.run([str(tmp_path / "pause"), "-v"]) == "pause.c 3.10.2\n"
 
 
@@ -307,11 +338,16 @@ def test_what_shares_a_go_mod_is_built_by_one_command_and_says_how_far_it_is(
     go.write_text(GO)
     go.chmod(0o755)
     monkeypatch.setenv("MODULE", str(module))
-    monkeypatch.setattr(build_go, "command", lambda arch: str(go))
+    monkeypatch.setattr(build_go, "command", lambda: str(go))
     moved = list[str]()
     monkeypatch.setattr(progress, "move", moved.append)
     (tmp_path / "out").mkdir()
-    build_source.build([lock.load().executables["coredns"]], "amd64", tmp_path / "out")
+    coredns = lock.load().executables["coredns"]
+    assert isinstance(coredns.recipe, lock.GoRecipe)
+    unpatched = dataclasses.replace(coredns.recipe, without=("example.org/big.patch",))
+    build_source.build([dataclasses.replace(coredns, recipe=unpatched)], "amd64", tmp_path / "out")
+    assert "example.org/big" not in (tmp_path / "built").read_text() and patch.exists()
+    build_source.build([coredns], "amd64", tmp_path / "out")
     assert (tmp_path / "out/coredns").read_text() == "made\n"
     built = (tmp_path / "built").read_text()
     assert "-replace=example.org/big=./patched/example.org/big" in built
@@ -369,6 +405,6 @@ def test_what_has_a_release_within_reach_is_not_built(monkeypatch: pytest.Monkey
     monkeypatch.setattr(build_upstream.Releases, "fetch", fetch)
     monkeypatch.setattr(build_source, "build", compile_)
     found = build.executables(lock.load())
-    assert sorted(built) == ["cni-flannel", "flanneld", "netpol", "pause"]
+    assert sorted(built) == ["cni-flannel", "flanneld", "kube-log-runner", "netpol", "pause"]
     assert {path.read_text() for path in found.values()} == {"released", "compiled"}
     assert (found["kubelet"].parent / build.ORIGIN).read_text() == "the upstream's release\n"

@@ -7,45 +7,73 @@ import hashlib
 import http.server
 import io
 import json
+import re
 import tarfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from lablib import build_debian, build_files, build_layers, build_upstream, lock
+from lablib import build_debian, build_elf, build_files, build_layers, build_upstream, lock
 
 from kubeboot import errors
 from kubeboot.artifacts import oci
+from tests.lab import elf
+
+LOADER = "/lib/ld-linux-aarch64.so.1"
+LIBRARIES = "/usr/lib/aarch64-linux-gnu"
 
 
 @pytest.fixture
 def root(tmp_path: Path) -> build_files.Root:
-    """A merged root: /usr/bin/t links to the script /usr/bin/tool; /etc/alternative links absolutely."""
+    """A merged root. /usr/bin/tool loads libone, which loads libtwo; /etc/alternative is an absolute link."""
     home = tmp_path / "root"
-    for each in ("usr/bin", "usr/lib", "etc", "usr/share/certs"):
-        (home / each).mkdir(parents=True)
-    (home / "bin").symlink_to("usr/bin")
-    (home / "usr/bin/tool").write_text("#!/bin/sh\n")
-    (home / "usr/bin/tool").chmod(0o755)
-    (home / "usr/bin/t").symlink_to("tool")
-    (home / "etc/alternative").symlink_to("/bin/t")
-    (home / "usr/share/certs/b.crt").write_text("B\n")
-    (home / "usr/share/certs/a.crt").write_text("A\n")
-    return build_files.Root(home, "amd64")
+    files = {
+        "usr/bin/tool": elf.program(LOADER, "libone.so.1"),
+        "usr/bin/busybox": b"static",
+        f"{LIBRARIES[1:]}/libone.so.1.2": elf.program("", "libtwo.so.2", "ld-linux-aarch64.so.1"),
+        f"{LIBRARIES[1:]}/libtwo.so.2": elf.program(""),
+        f"{LIBRARIES[1:]}/libopened.so.3": elf.program(""),
+        f"usr{LOADER}": elf.program(""),
+        "usr/share/certs/b.crt": b"B\n",
+        "usr/share/certs/a.crt": b"A\n",
+    }
+    for name, content in files.items():
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_bytes(content)
+        (home / name).chmod(0o755 if "bin" in name else 0o644)
+    (home / "etc").mkdir()
+    for name, target in {
+        "bin": "usr/bin",
+        "lib": "usr/lib",
+        "usr/bin/t": "tool",
+        "etc/alternative": "/bin/t",
+        f"{LIBRARIES[1:]}/libone.so.1": "libone.so.1.2",
+    }.items():
+        (home / name).symlink_to(target)
+    return build_files.Root(home, "arm64")
 
 
-def test_links_are_followed_inside_the_root(root: build_files.Root) -> None:
-    assert root.closure(["/etc/alternative"]) == {"/etc/alternative", "/usr/bin/t", "/usr/bin/tool"}
+@pytest.mark.parametrize("path", ["/etc/alternative", "/bin/tool", "/bin/../bin/t"])
+def test_links_are_followed_inside_the_root(root: build_files.Root, path: str) -> None:
+    assert root.file(path) == root.directory / "usr/bin/tool"
 
 
-def test_paths_of_a_merged_usr_have_one_name(root: build_files.Root) -> None:
-    assert root.closure(["/bin/tool"]) == {"/usr/bin/tool"}
+@pytest.mark.parametrize("pattern", ["/usr/bin/none", "/usr/bin/*.none", "/none/*"])
+def test_a_pattern_without_a_match_is_an_error(root: build_files.Root, pattern: str) -> None:
+    with pytest.raises(errors.KubebootError, match=re.escape(f"no Debian package has {pattern}")):
+        root.matching(pattern)
 
 
-def test_a_pattern_without_a_match_is_an_error(root: build_files.Root) -> None:
-    with pytest.raises(errors.KubebootError, match="no Debian package has /usr/bin/none"):
-        root.closure(["/usr/bin/none"])
+def test_the_libraries_of_another_architecture_are_found(root: build_files.Root) -> None:
+    assert root.libraries([root.file("/bin/tool"), root.file("/bin/busybox")]).keys() == {
+        LOADER, f"{LIBRARIES}/libone.so.1", f"{LIBRARIES}/libtwo.so.2",
+    }  # fmt: skip
+
+
+def test_the_needs_of_a_real_program_are_read() -> None:
+    needs = build_elf.needs(Path("/bin/sh"))
+    assert Path(needs.loader).is_file() and "libc.so.6" in needs.libraries
 
 
 def read(path: Path) -> dict[str, tarfile.TarInfo]:
@@ -53,17 +81,23 @@ def read(path: Path) -> dict[str, tarfile.TarInfo]:
         return {each.name: each for each in tar}
 
 
-LAYER = lock.Layer(
+RECORD = lock.Record(
     binaries={"app": "/opt/bin/app"},
-    debian=("/usr/bin/t",),
-    concat={"/etc/certs.pem": "/usr/share/certs/*.crt"},
+    debian={
+        "/bin/": ["/bin/busybox"],
+        "/opt/other": ["/bin/t"],
+        "/etc/certs.pem": ["/usr/share/certs/*.crt"],
+    },
+    libraries=("libopened.so.3",),
     directories={"/var/lib/app": "0700"},
     links={"/usr/sbin/app": "/opt/bin/app"},
     text={"/etc/hello": "hi\n"},
     scripts={"/entry": "#!/bin/sh\n"},
     owners={"/var/lib/app": "99:98"},
     capabilities={"/opt/bin/app": "cap_net_bind_service"},
-    applets=("sh",),
+    applets={"/usr/bin": ["wget"]},
+    hard_applets={"/bin": ["ash"]},
+    users=("app:x:99:98::/:/bin/sh",),
 )
 
 
@@ -75,15 +109,15 @@ def app(tmp_path: Path) -> Path:
 
 
 def test_a_layer_has_what_it_lists(root: build_files.Root, app: Path, tmp_path: Path) -> None:
-    build_layers.write(tmp_path / "l", build_layers.nodes(LAYER, root, {"app": app}, frozenset()))
+    build_layers.write(tmp_path / "l", build_layers.nodes(RECORD, root, {"app": app}, {}))
     found = read(tmp_path / "l")
-    assert list(found) == sorted(found)
-    assert {name for name, each in found.items() if not each.isdir()} == {
-        "entry", "etc/certs.pem", "etc/hello", "opt/bin/app",
-        "usr/bin/sh", "usr/bin/t", "usr/bin/tool", "usr/sbin/app",
+    assert {f"/{name}" for name, each in found.items() if not each.isdir()} == {
+        "/entry", "/etc/certs.pem", "/etc/hello", "/etc/passwd", "/opt/bin/app", "/opt/other",
+        "/bin/ash", "/bin/busybox", "/usr/bin/wget", "/usr/sbin/app", LOADER,
+        f"{LIBRARIES}/libone.so.1", f"{LIBRARIES}/libtwo.so.2", f"{LIBRARIES}/libopened.so.3",
     }  # fmt: skip
-    assert found["usr/bin/t"].linkname == "tool" and found["usr/bin/sh"].linkname == "busybox"
-    assert found["opt/bin/app"].mode == found["entry"].mode == found["usr/bin/tool"].mode == 0o755
+    assert found["usr/bin/wget"].issym() and found["usr/bin/wget"].linkname == "/bin/busybox"
+    assert found["opt/bin/app"].mode == found["entry"].mode == found["opt/other"].mode == 0o755
     assert found["etc/hello"].mode == 0o644
     data = found["var/lib/app"]
     assert (data.isdir(), data.mode, data.uid, data.gid) == (True, 0o700, 99, 98)
@@ -91,26 +125,36 @@ def test_a_layer_has_what_it_lists(root: build_files.Root, app: Path, tmp_path: 
     assert {(each.uid, each.gid) for name, each in found.items() if name != "var/lib/app"} == {(0, 0)}
     with tarfile.open(tmp_path / "l") as tar:
         assert tar.extractfile("etc/certs.pem").read() == b"A\nB\n"  # type: ignore[union-attr]
+        assert found["bin/ash"].islnk() and tar.extractfile("bin/ash").read() == b"static"  # type: ignore[union-attr]
 
 
 def test_a_file_capability_has_the_kernels_form(root: build_files.Root, app: Path, tmp_path: Path) -> None:
-    build_layers.write(tmp_path / "l", build_layers.nodes(LAYER, root, {"app": app}, frozenset()))
+    build_layers.write(tmp_path / "l", build_layers.nodes(RECORD, root, {"app": app}, {}))
     value = read(tmp_path / "l")["opt/bin/app"].pax_headers["SCHILY.xattr.security.capability"]
     assert value.encode() == bytes.fromhex("0100000200040000000000000000000000000000")
 
 
 def test_the_same_layer_is_the_same_bytes(root: build_files.Root, app: Path, tmp_path: Path) -> None:
-    entries = build_layers.nodes(LAYER, root, {"app": app}, frozenset())
+    entries = build_layers.nodes(RECORD, root, {"app": app}, {})
     build_layers.write(tmp_path / "one", entries)
     app.touch()
     build_layers.write(tmp_path / "two", dict(reversed(list(entries.items()))))
     assert (tmp_path / "one").read_bytes() == (tmp_path / "two").read_bytes()
 
 
-def test_what_the_layers_below_have_is_not_repeated(root: build_files.Root, app: Path) -> None:
-    below = root.closure(["/usr/bin/tool"])
-    entries = build_layers.nodes(LAYER, root, {"app": app}, below)
-    assert "/usr/bin/t" in entries and "/usr/bin/tool" not in entries
+def test_a_layer_builds_on_the_layers_below(root: build_files.Root, app: Path) -> None:
+    base = lock.Record(
+        debian={"/usr/bin/": ["/bin/tool"]},
+        links={"/bin": "usr/bin", "/lib": "usr/lib"},
+        directories={"/opt": "0700"},
+        users=("root:x:0:0::/:/bin/sh",),
+    )
+    below = build_layers.nodes(base, root, {}, {})
+    entries = build_layers.nodes(RECORD, root, {"app": app}, below)
+    assert f"/usr{LOADER}" in below and "/usr/bin/busybox" in entries
+    assert not entries.keys() & {"/bin", "/lib", f"/usr{LOADER}", f"{LIBRARIES}/libone.so.1"}
+    assert entries["/opt"].mode == 0o700
+    assert entries["/etc/passwd"].content == b"root:x:0:0::/:/bin/sh\napp:x:99:98::/:/bin/sh\n"
 
 
 def test_a_config_says_only_what_is_set() -> None:

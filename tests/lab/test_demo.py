@@ -100,7 +100,7 @@ def test_it_shows_what_it_did_and_how_to_go_on(tmp_path: Path) -> None:
     for worker in ("worker-1", "worker-2"):
         words = JOIN.removeprefix("sudo ")
         assert f"ssh --name demo {worker} -- sudo {words}\n" in calls
-    assert "run test-web --image=httpd" in calls
+    assert "run test-web --image=httpd:2.4-alpine" in calls
 
 
 NODES = "*'get nodes --no-headers'"

@@ -91,7 +91,7 @@ def test_a_go_that_cannot_fetch_toolchains_is_passed_over(
     go = program(computer, "go", f"echo go version {version} linux/amd64")
     monkeypatch.setattr(build_go, "PLACES", ("go",))
     monkeypatch.setattr(build_go, "_unpacked", lambda arch: Path("/unpacked/go"))
-    assert build_go.command("amd64") == (str(go) if taken else "/unpacked/go")
+    assert build_go.command() == (str(go) if taken else "/unpacked/go")
 
 
 def test_a_toolchain_that_cannot_be_fetched_ends_it_before_the_build(

@@ -13,7 +13,9 @@ from kubeboot import errors
 from kubeboot.artifacts import bundle, bundle_writer, oci
 from lablib import (
     build_debian,
+    build_elf,
     build_files,
+    build_images,
     build_layers,
     build_source,
     build_upstream,
@@ -31,45 +33,45 @@ No release site answers, so Kubernetes and all that runs with it is built from s
 minutes on two cores. Interrupted, it goes on where it was."""
 
 
-def bundle_path(*, since: str = "", addons: bool = False) -> Path:
+def bundle_path(*, since: str = "", addons: bool = False, arch: str = "") -> Path:
     """Where this checkout's bundle is, or will be after `build`.
 
     One with more Kubernetes minors than were asked for is used once it is there, but for addons.
     """
     if addons:
-        return cache.entry("bundle", bundle_key(locks(addons=True))) / BUNDLE
+        return cache.entry("bundle", bundle_key(locks(addons=True, arch=arch))) / BUNDLE
     minors = lock.earlier_minors()
     fewest = 1 + (len(minors) - minors.index(since) if since else 0)
-    paths = [cache.entry("bundle", key) / BUNDLE for key in _bundle_keys(fewest)]
+    paths = [cache.entry("bundle", key) / BUNDLE for key in _bundle_keys(arch, fewest)]
     return next((path for path in paths if path.exists()), paths[-1])
 
 
-def _bundle_keys(fewest: int = 1) -> list[str]:
+def _bundle_keys(arch: str, fewest: int = 1) -> list[str]:
     """Of all bundles with so many versions or more, the largest first. Each has the newest versions."""
-    everything = locks(since=lock.earlier_minors()[0])
+    everything = locks(since=lock.earlier_minors()[0], arch=arch)
     return [bundle_key(everything[:count]) for count in range(len(everything), fewest - 1, -1)]
 
 
-def locks(*, since: str = "", addons: bool = False) -> tuple[lock.Lock, ...]:
+def locks(*, since: str = "", addons: bool = False, arch: str = "") -> tuple[lock.Lock, ...]:
     """What a bundle is made of, by Kubernetes version, the newest first. `since`: the oldest minor."""
     if addons:
-        return (lock.load(addons=True),)
+        return (lock.load(arch=arch, addons=True),)
     minors = lock.earlier_minors()
     others = minors[minors.index(since) :] if since else ()
-    return (lock.load(), *(lock.load(minor=each) for each in reversed(others)))
+    return (lock.load(arch=arch), *(lock.load(arch=arch, minor=each) for each in reversed(others)))
 
 
 def bundle_key(of: tuple[lock.Lock, ...]) -> str:
     """Changes with everything that a bundle is made from, the code that packs it included."""
-    code = [_source(each) for each in (build_layers, build_files, build_debian, bundle, oci, bundle_writer)]
+    packers = (build_images, build_layers, build_files, build_elf, build_debian, bundle, oci, bundle_writer)
     made_from = [(each.data, each.arch, [e.key for e in each.executables.values()]) for each in of]
-    return cache.key_of(made_from, code)
+    return cache.key_of(made_from, [_source(each) for each in packers])
 
 
-def build(*, since: str = "", addons: bool = False) -> Path:
+def build(*, since: str = "", addons: bool = False, arch: str = "") -> Path:
     """Make what is missing; the bundle's path. Whatever was made before an interruption is used."""
-    path = bundle_path(since=since, addons=addons)
-    return path if path.exists() else build_of(locks(since=since, addons=addons))
+    path = bundle_path(since=since, addons=addons, arch=arch)
+    return path if path.exists() else build_of(locks(since=since, addons=addons, arch=arch))
 
 
 def build_of(wanted: tuple[lock.Lock, ...]) -> Path:
@@ -78,14 +80,45 @@ def build_of(wanted: tuple[lock.Lock, ...]) -> Path:
     return made / BUNDLE
 
 
+def contents(locked: lock.Lock, directory: Path) -> bundle_writer.Contents:
+    """The images and binaries of a lock's bundle. The layers are written into `directory`, uncompressed."""
+    made = _prepare(locked, locked.images, locked.in_bundle)
+    say(f"writing the images of {locked.kubernetes}")
+    return bundle_writer.Contents(
+        kubernetes_version=locked.kubernetes,
+        arch=locked.arch,
+        images=images(locked, locked.images, directory),
+        binaries=tuple(_binary(locked, name, path, made) for name, path in locked.binaries.items()),
+    )
+
+
+def images(
+    locked: lock.Lock, wanted: Mapping[str, lock.Image], directory: Path
+) -> tuple[bundle_writer.Image, ...]:
+    """Some images of a lock, such as its `registry_images`; the layers are written into `directory`."""
+    made = _prepare(locked, wanted, locked.inside(wanted.values()))
+    roots = {}
+    for image in wanted.values():
+        debian = debian_root(locked, image.debian)
+        _expect_version(image, debian)
+        roots[image.debian] = build_files.Root(debian / build_debian.ROOT, locked.arch)
+    return build_images.write(locked, wanted, made, roots, directory)
+
+
 def prune() -> None:
     """Remove from the cache what this checkout's lock replaced."""
-    keys: dict[str, set[str]] = {}
-    for locked in (*locks(since=lock.earlier_minors()[0]), *locks(addons=True)):
-        current = {each.name: each.key for each in locked.executables.values()}
-        for name, key in (current | {"debian": debian_key(locked)}).items():
-            keys.setdefault(name, set()).add(key)
-    keys["bundle"] = {*_bundle_keys(), bundle_key(locks(addons=True))}
+    keys: dict[str, set[str]] = {"bundle": set(), "debian": set()}
+    for arch in lock.TRIPLETS:
+        variants = (
+            lock.load(arch=arch, addons=True),
+            lock.load(arch=arch, previous=True),
+            lock.load(arch=arch, own_kernel=True),
+        )
+        keys["bundle"] |= {*_bundle_keys(arch), *(bundle_key((each,)) for each in variants)}
+        for locked in (*locks(since=lock.earlier_minors()[0], arch=arch), *variants):
+            keys["debian"] |= {debian_key(locked, release) for release in locked.releases}
+            for each in locked.executables.values():
+                keys.setdefault(each.name, set()).add(each.key)
     for name, kept in keys.items():
         for gone in cache.prune(name, *kept):
             say(f"removed {gone}")
@@ -105,18 +138,31 @@ def executables(locked: lock.Lock, *names: str) -> Mapping[str, Path]:
     return {each.name: cache.entry(each.name, each.key) / each.name for each in wanted}
 
 
-def debian_root(locked: lock.Lock) -> Path:
-    """The unpacked Debian packages."""
+def debian_root(locked: lock.Lock, release: str) -> Path:
+    """The unpacked packages of a Debian release."""
 
     def make(target: Path) -> None:
-        build_debian.unpack(locked.debian, locked.arch, target)
+        build_debian.unpack(locked.releases[release], locked.arch, target)
 
-    return cache.cached("debian", debian_key(locked), make)
+    return cache.cached("debian", debian_key(locked, release), make)
 
 
-def debian_key(locked: lock.Lock) -> str:
+def debian_key(locked: lock.Lock, release: str) -> str:
     """Changes with the packages that are asked for, not with their updates."""
-    return cache.key_of(locked.data["debian"], locked.arch, _source(build_debian))
+    return cache.key_of(locked.data["debian"][release], locked.arch, _source(build_debian))
+
+
+def _prepare(
+    locked: lock.Lock, wanted: Mapping[str, lock.Image], names: frozenset[str]
+) -> Mapping[str, Path]:
+    """These executables by name; the Debian packages of the images are unpacked meanwhile."""
+    releases = {image.debian for image in wanted.values()}
+    with concurrent.futures.ThreadPoolExecutor() as beside:
+        unpacked = [beside.submit(debian_root, locked, release) for release in releases]
+        made = executables(locked, *names) if names else {}
+        for each in unpacked:
+            each.result()
+    return made
 
 
 def _missing(wanted: Iterable[lock.Executable]) -> Sequence[lock.Executable]:
@@ -169,10 +215,11 @@ def _fetch_releases(wanted: Sequence[lock.Executable], arch: str, target: Path) 
 
 
 def _by_directory(wanted: Iterable[lock.Executable]) -> Iterable[Sequence[lock.Executable]]:
-    """Go builds what shares a go.mod at once."""
+    """Go builds what shares a go.mod and its patches at once."""
     found: dict[object, list[lock.Executable]] = {}
     for each in wanted:
-        place = each.recipe.directory if isinstance(each.recipe, lock.GoRecipe) else each.name
+        recipe = each.recipe
+        place = (recipe.directory, recipe.without) if isinstance(recipe, lock.GoRecipe) else each.name
         found.setdefault(place, []).append(each)
     return found.values()
 
@@ -189,56 +236,10 @@ def _keep(made: Sequence[lock.Executable], directory: Path, origin: str) -> None
 
 
 def _make_bundle(of: tuple[lock.Lock, ...], target: Path) -> None:
-    with concurrent.futures.ThreadPoolExecutor(max_workers=1) as beside:
-        debian = beside.submit(debian_root, of[0])  # of the same packages in all of them
-        made = [executables(each) for each in of]
-        root = debian.result()
     with tempfile.TemporaryDirectory(dir=target) as layers:
-        contents = [_contents(each, files, root, Path(layers)) for each, files in zip(of, made, strict=True)]
-        sum_ = bundle_writer.write(target / BUNDLE, *contents)
+        versions = [contents(each, Path(tempfile.mkdtemp(dir=layers))) for each in of]
+        sum_ = bundle_writer.write(target / BUNDLE, *versions)
     (target / SUM).write_text(f"{sum_}  {BUNDLE}\n")
-
-
-def _contents(
-    locked: lock.Lock, made: Mapping[str, Path], debian: Path, target: Path
-) -> bundle_writer.Contents:
-    """Everything of one Kubernetes version; its layers are written to a directory of their own."""
-    _expect_versions(locked, debian)
-    say(f"writing the images of {locked.kubernetes}")
-    own = target / locked.kubernetes
-    own.mkdir()
-    layers = _layers(locked, made, build_files.Root(debian / build_debian.ROOT, locked.arch), own)
-    return bundle_writer.Contents(
-        kubernetes_version=locked.kubernetes,
-        arch=locked.arch,
-        images=tuple(_image(locked, component, layers) for component in locked.images),
-        binaries=tuple(_binary(locked, name, path, made) for name, path in locked.binaries.items()),
-    )
-
-
-def _layers(
-    locked: lock.Lock, made: Mapping[str, Path], root: build_files.Root, target: Path
-) -> Mapping[str, bundle_writer.Blob]:
-    blobs = {}
-    for name, layer in locked.layers.items():
-        lower = [root.closure(locked.layers[each].debian) for each in locked.chain(name)[:-1]]
-        entries = build_layers.nodes(layer, root, made, frozenset().union(*lower))
-        build_layers.write(_layer_file(target, name), entries)
-        blobs[name] = bundle_writer.Blob.of(_layer_file(target, name))
-    return blobs
-
-
-def _layer_file(target: Path, name: str) -> Path:
-    return target / f"layer-{name}.tar"
-
-
-def _image(
-    locked: lock.Lock, component: str, layers: Mapping[str, bundle_writer.Blob]
-) -> bundle_writer.Image:
-    image = locked.images[component]
-    chain = tuple(layers[each] for each in locked.chain(component))
-    config = build_layers.config(image, locked.arch, tuple(each.digest for each in chain))
-    return bundle_writer.Image(component, image.name, bundle_writer.Blob.of(config), chain)
 
 
 def _binary(locked: lock.Lock, name: str, path: str, made: Mapping[str, Path]) -> bundle_writer.Binary:
@@ -247,12 +248,11 @@ def _binary(locked: lock.Lock, name: str, path: str, made: Mapping[str, Path]) -
     )
 
 
-def _expect_versions(locked: lock.Lock, debian: Path) -> None:
+def _expect_version(image: lock.Image, debian: Path) -> None:
     """An image that is tagged with a Debian package's version must hold that version."""
-    for image in locked.images.values():
-        tag = image.name.rpartition(":")[2]
-        if image.package and (found := build_debian.version(debian, image.package)) != tag:
-            raise errors.ConfigInvalid(f"{image.name}: Debian has {found}", hint="change lab.lock.yaml")
+    tag = image.name.rpartition(":")[2]
+    if image.package and (found := build_debian.version(debian, image.package)) != tag:
+        raise errors.ConfigInvalid(f"{image.name}: Debian has {found}", hint="change lab.lock.yaml")
 
 
 def _source(module: types.ModuleType) -> Path:

@@ -1,86 +1,60 @@
-"""Which files of an unpacked Debian root a layer needs: those that it lists, links' targets, libraries."""
+"""The files of an unpacked Debian root that a layer needs: those that it lists, and their libraries."""
 
 from __future__ import annotations
 
-import glob
-import os
-from collections.abc import Iterable, Iterator
+import posixpath
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from kubeboot import errors
-from lablib import tools
+from lablib import build_elf, lock
 
-_LIBRARIES = ("usr/lib/{triplet}", "usr/lib")
-_TRIPLETS = {"amd64": "x86_64-linux-gnu", "arm64": "aarch64-linux-gnu"}
+
+def resolve(path: str, link_at: Callable[[str], str | None]) -> str:
+    """An absolute path without symbolic links. `link_at` gives the target of a path that is one."""
+    done = "/"
+    for part in filter(None, path.split("/")):
+        step = posixpath.normpath(posixpath.join(done, part))
+        target = link_at(step)
+        done = step if target is None else resolve(posixpath.join(done, target), link_at)
+    return done
 
 
 class Root:
-    """An unpacked root; paths are absolute as they will be in the image, with /bin, /lib … in /usr."""
+    """An unpacked root; its paths are absolute, and its links lead to places inside it."""
 
     def __init__(self, directory: Path, arch: str) -> None:
         self.directory = directory
-        self._triplet = _TRIPLETS[arch]
+        self.triplet = lock.TRIPLETS[arch]
 
-    def real(self, path: str) -> Path:
-        """Where a path of the image is on this machine, the last component not followed."""
-        parent = self._canonical(os.path.dirname(path))  # noqa: PTH120 - text, not a file
-        return self.directory / parent.lstrip("/") / os.path.basename(path)  # noqa: PTH119
+    def file(self, path: str) -> Path:
+        """Where the file that a path leads to is on this computer."""
+        found = self.directory / resolve(path, self._link_at).lstrip("/")
+        if not found.is_file():
+            raise errors.KubebootError(f"no Debian package has {path}")
+        return found
 
-    def matching(self, patterns: Iterable[str]) -> Iterator[str]:
-        """The paths that match, sorted; a pattern that matches nothing is an error."""
-        for pattern in patterns:
-            found = sorted(glob.glob(f"{self.directory}{pattern}"))  # noqa: PTH207 - finds dangling links too
-            if not found:
-                raise errors.KubebootError(f"no Debian package has {pattern}")
-            yield from (self._inside(Path(each)) for each in found)
+    def matching(self, pattern: str) -> dict[str, Path]:
+        """The files by name, sorted. Only the last component may have a `*`, which must match something."""
+        parent, name = posixpath.split(pattern.format(triplet=self.triplet))
+        directory = self.directory / resolve(parent, self._link_at).lstrip("/")
+        names = sorted(each.name for each in directory.glob(name)) if "*" in name else []
+        return {each: self.file(posixpath.join(parent, each)) for each in names or [name]}
 
-    def closure(self, patterns: Iterable[str]) -> frozenset[str]:
-        """Matching paths with everything that they link to or load."""
-        found: set[str] = set()
-        todo = list(self.matching(patterns))
+    def libraries(self, programs: Iterable[Path], names: Iterable[str] = ()) -> dict[str, Path]:
+        """All that these programs load, and the named libraries, by the path where each is looked for."""
+        found: dict[str, Path] = {}
+        todo = [build_elf.Needs(libraries=tuple(names)), *map(build_elf.needs, programs)]
         while todo:
-            path = self._canonical_parent(todo.pop())
-            if path not in found:
-                found.add(path)
-                todo.extend(self._needed_by(path))
-        return frozenset(found)
+            needs = todo.pop()
+            # The C library also names the loader, which is already loaded by then.
+            shared = (name for name in needs.libraries if not name.startswith("ld-linux"))
+            for path in (needs.loader, *(f"/usr/lib/{self.triplet}/{name}" for name in shared)):
+                if path and path not in found:
+                    found[path] = self.file(path)
+                    todo.append(build_elf.needs(found[path]))
+        return found
 
-    def _needed_by(self, path: str) -> list[str]:
-        real = self.real(path)
-        if real.is_symlink():
-            return [os.path.normpath(os.path.join(os.path.dirname(path), os.readlink(real)))]  # noqa: PTH115, PTH118, PTH120
-        return self._libraries(real) if _is_dynamic(real) else []
-
-    def _libraries(self, real: Path) -> list[str]:
-        """As the root's own loader finds them."""
-        loader = next(iter(self.directory.glob(f"usr/lib/{self._triplet}/ld-linux-*.so.*")))
-        paths = ":".join(str(self.directory / each.format(triplet=self._triplet)) for each in _LIBRARIES)
-        lines = tools.run([str(loader), "--library-path", paths, "--list", str(real)]).splitlines()
-        places = [line.split(" => ")[1].split(" (")[0] for line in lines if " => " in line]
-        return [self._inside(Path(each)) for each in places if each.startswith(str(self.directory))]
-
-    def _inside(self, real: Path) -> str:
-        return "/" + str(real.relative_to(self.directory))
-
-    def _canonical_parent(self, path: str) -> str:
-        return os.path.join(self._canonical(os.path.dirname(path)), os.path.basename(path))  # noqa: PTH118, PTH119, PTH120
-
-    def _canonical(self, directory: str) -> str:
-        first, _, rest = directory.lstrip("/").partition("/")
-        link = self.directory / first
-        if first and link.is_symlink():
-            return os.path.normpath(f"/{os.readlink(link)}/{rest}")  # noqa: PTH115
-        return "/" + directory.lstrip("/")
-
-
-def _is_dynamic(real: Path) -> bool:
-    """An ELF file that names a loader or is a library (a static one has no PT_DYNAMIC)."""
-    with real.open("rb") as file:
-        head = file.read(4096)
-    if head[:4] != b"\x7fELF":
-        return False
-    start, size, count = (
-        int.from_bytes(head[at : at + n], "little") for at, n in ((32, 8), (54, 2), (56, 2))
-    )
-    kinds = (int.from_bytes(head[start + i * size : start + i * size + 4], "little") for i in range(count))
-    return 2 in kinds
+    def _link_at(self, path: str) -> str | None:
+        real = self.directory / path.lstrip("/")
+        return str(real.readlink()) if real.is_symlink() else None

@@ -21,15 +21,15 @@ def ensure(locked: lock.Lock) -> None:
     """See that there is a `go`, and that it gets the toolchain which the lock names."""
     toolchain = locked.data["toolchain"]
     try:
-        tools.run([command(locked.arch), "version"], env={"GOTOOLCHAIN": toolchain})
+        tools.run([command(), "version"], env={"GOTOOLCHAIN": toolchain})
     except errors.KubebootError as error:
         raise errors.KubebootError(f"no {toolchain} to build with: {error.message}", hint=_HINT) from None
 
 
-def command(arch: str) -> str:
-    """A `go` that is new enough; fetched now if there is none."""
+def command() -> str:
+    """A `go` that is new enough and runs on this computer; fetched now if there is none."""
     found = filter(None, map(shutil.which, PLACES))
-    return next((go for go in found if _version(go) >= OLDEST), "") or str(_unpacked(arch))
+    return next((go for go in found if _version(go) >= OLDEST), "") or str(_unpacked(lock.own_arch()))
 
 
 def _version(go: str) -> tuple[int, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import io
+import posixpath
 import stat
 import tarfile
 from collections.abc import Iterator, Mapping
@@ -12,6 +13,7 @@ from pathlib import Path
 from kubeboot.artifacts import oci
 from lablib import build_files, lock
 
+_BUSYBOX = "/bin/busybox"
 _CAPABILITY_HEADER = "SCHILY.xattr.security.capability"
 _CAPABILITIES = {"cap_net_bind_service": 10}
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -25,40 +27,89 @@ class Node:
     mode: int = 0o644
     owner: tuple[int, int] = (0, 0)
     capability: str = ""
+    is_hard_link: bool = False
+
+
+_DIRECTORY = Node(None, 0o755)
 
 
 def nodes(
-    layer: lock.Layer, root: build_files.Root, executables: Mapping[str, Path], below: frozenset[str]
+    record: lock.Record, root: build_files.Root, executables: Mapping[str, Path], below: Mapping[str, Node]
 ) -> Mapping[str, Node]:
-    """A layer's entries by absolute path, less the Debian files that the layers below have."""
-    found = {path: _debian(root.real(path)) for path in root.closure(layer.debian) - below}
-    found |= {path: Node(None, int(mode, 8)) for path, mode in layer.directories.items()}
-    found |= {f"/usr/bin/{name}": Node("busybox", 0o777) for name in layer.applets}
-    found |= {path: Node(target, 0o777) for path, target in layer.links.items()}
-    found |= {path: Node(text.encode()) for path, text in layer.text.items()}
-    found |= {path: Node(text.encode(), 0o755) for path, text in layer.scripts.items()}
-    found |= {path: Node(_joined(root, pattern)) for path, pattern in layer.concat.items()}
-    found |= {path: Node(executables[name], 0o755) for name, path in layer.binaries.items()}
-    for path, owner in layer.owners.items():
+    """A layer's entries by absolute path. `below`: the entries of all layers under it."""
+    found = _from_debian(record, root) | _written(record, below)
+    found |= {path: Node(executables[name], 0o755) for name, path in record.binaries.items()}
+    programs = [each.content for each in found.values() if isinstance(each.content, Path)]
+    found |= {path: _copy(file) for path, file in root.libraries(programs, record.libraries).items()}
+    for path, owner in record.owners.items():
         uid, gid = map(int, owner.split(":"))
         found[path] = dataclasses.replace(found[path], owner=(uid, gid))
-    for path, capability in layer.capabilities.items():
+    for path, capability in record.capabilities.items():
         found[path] = dataclasses.replace(found[path], capability=capability)
+    return _placed(found, below)
+
+
+def _from_debian(record: lock.Record, root: build_files.Root) -> dict[str, Node]:
+    found = {}
+    for place, patterns in record.debian.items():
+        path = place.format(triplet=root.triplet)
+        files = {name: file for pattern in patterns for name, file in root.matching(pattern).items()}
+        if path.endswith("/"):
+            found |= {path + name: _copy(file) for name, file in files.items()}
+        elif len(files) == 1:
+            found[path] = _copy(*files.values())
+        else:
+            found[path] = Node(b"".join(file.read_bytes() for file in files.values()))
     return found
 
 
+def _written(record: lock.Record, below: Mapping[str, Node]) -> dict[str, Node]:
+    """The entries whose content is in the record itself."""
+    found = {path: Node(None, int(mode, 8)) for path, mode in record.directories.items()}
+    for applets, node in (
+        (record.applets, Node(_BUSYBOX, 0o777)),
+        (record.hard_applets, Node(_BUSYBOX, 0o755, is_hard_link=True)),
+    ):
+        found |= {f"{directory}/{name}": node for directory, names in applets.items() for name in names}
+    found |= {path: Node(target, 0o777) for path, target in record.links.items()}
+    found |= {path: Node(text.encode()) for path, text in record.text.items()}
+    found |= {path: Node(text.encode(), 0o755) for path, text in record.scripts.items()}
+    for path, lines in (("/etc/passwd", record.users), ("/etc/group", record.groups)):
+        if lines:
+            before = below[path].content if path in below else None
+            added = "".join(f"{line}\n" for line in lines).encode()
+            found[path] = Node(before + added if isinstance(before, bytes) else added)
+    return found
+
+
+def _placed(entries: Mapping[str, Node], below: Mapping[str, Node]) -> dict[str, Node]:
+    """The entries with their parent directories, as COPY places them: through links, and only if new.
+
+    A parent that a lower layer has is repeated as it is there, because the upper entry sets its mode.
+    """
+    known = {**below, **entries}
+    links = {path: each.content for path, each in known.items() if isinstance(each.content, str)}
+    found = {}
+    for path, node in entries.items():
+        parent, name = posixpath.split(path)
+        real = posixpath.join(build_files.resolve(parent, links.get), name)
+        if below.get(real) != node:
+            found[real] = node
+    return {parent: below.get(parent, _DIRECTORY) for path in found for parent in _parents(path)} | found
+
+
 def write(target: Path, entries: Mapping[str, Node]) -> None:
-    """The layer as an uncompressed tar."""
-    every = {parent: Node(None, 0o755) for path in entries for parent in _parents(path)} | dict(entries)
+    """The layer as an uncompressed tar; hard links come last, after their targets."""
+    every = {parent: _DIRECTORY for path in entries for parent in _parents(path)} | dict(entries)
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar:
-        for path in sorted(every):
+        for path in sorted(every, key=lambda path: (every[path].is_hard_link, path)):
             _add(tar, path, every[path])
 
 
 def config(image: lock.Image, arch: str, layers: tuple[str, ...]) -> bytes:
     """An image's config; `layers` are the digests of its uncompressed layers, lowest first."""
     run = {
-        "Env": [f"PATH={':'.join(filter(None, (image.path, _PATH)))}"],
+        "Env": [f"PATH={':'.join(filter(None, (image.path, _PATH)))}", *image.environment],
         "Entrypoint": list(image.entrypoint),
         "Cmd": list(image.command),
         "User": image.user,
@@ -77,15 +128,8 @@ def config(image: lock.Image, arch: str, layers: tuple[str, ...]) -> bytes:
     )
 
 
-def _debian(real: Path) -> Node:
-    if real.is_symlink():
-        return Node(str(real.readlink()), 0o777)
-    mode = real.stat().st_mode
-    return Node(None if real.is_dir() else real, stat.S_IMODE(mode))
-
-
-def _joined(root: build_files.Root, pattern: str) -> bytes:
-    return b"".join(root.real(path).read_bytes() for path in root.matching([pattern]))
+def _copy(file: Path) -> Node:
+    return Node(file, stat.S_IMODE(file.stat().st_mode))
 
 
 def _parents(path: str) -> Iterator[str]:
@@ -106,6 +150,9 @@ def _add(tar: tarfile.TarFile, path: str, node: Node) -> None:
     elif isinstance(node.content, bytes):
         info.size = len(node.content)
         tar.addfile(info, io.BytesIO(node.content))
+    elif node.content and node.is_hard_link:
+        info.type, info.linkname = tarfile.LNKTYPE, node.content.lstrip("/")
+        tar.addfile(info)
     else:
         info.type = tarfile.DIRTYPE if node.content is None else tarfile.SYMTYPE
         info.linkname = node.content or ""

@@ -16,11 +16,8 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from lablib import build_go, lock, progress, tools
+from lablib import build_cross, build_go, lock, progress, tools
 
-PATCHES = "patches"
-"""In a directory of components/, under a module's path: its `.patch`, or its `.removed` with files that the
-build goes without, because they are for tests and drag much else in."""
 _TAGS = ("netgo", "osusergo")
 """Without C these change nothing; with them, packages compiled with and without C are the same ones."""
 _TESTS = shutil.ignore_patterns("*_test.go", "testdata")
@@ -42,15 +39,19 @@ def build(together: Sequence[lock.Executable], arch: str, target: Path) -> None:
         _compile_go(recipes, arch, target)
     for each in together:
         if isinstance(each.recipe, lock.Source):
-            _compile_c(each.version, lock.HERE / each.recipe.file, target / each.name)
+            _compile_c(each.version, lock.HERE / each.recipe.file, arch, target / each.name)
 
 
 def _compile_go(recipes: Mapping[str, lock.GoRecipe], arch: str, target: Path) -> None:
     recipe = next(iter(recipes.values()))
-    go, environment = build_go.command(arch), go_environment(recipe, arch)
+    go, environment = build_go.command(), go_environment(recipe, arch)
+    if recipe.static_c:
+        environment |= build_cross.cgo_environment(arch)
     packages = [each.package for each in recipes.values()]
     with tempfile.TemporaryDirectory(dir=target) as made, tempfile.TemporaryDirectory() as copy:
         shutil.copytree(recipe.directory, copy, dirs_exist_ok=True)
+        for patch in recipe.without:
+            Path(copy, lock.PATCHES, patch).unlink()
         _patch(go, Path(copy), environment)
         compilation = _Compilation(_listed(go, recipe, packages, Path(copy), environment))
         command = go_command(go, recipe, packages, Path(made))
@@ -150,7 +151,7 @@ def _listed(
 
 def _patch(go: str, directory: Path, environment: Mapping[str, str]) -> None:
     """Build with changed copies of the modules that have a patch."""
-    patches = directory / PATCHES
+    patches = directory / lock.PATCHES
     for change in sorted(each for each in patches.rglob("*") if each.is_file()):
         module = str(change.relative_to(patches).with_suffix(""))
         found = tools.run([go, "mod", "download", "-json", module], cwd=directory, env=environment)
@@ -172,6 +173,6 @@ def _file_of(package: str) -> str:
     return above if last[:1] == "v" and last[1:].isdecimal() else last
 
 
-def _compile_c(version: str, file: Path, target: Path) -> None:
+def _compile_c(version: str, file: Path, arch: str, target: Path) -> None:
     flags = ["-Os", "-Wall", "-Werror", "-static", "-s", f'-DVERSION="{version}"']
-    tools.run(["gcc", *flags, "-o", str(target), str(file)])
+    tools.run([build_cross.compiler(arch), *flags, "-o", str(target), str(file)])

@@ -16,10 +16,15 @@ from lablib import lock, requirements
     help="With the Kubernetes minors since this one as well, to try upgrades.",
 )
 @click.option("--addons", is_flag=True, help="With the images of addons, instead of earlier minors.")
-def build(prune: bool, since: str | None, addons: bool) -> None:
+@click.option(
+    "--arch",
+    type=click.Choice(tuple(lock.TRIPLETS)),
+    help="For machines of this architecture, instead of this computer's.",
+)
+def build(prune: bool, since: str | None, addons: bool, arch: str | None) -> None:
     """Make the bundle of binaries and images; what was made before is used again."""
     requirements.ensure("", builds=True, since=since or "", addons=addons)
-    path = making.build(since=since or "", addons=addons)
+    path = making.build(since=since or "", addons=addons, arch=arch or "")
     if prune:
         making.prune()
     click.echo(f"{path}\nsha256:{making.bundle_sum(path)}")

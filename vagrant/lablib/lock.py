@@ -1,11 +1,11 @@
-"""The lab's lock (lab.lock.yaml) as typed values."""
+"""The lab's lock (lab.lock.yaml) and its records of images (images/) as typed values."""
 
 from __future__ import annotations
 
 import dataclasses
 import platform
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,11 @@ from lablib import cache
 
 HERE = Path(__file__).parent.parent
 COMPONENTS = HERE / "components"
+PATCHES = "patches"
+"""In a directory of components/, under a module's path: its `.patch`, or its `.removed` with files that the
+build goes without, because they are for tests and drag much else in."""
+TRIPLETS = {"amd64": "x86_64-linux-gnu", "arm64": "aarch64-linux-gnu"}
+"""The architectures that the lab builds for, and their names in Debian's paths and compilers."""
 
 _ARCHES = {"x86_64": "amd64", "aarch64": "arm64"}
 _VERSION = re.compile(r"v?\d+\.\d+\.\d+(-\d+)?")
@@ -78,6 +83,7 @@ class GoRecipe:
     """One package of a Go module, built in the directory of its go.mod with exactly this toolchain.
 
     Tags and variables are those of all packages there, which are built by one command.
+    `without`: the patches of that directory which are not applied.
     """
 
     directory: Path
@@ -87,6 +93,7 @@ class GoRecipe:
     variables: Mapping[str, str] = dataclasses.field(default_factory=dict)
     static_c: bool = False
     upstream: Upstream | None = None
+    without: tuple[str, ...] = ()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -99,87 +106,132 @@ class Debian:
 
 
 @dataclasses.dataclass(frozen=True)
-class Layer:
-    """Files of one image layer; the lock file says what each field means."""
+class Origin:
+    """Where the facts of a record were read."""
 
-    below: str = ""
+    repository: str
+    file: str
+    version: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Record:
+    """What an upstream image adds to its base image; images/bases.yaml says what each field means."""
+
+    source: Origin | None = None
+    base: str = ""
     binaries: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    debian: tuple[str, ...] = ()
-    concat: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    debian: Mapping[str, Sequence[str]] = dataclasses.field(default_factory=dict)
+    libraries: tuple[str, ...] = ()
+    applets: Mapping[str, Sequence[str]] = dataclasses.field(default_factory=dict)
+    hard_applets: Mapping[str, Sequence[str]] = dataclasses.field(default_factory=dict)
     directories: Mapping[str, str] = dataclasses.field(default_factory=dict)
     links: Mapping[str, str] = dataclasses.field(default_factory=dict)
     text: Mapping[str, str] = dataclasses.field(default_factory=dict)
     scripts: Mapping[str, str] = dataclasses.field(default_factory=dict)
     owners: Mapping[str, str] = dataclasses.field(default_factory=dict)
     capabilities: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    applets: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    config: Mapping[str, Any] = dataclasses.field(default_factory=dict)
 
 
 @dataclasses.dataclass(frozen=True)
 class Image:
-    """An image: the layer of its component's name on top, and how it is run."""
+    """An image: its entry in the lock, the records of its layers (lowest first), and their `config`."""
 
     name: str
+    layers: tuple[str, ...] = ()
+    debian: str = "trixie"
+    package: str = ""
     entrypoint: tuple[str, ...] = ()
     command: tuple[str, ...] = ()
     user: str = ""
     workdir: str = "/"
     path: str = ""
+    environment: tuple[str, ...] = ()
     stop_signal: str = ""
     ports: tuple[str, ...] = ()
-    package: str = ""
 
 
 @dataclasses.dataclass(frozen=True)
 class Lock:
-    """Everything that the bundle is made of. `data` is the file's content, for cache keys."""
+    """Everything that the bundle is made of. `data` is the files' content, for cache keys."""
 
     kubernetes: str
     arch: str
     executables: Mapping[str, Executable]
-    debian: Debian
+    releases: Mapping[str, Debian]
     binaries: Mapping[str, str]
-    layers: Mapping[str, Layer]
+    records: Mapping[str, Record]
     images: Mapping[str, Image]
+    registry_images: Mapping[str, Image]
     data: Mapping[str, Any]
+
+    @property
+    def debian(self) -> Debian:
+        """Debian 12, whose programs run on all of the lab's machines."""
+        return self.releases["bookworm"]
 
     @property
     def in_bundle(self) -> frozenset[str]:
         """The executables that machines and images get; the others are built when somebody asks for them."""
-        return frozenset(self.binaries).union(*(layer.binaries for layer in self.layers.values()))
+        return frozenset(self.binaries) | self.inside(self.images.values())
 
-    def chain(self, layer: str) -> tuple[str, ...]:
-        """The layers of an image whose top layer this is, lowest first."""
-        below = self.layers[layer].below
-        return (*(self.chain(below) if below else ()), layer)
+    def inside(self, images: Iterable[Image]) -> frozenset[str]:
+        """The executables in these images."""
+        layers = (layer for image in images for layer in image.layers)
+        return frozenset(name for layer in layers for name in self.records[layer].binaries)
 
 
 LOCK = HERE / "lab.lock.yaml"
 
 
+def own_arch() -> str:
+    """This computer's architecture, in Go's words."""
+    return _ARCHES.get(platform.machine(), platform.machine())
+
+
 def earlier_minors() -> tuple[str, ...]:
     """The minors from which clusters can be upgraded, the oldest first: `1.36`."""
-    return tuple(yaml.load(LOCK.read_text(), Loader=yaml.CSafeLoader)["earlier"])
+    return tuple(_read(LOCK)["earlier"])
 
 
-def load(path: Path = LOCK, arch: str = "", *, minor: str = "", etcd: str = "", addons: bool = False) -> Lock:
+def load(
+    path: Path = LOCK,
+    arch: str = "",
+    *,
+    minor: str = "",
+    etcd: str = "",
+    addons: bool = False,
+    previous: bool = False,
+    own_kernel: bool = False,
+) -> Lock:
     """Read a lock for an architecture in Go's words (default: this machine's).
 
     `minor`: with an earlier minor of Kubernetes. `etcd`: and with this version of etcd, which has a directory
-    of its own in components/. `addons`: with the images of addons.
+    of its own in components/. `addons`: with the images of addons. `previous`: with the images of kubeboot's
+    previous release. `own_kernel`: for a virtual machine, without the patches that only containers need.
     """
-    arch = arch or _ARCHES.get(platform.machine(), platform.machine())
-    data = yaml.load(path.read_text(), Loader=yaml.CSafeLoader)
-    earlier = data.pop("earlier")
+    arch = arch or own_arch()
+    data = _read(path)
+    earlier, previous_images, container_patches = map(data.pop, ("earlier", "previous", "own_kernel"))
     if addons:
-        more = yaml.load(path.with_name("addons.lock.yaml").read_text(), Loader=yaml.CSafeLoader)
+        more = _read(path.with_name("addons.lock.yaml"))
         data |= {section: {**data.get(section, {}), **entries} for section, entries in more.items()}
+    if previous:
+        data["images"] |= previous_images
     same: Mapping[str, Executable] = {}
     if minor:
         other_etcd = {data["modules"]["etcd"]["version"]: etcd} if etcd else {}
         data = _with_versions(data, {**earlier[minor], **other_etcd})
-        same = load(path, arch, addons=addons).executables
-    made = {each.name: each for each in (*_go(data, arch), *_c(data, arch), *_wheels(data, arch))}
+        same = load(path, arch, addons=addons, own_kernel=own_kernel).executables
+    from_go = _go(data, arch, container_patches if own_kernel else {})
+    made = {each.name: each for each in (*from_go, *_c(data, arch), *_wheels(data, arch))}
+    files = sorted(path.with_name("images").glob("*.yaml"))
+    described = {name: fields for file in files for name, fields in _read(file).items()}
+    records = {name: _made(Record, fields) for name, fields in described.items()}
+    images = _images(data["images"], records)
     return Lock(
         kubernetes=data["kubernetes"],
         arch=arch,
@@ -187,12 +239,31 @@ def load(path: Path = LOCK, arch: str = "", *, minor: str = "", etcd: str = "", 
             name: same[name] if name in same and same[name].version == each.version else each
             for name, each in made.items()
         },
-        debian=_made(Debian, data["debian"]),
+        releases={name: _made(Debian, fields) for name, fields in data["debian"].items()},
         binaries=data["binaries"],
-        layers={name: _made(Layer, fields) for name, fields in data["layers"].items()},
-        images={name: _made(Image, fields) for name, fields in data["images"].items()},
-        data=data,
+        records=records,
+        images=images,
+        registry_images=_images(data["registry_images"], records),
+        data=data | {"records": {name: described[name] for each in images.values() for name in each.layers}},
     )
+
+
+def _read(path: Path) -> Any:  # noqa: ANN401 - YAML's
+    return yaml.load(path.read_text(), Loader=yaml.CSafeLoader)
+
+
+def _images(entries: Mapping[str, Any], records: Mapping[str, Record]) -> dict[str, Image]:
+    found = {}
+    for component, entry in entries.items():
+        layers = _chain(entry.get("record", component), records)
+        config = {key: value for layer in layers for key, value in records[layer].config.items()}
+        own = {key: value for key, value in entry.items() if key != "record"}
+        found[component] = _made(Image, {**config, **own, "layers": layers})
+    return found
+
+
+def _chain(name: str, records: Mapping[str, Record]) -> tuple[str, ...]:
+    return (*_chain(records[name].base, records), name) if name else ()
 
 
 def _with_versions(value: Any, versions: Mapping[str, str]) -> Any:  # noqa: ANN401 - YAML's
@@ -215,7 +286,7 @@ def _directory(name: str, module: Module) -> Path:
     return next(filter(Path.is_dir, earlier), COMPONENTS / (module.directory or name))
 
 
-def _go(data: Mapping[str, Any], arch: str) -> list[Executable]:
+def _go(data: Mapping[str, Any], arch: str, unpatched: Mapping[str, Sequence[str]]) -> list[Executable]:
     modules = {name: _made(Module, fields) for name, fields in data["modules"].items()}
     homes = {name: _directory(name, module) for name, module in modules.items()}
     found = []
@@ -225,10 +296,12 @@ def _go(data: Mapping[str, Any], arch: str) -> list[Executable]:
         tags = tuple(sorted({tag for each in together for tag in each.tags}))
         variables = {key: value for each in together for key, value in each.variables.items()}
         made_from = (arch, data["toolchain"], module.version, variables, tags, module.static_c)
-        files = sorted(each for each in home.rglob("*") if each.is_file())
+        without = tuple(unpatched.get(name, ()))
+        left_out = {home / PATCHES / each for each in without}
+        files = sorted(each for each in home.rglob("*") if each.is_file() and each not in left_out)
         for executable, package in module.packages.items():
             recipe = GoRecipe(
-                home, package, data["toolchain"], tags, variables, module.static_c, module.upstream
+                home, package, data["toolchain"], tags, variables, module.static_c, module.upstream, without
             )
             key = cache.key_of(*made_from, package, *files)
             found.append(Executable(executable, module.version, key, recipe))
@@ -258,4 +331,6 @@ def _made(kind: type[Any], fields: Mapping[str, Any]) -> Any:  # noqa: ANN401 - 
     values = {key: tuple(value) if isinstance(value, list) else value for key, value in fields.items()}
     if "upstream" in fields:
         values["upstream"] = Upstream(**fields["upstream"])
+    if "source" in fields:
+        values["source"] = Origin(**fields["source"])
     return kind(**values)
