@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import io
 import os
 import stat
@@ -18,11 +19,13 @@ from unittest import mock
 
 import click
 import pytest
-from packagelib import manpage, pyz, unpack
+from packagelib import manpage, pyz, unpack, wheels
 
 import kubeboot
 from kubeboot import errors
 from kubeboot.cli import app
+from tests.every import every
+from tests.pyz_support import THIS, pack, wheel
 
 TOP = Path(__file__).parents[1]
 
@@ -95,38 +98,18 @@ def test_the_wheel_installs_the_command(installed: Path) -> None:
     assert _run(str(installed / "bin/python"), "-c", start) == f"kubeboot {kubeboot.__version__}\n"
 
 
-def _wheel(where: Path, name: str, files: dict[str, str]) -> Path:
-    path = where / name
-    with zipfile.ZipFile(path, "w") as archive:
-        for inside, text in files.items():
-            archive.writestr(inside, text)
-    return path
-
-
-RUN = "import sys\ndef run():\n    import native\n    print('ran', native.WHAT, sys.path[0])\n"
-ARGV = "def blank():\n    print('blanked')\n"
+RUN = "import sys\ndef run():\n    import native\n    print('ran', native.WHAT, native.TAG, sys.path[0])\n"
+TARGETS = (wheels.Target(THIS.minor, "other"), THIS, wheels.Target(99, THIS.machine))
 
 
 @pytest.fixture
 def packed(tmp_path: Path) -> Path:
-    """A small kubeboot.pyz with one wheel for all, and one for this Python."""
-    (tmp_path / "in").mkdir()
+    """A small kubeboot.pyz with one wheel for all, one for this Python, and some for others."""
     return _packed(tmp_path, "first")
 
 
 def _packed(where: Path, what: str) -> Path:
-    code = {
-        "kubeboot/__init__.py": "",
-        "kubeboot/cli/__init__.py": "",
-        "kubeboot/cli/hide_arguments.py": ARGV,
-    }
-    own = _wheel(where / "in", "kubeboot-1-py3-none-any.whl", {**code, "kubeboot/cli/main.py": RUN})
-    tag, machine = f"cp3{sys.version_info[1]}", os.uname().machine
-    names = (f"native-1-{tag}-{tag}-manylinux2014_{machine}", "native-1-cp39-cp39-manylinux2014_other")
-    others = [_wheel(where / "in", f"{name}.whl", {"native.py": f"WHAT = {what!r}\n"}) for name in names]
-    to = where / f"{what}.pyz"
-    pyz.build(own, others, to)
-    return to
+    return pack(where / f"{what}.pyz", RUN, TARGETS, what)
 
 
 def _start(file: Path, cache: Path) -> str:
@@ -141,7 +124,7 @@ def test_the_file_unpacks_once_in_private_and_runs(packed: Path, tmp_path: Path)
     cache = tmp_path / "cache"
     first = _start(packed, cache)
     (place,) = _dirs(cache)
-    assert first == f"blanked\nran first {place}\n"
+    assert first == f"ran first {THIS.tag} {place}\n"
     assert stat.S_IMODE((cache / "pyz").stat().st_mode) == 0o700
     made = place.stat().st_ino
     assert _start(packed, cache) == first
@@ -151,12 +134,9 @@ def test_the_file_unpacks_once_in_private_and_runs(packed: Path, tmp_path: Path)
 def test_the_file_is_the_same_bytes_twice(packed: Path, tmp_path: Path) -> None:
     before = packed.read_bytes()
     packed.unlink()
-    for wheel in (tmp_path / "in").iterdir():
-        os.utime(wheel, (0, 0))
-    sources = sorted((tmp_path / "in").iterdir(), reverse=True)
-    own = next(path for path in sources if path.name.startswith("kubeboot"))
-    pyz.build(own, [path for path in sources if path != own], packed)
-    assert packed.read_bytes() == before
+    assert pack(packed, RUN, reversed(TARGETS), "first").read_bytes() == before
+    with zipfile.ZipFile(packed) as archive:
+        assert {entry.date_time[0] for entry in archive.infolist()} == {1980}
 
 
 def test_another_version_sweeps_the_one_before_unless_it_runs(packed: Path, tmp_path: Path) -> None:
@@ -211,41 +191,74 @@ def test_root_does_not_believe_a_users_environment() -> None:
     assert unpack._home({**user, "KUBEBOOT_CACHE": "/srv/k"}, 0) == "/srv/k"
 
 
-@pytest.mark.parametrize(
-    ("name", "fits"),
+LOCK = """\
+always==1 \\
+    --hash=sha256:00
+    # via kubeboot
+native-part==1 ; platform_python_implementation != 'PyPy' \\
+    --hash=sha256:01 \\
+    --hash=sha256:02
+backport==1 ; python_full_version < '3.12' \\
+    --hash=sha256:03
+browser==1 ; sys_platform == 'emscripten' \\
+    --hash=sha256:04
+"""
+
+
+@every(
+    ("tags", "fits"),
     [
-        ("wheels/click-8-py3-none-any.whl", True),
-        ("wheels/lockfile-0-py2.py3-none-any.whl", True),
-        ("wheels/cffi-2-cp312-cp312-manylinux2014_x86_64.manylinux_2_17_x86_64.whl", True),
-        ("wheels/cffi-2-cp311-cp311-manylinux2014_x86_64.manylinux_2_17_x86_64.whl", False),
-        ("wheels/cffi-2-cp312-cp312-manylinux2014_aarch64.manylinux_2_17_aarch64.whl", False),
-        ("wheels/bcrypt-5-cp39-abi3-manylinux2014_x86_64.manylinux_2_17_x86_64.whl", True),
-        ("wheels/bcrypt-5-cp39-abi3-manylinux2014_aarch64.manylinux_2_17_aarch64.whl", False),
-        ("__main__.py", False),
+        ("py2.py3-none-any", True),
+        ("cp312-cp312-manylinux2014_x86_64.manylinux_2_17_x86_64", True),
+        ("cp312-cp312-manylinux1_x86_64.manylinux_2_28_x86_64.manylinux_2_5_x86_64", True),
+        ("cp39-abi3-manylinux2014_x86_64", True),
+        ("cp313-abi3-manylinux2014_x86_64", False),
+        ("cp311-cp311-manylinux2014_x86_64", False),
+        ("cp312-cp312t-manylinux2014_x86_64", False),
+        ("cp312-cp312-manylinux2014_aarch64", False),
+        ("cp312-cp312-manylinux2014_i686", False),
+        ("cp312-cp312-manylinux_2_34_x86_64", False),
+        ("cp312-cp312-musllinux_1_2_x86_64", False),
     ],
 )
-def test_a_wheel_fits_by_its_name(name: str, fits: bool) -> None:
-    assert unpack.fits(name, "cp312", "x86_64") is fits
+def test_every_package_needs_a_wheel_that_fits(tags: str, fits: bool) -> None:
+    available = (Path("always-1-cp38-abi3-manylinux2014_x86_64.whl"), Path(f"native_part-1-{tags}.whl"))
+    target = wheels.Target(12, "x86_64")
+    if fits:
+        assert wheels.choose(LOCK, available, target) == available
+    else:
+        with pytest.raises(SystemExit, match=r"no wheel for cpython-312-x86_64-linux-gnu of native-part$"):
+            wheels.choose(LOCK, available, target)
 
 
-def test_every_python_and_machine_finds_every_package_that_is_locked() -> None:
-    """By the lock alone: what differs from Python to Python would not be in the one list of wheels."""
-    text = (TOP / "requirements.lock").read_text()
-    markers = [line for line in text.splitlines() if "python_" in line and "emscripten" not in line]
-    assert not [m for m in markers if "python_version" in m or "python_full_version" in m]
+def test_of_several_wheels_of_a_package_only_the_most_specific_is_taken() -> None:
+    tags = ("py3-none-any", "cp312-cp312-manylinux2014_x86_64", "cp39-abi3-manylinux2014_x86_64")
+    available = [Path(f"one-1-{tag}.whl") for tag in tags]
+    assert wheels.choose("one==1", available, wheels.Target(12, "x86_64")) == (available[1],)
+
+
+def test_markers_are_evaluated_for_the_target() -> None:
+    old, new = (wheels.requirements(LOCK, wheels.Target(minor, "aarch64")) for minor in (11, 12))
+    assert (list(old), list(new)) == (["always", "native-part", "backport"], ["always", "native-part"])
+    assert new["native-part"].split() == ["native-part==1", "--hash=sha256:01", "--hash=sha256:02"]
 
 
 def test_a_wheel_that_an_installer_would_have_to_sort_is_refused(tmp_path: Path) -> None:
-    own = _wheel(tmp_path, "kubeboot-1-py3-none-any.whl", {"kubeboot-1.data/scripts/x": ""})
+    own = wheel(tmp_path, "kubeboot-1-py3-none-any.whl", {"kubeboot-1.data/scripts/x": ""})
     with pytest.raises(SystemExit, match="to be moved"):
-        pyz.build(own, (), tmp_path / "x.pyz")
+        pyz.build(own, {THIS: ()}, tmp_path / "x.pyz")
 
 
-def test_an_old_python_can_read_the_start_and_is_told() -> None:
-    text = (TOP / ".ci/packagelib/start.py").read_text()
-    compile(text, "start.py", "exec", dont_inherit=True)
-    assert "annotations" not in text.partition("def main")[0].replace("# noqa", "")
-    assert not [word for word in (" match ", ":=", 'f"', "f'") if word in text]
+def test_the_start_up_code_has_nothing_that_python_3_6_rejects(packed: Path) -> None:
+    with zipfile.ZipFile(packed) as archive:
+        sources = {name: archive.read(name) for name in archive.namelist() if name.endswith(".py")}
+    assert "packagelib/hide_arguments.py" in sources
+    for name, source in sources.items():
+        assert b"__future__" not in source, name
+        for node in ast.walk(ast.parse(source, feature_version=(3, 7))):
+            annotation = getattr(node, "annotation", None) or getattr(node, "returns", None)
+            assert annotation is None or isinstance(annotation, ast.Constant), name
+            assert name != "__main__.py" or not (annotation or isinstance(node, ast.JoinedStr))
 
 
 def _commands() -> Iterator[str]:

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from packagelib import manpage, pyz
+from packagelib import manpage, pyz, wheels
 
 TOP = Path(__file__).parents[2]
 DIST = TOP / "dist"
@@ -20,7 +20,7 @@ def main() -> None:
         old.unlink()
     subprocess.run((sys.executable, "-m", "hatchling", "build", "-d", str(DIST)), cwd=TOP, check=True)
     (own,) = DIST.glob("*.whl")
-    pyz.build(own, pyz.wheels(TOP / "requirements.lock", pyz.cache()), DIST / "kubeboot.pyz")
+    pyz.build(own, wheels.locked(TOP / "requirements.lock", wheels.cache()), DIST / "kubeboot.pyz")
     (DIST / "kubeboot.1").write_text(manpage.page())
     made = sorted(DIST.iterdir())
     sums = (f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made)

@@ -1,37 +1,61 @@
-"""The first code of kubeboot.pyz: put what it holds for this Python into a private place, once, and run it.
+"""The first code of kubeboot.pyz: unpack what it holds for this interpreter, once, and run it.
 
-Extension modules can only be loaded from real files. Nothing but the standard library is imported here, and
-the file must be read by any Python 3, so that an old one is told so.
+Extension modules can only be loaded from real files. An interpreter that the file has no wheels for is
+replaced by another one. Every Python can parse this module; the modules that it imports need 3.6.
 """
 
 import sys
 
-OLDEST = (3, 11)
+USER_INTERRUPT = 130
+UNFIT_MACHINE = 3
 
 
-def main():  # type: ignore[no-untyped-def]  # noqa: ANN201
+def main():  # noqa: ANN201
     """Run the command line of the kubeboot that is in this file."""
-    if sys.version_info < OLDEST:
-        _end("kubeboot needs Python 3.11 or newer, and this is %d.%d" % sys.version_info[:2])  # noqa: UP031
-    import argv  # type: ignore[import-not-found]
-
-    argv.blank()  # unpacking takes a moment, and secrets are not to be seen meanwhile
-    import unpack  # type: ignore[import-not-found]
-
+    if sys.version_info < (3, 6):  # noqa: UP036
+        _fail("kubeboot needs Python 3.11 or newer", "run it with a newer Python", UNFIT_MACHINE)
     try:
-        place = unpack.place()
-    except OSError as error:
-        why = "%s: %s" % (error.filename, (error.strerror or "").lower())  # noqa: UP031
-        _end(why, "name a private directory with room for 60 MB in KUBEBOOT_CACHE")
-    sys.path[:] = [place] + [path for path in sys.path[1:] if not path.endswith("-packages")]
+        directory = _prepare()
+    except KeyboardInterrupt:
+        _fail("interrupted", "run the same command again", USER_INTERRUPT)
+    sys.path[:] = [directory] + [path for path in sys.path[1:] if not path.endswith("-packages")]
     from kubeboot.cli.main import run
 
     run()
 
 
-def _end(problem, hint="install python3.11 or newer and say `python3.11 kubeboot.pyz`"):  # type: ignore[no-untyped-def]  # noqa: ANN001, ANN202
-    sys.stderr.write("error: %s\nhint: %s\n" % (problem, hint))  # noqa: UP031
-    sys.exit(1)
+def _prepare():  # noqa: ANN202
+    """The directory with the packages for this interpreter."""
+    from packagelib import hide_arguments
+
+    hide_arguments.blank()  # what follows takes a moment, and secrets must not be visible meanwhile
+    from packagelib import contents, interpreter
+
+    tag = interpreter.fitting_tag(contents.TAGS, contents.GLIBC)
+    if interpreter.started_as(interpreter.PROBE):
+        interpreter.answer_probe(tag)
+    if tag is None:
+        from packagelib import restart
+
+        restart.with_another_interpreter(contents.TAGS)
+        from packagelib import advice
+
+        problem, hint = advice.for_this_machine(contents.TAGS, contents.GLIBC)
+        _fail(problem, hint, UNFIT_MACHINE)
+    from packagelib import unpack
+
+    try:
+        return unpack.place(contents.ID, tag)
+    except OSError as error:
+        problem = "%s: %s" % (error.filename or "cannot unpack", (error.strerror or "").lower())  # noqa: UP031
+        _fail(problem, "name a private directory with room for 60 MB in KUBEBOOT_CACHE", 1)
+
+
+def _fail(problem, hint, code):  # noqa: ANN001, ANN202
+    """End as kubeboot's own errors do."""
+    reason = {1: "KB_FAILED", UNFIT_MACHINE: "KB_PREFLIGHT", USER_INTERRUPT: "KB_INTERRUPTED"}[code]
+    sys.stderr.write("error: %s\n\nhint: %s\nexit %d, reason %s\n" % (problem, hint, code, reason))  # noqa: UP031
+    sys.exit(code)
 
 
 if __name__ == "__main__":

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import TOP, Machine, difference, snapshot
+from tests.e2e.harness import Machine, difference, snapshot
+from tests.pyz_support import build_release
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines()]
 
@@ -33,12 +32,7 @@ def machine(cp: Machine) -> Machine:
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The file as .ci/package makes it, from a copy of the tree: dist/ is left as it is."""
-    tree = tmp_path_factory.mktemp("tree")
-    skip = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
-    shutil.copytree(TOP, tree, dirs_exist_ok=True, ignore=skip, symlinks=True)
-    subprocess.run((str(tree / ".ci/package"),), check=True, stdout=subprocess.DEVNULL)
-    return tree / "dist/kubeboot.pyz"
+    return build_release(tmp_path_factory.mktemp("tree"))
 
 
 @pytest.fixture(scope="module")

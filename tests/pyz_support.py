@@ -1,0 +1,51 @@
+"""kubeboot.pyz for tests: the real one, and a small one that starts a test's own program."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from collections.abc import Iterable
+from pathlib import Path
+
+from packagelib import pyz, wheels
+
+from kubeboot.cli import hide_arguments
+
+THIS = wheels.Target(sys.version_info[1], os.uname().machine)
+TOP = Path(__file__).parents[1]
+
+
+def build_release(tree: Path) -> Path:
+    """The file as .ci/package makes it, from a copy of the checkout in `tree`: dist/ is left as it is."""
+    skip = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
+    shutil.copytree(TOP, tree, dirs_exist_ok=True, ignore=skip, symlinks=True)
+    subprocess.run((str(tree / ".ci/package"),), check=True, stdout=subprocess.DEVNULL)
+    return tree / "dist/kubeboot.pyz"
+
+
+def wheel(directory: Path, name: str, files: dict[str, str]) -> Path:
+    directory.mkdir(exist_ok=True)
+    with zipfile.ZipFile(directory / name, "w") as archive:
+        for member, text in files.items():
+            archive.writestr(zipfile.ZipInfo(member), text)
+    return directory / name
+
+
+def pack(to: Path, main: str, targets: Iterable[wheels.Target], what: str = "") -> Path:
+    """`main` is kubeboot/cli/main.py. Each target has a module `native` of its own, with WHAT and TAG."""
+    code = {
+        "kubeboot/__init__.py": "",
+        "kubeboot/cli/__init__.py": "",
+        "kubeboot/cli/hide_arguments.py": Path(hide_arguments.__file__).read_text(),
+        "kubeboot/cli/main.py": main,
+    }
+    sources = to.parent / "wheels"
+    others = {}
+    for target in targets:
+        name = f"native-1-cp3{target.minor}-cp3{target.minor}-manylinux2014_{target.machine}.whl"
+        others[target] = [wheel(sources, name, {"native.py": f"WHAT = {what!r}\nTAG = {target.tag!r}\n"})]
+    pyz.build(wheel(sources, "kubeboot-1-py3-none-any.whl", code), others, to)
+    return to
