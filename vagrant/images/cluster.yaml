@@ -92,7 +92,10 @@ haproxy:
 keepalived:
   source: {repository: github.com/osixia/container-keepalived, file: Dockerfile, version: 2.3.4}
   base: alpine
-  debian: {/usr/local/sbin/: [/usr/sbin/keepalived]}
+  debian:
+    /usr/local/sbin/: [/usr/sbin/keepalived]
+    # keepalived does not start without this file. Debian's build reads it here, upstream's below /usr/local.
+    /etc/keepalived/: [/etc/keepalived/keepalived.config-opts]
   directories: {/usr/local/etc/keepalived: "0755"}
   config: {entrypoint: [/usr/sbin/container], command: []}
 
