@@ -57,18 +57,37 @@ def test_an_addon_of_kubeboot_uses_all_of_its_images_and_verifies_kubelets(name:
     assert "insecure-tls" not in addon.template
 
 
+@pytest.mark.parametrize("name", NAMES)
+def test_only_containers_that_use_d_bus_run_without_an_apparmor_profile(name: str) -> None:
+    """containerd's profile has no rule for D-Bus, which denies it where the kernel mediates D-Bus."""
+    options = {"addresses": ["192.0.2.10-192.0.2.20"]} if name == "metallb" else {}
+    for obj in load(addons.shipped()[name], ClusterSpec(), options):
+        pod = obj.get("spec", {}).get("template", {}).get("spec", {})
+        assert "appArmorProfile" not in pod.get("securityContext", {})
+        for container in (*pod.get("initContainers", ()), *pod.get("containers", ())):
+            needed = {"type": "Unconfined"} if "dbus" in str(container).lower() else None
+            assert container.get("securityContext", {}).get("appArmorProfile") == needed, container["name"]
+
+
+def alerts(spec: ClusterSpec) -> dict[str, dict[str, Any]]:
+    """The alerting rules of the monitoring addon, by name."""
+    made = enabled_addons.load(addons.shipped()["victoria-metrics"], spec, {})
+    rules = "".join(obj["data"]["alerts.yml"] for obj in made if "alerts.yml" in obj.get("data", {}))
+    return {rule["alert"]: rule for group in yaml.safe_load(rules)["groups"] for rule in group["rules"]}
+
+
 @pytest.mark.parametrize(("schedule", "days"), [("0 */12 * * *", 1.5), ("0 3 * * 0", 8)])
 def test_the_alert_for_old_snapshots_knows_their_schedule(schedule: str, days: float) -> None:
     spec = ClusterSpec(etcd=Etcd(snapshots=Snapshots(schedule=schedule)))
-    made = enabled_addons.load(addons.shipped()["victoria-metrics"], spec, {})
-    rules = "".join(obj["data"]["alerts.yml"] for obj in made if "alerts.yml" in obj.get("data", {}))
-    (rule,) = (
-        rule
-        for group in yaml.safe_load(rules)["groups"]
-        for rule in group["rules"]
-        if rule["alert"] == "SnapshotOld"
-    )
-    assert rule["expr"].endswith(f"> {round(days * 86400)}")
+    assert alerts(spec)["SnapshotOld"]["expr"].endswith(f"> {round(days * 86400)}")
+
+
+def test_an_alert_names_the_alerts_that_cannot_fire_without_systemd_s_metrics() -> None:
+    rules = alerts(ClusterSpec())
+    guard = rules["SystemdUnreadable"]
+    assert guard["expr"] == 'node_scrape_collector_success{collector="systemd"} == 0'
+    dependent = {name for name, rule in rules.items() if "node_systemd_" in rule["expr"]}
+    assert dependent == {name for name in rules if name in guard["annotations"]["summary"]} != set()
 
 
 @pytest.mark.parametrize(
