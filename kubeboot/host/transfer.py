@@ -73,6 +73,9 @@ class AssembledOnMachine:
 # A note is valid while the file's device, inode, size, mtime and ctime are as they were when its bytes had
 # been verified. Every write and every change of times sets the ctime to the clock. Only root can set the
 # clock back or write to the disk directly, and root could replace sha256sum too.
+#
+# A ctime in whole seconds does not show a change in the second of the note, so such a file is always read.
+# Some file systems store no more, and the `stat` of uutils before 0.7 prints no more.
 
 CHECKSUMS_PATH = "/var/lib/kubeboot/sums"
 """The file with the notes: lines of checksum and state. A reset removes it with the journal's directory."""
@@ -90,7 +93,8 @@ def noted_checksum(path: str, notes: str) -> str | None:
             ]
     except OSError:
         return None
-    return checksums[-1] if checksums else None
+    is_precise = not state.split(" ")[3].endswith(".000000000")
+    return checksums[-1] if checksums and is_precise else None
 
 
 def note_checksum(path: str, sha256: str, notes: str) -> None:

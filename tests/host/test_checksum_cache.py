@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,7 +13,9 @@ import pytest
 
 from kubeboot.host import scripts, transfer
 from kubeboot.host.api import HostTarget, NotFetchedYet
+from kubeboot.host.commands import sh
 from kubeboot.host.local import LocalHost
+from kubeboot.host.shell import read
 from kubeboot.host.ssh.batch import BatchView
 from kubeboot.host.ssh.host import SshHost
 from tests.fakes import sshd as servers
@@ -123,3 +126,31 @@ def test_a_sum_needs_no_openssl_and_a_wrong_one_is_found_in_any_case(openssl: st
     assert replaced(LIE) != 0 and (tmp_path / "tool").read_bytes() == b"an old one"
     assert replaced(SUM) == 0 and (tmp_path / "tool").read_bytes() == DATA
     assert notes.read_text().split()[0] == SUM
+
+
+@pytest.mark.parametrize("ctime", ["%Z", "%Z.000000000"])
+def test_a_note_is_not_believed_where_stat_prints_whole_seconds(ctime: str, tmp_path: Path) -> None:
+    """As that of uutils before 0.7 does: a change in the second of the note would not show."""
+    stat, path, notes = tmp_path / "stat", tmp_path / "tool", tmp_path / "notes"
+    stat.write_text(f'#!/bin/sh\nshift 2\nexec {shutil.which("stat")} -c "%d:%i %s %.9Y {ctime} %n" "$@"\n')
+    stat.chmod(0o755)
+
+    def run(*argv: str) -> str:
+        environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+        return subprocess.run(
+            argv, input=DATA, env=environment, capture_output=True, check=True
+        ).stdout.decode()
+
+    run(*scripts.replace(str(path), SUM, 0o755, "", str(notes)).argv)
+    notes.write_text(notes.read_text().replace(SUM, LIE))
+    assert run(*sh("sha256", read.SHA256, str(notes), str(path))).split()[0] == SUM
+
+
+def test_a_note_is_not_believed_on_a_file_system_with_whole_seconds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        transfer, "_state", lambda path: f"1:2 3 1795228629.000000000 1795228629.000000000 {path}"
+    )
+    transfer.note_checksum("/tool", SUM, str(tmp_path / "notes"))
+    assert transfer.noted_checksum("/tool", str(tmp_path / "notes")) is None

@@ -62,6 +62,8 @@ sums() { # as sha256sum, which is not run for files that have not changed since 
         while IFS= read -r line; do
             [ "${line#* }" != "$now" ] || sum=${line%% *}
         done <"$notes"
+        changed=${now#* * * }
+        case ${changed%% *} in *.*[1-9]*) ;; *) sum= ;; esac # whole seconds hide a change within a second
         path=${now#* * * * }
         [ "$sum" ] || { sum=$(sha256sum 2>/dev/null <"$path") && sum=${sum%% *}; } || continue
         printf '%s  %s\\n' "$sum" "$path"
