@@ -14,6 +14,7 @@ from kubeboot.actions import (
     kubelet_verification,
     membership,
     moved_machine,
+    packages,
     preflight,
 )
 from kubeboot.actions.etcd import local as etcd_local
@@ -28,6 +29,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import Emit
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import Outcome
+from kubeboot.engine.step import Step
 from kubeboot.engine.values import Secret
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
@@ -53,12 +55,12 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     sources.require_paths(options.spec.artifacts)
     scale = options.timeout_scale
     host = LocalView(timeout_scale=scale)
-    facts = host.facts()
+    facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
     merged = _merge_existing_settings(options, host, facts, emit)
     options = dataclasses.replace(options, spec=merged.spec)
     node = node_settings.derive(merged.spec, facts, "control_plane", timeout_scale=scale, **merged.taints)
     source = artifact_source.select(merged.spec, facts.arch, emit, dry=options.dry_run)
-    _run_preflight(options, node, host, facts, emit)
+    installation = _run_preflight(options, node, host, facts, emit)
     plan = _plan(options, node, source)
     own_server = addresses.url(node.address, merged.spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server, scale)
@@ -67,6 +69,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
         plan = init_plan.with_member(plan, node)
     elif facts.uid == 0 and host.stat(restarts.API_SERVER) is None:
         plan = first_start.reorder(plan)
+    plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
         return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(merged.spec, node.address))
@@ -137,14 +140,12 @@ def _ready(apis: Iterable[Api]) -> Iterator[Api]:
 
 def _run_preflight(
     options: InitOptions, node: NodeSettings, host: LocalView, facts: Facts, emit: Emit
-) -> None:
-    """PreflightFailed if this machine cannot become a control plane, unless this is a dry run."""
-    if "preflight" in options.skip:
-        return
+) -> Step | None:
+    """PreflightFailed if this machine cannot become a control plane; see `preflight.require_ready`."""
     paths = cluster_access.shared_file_paths(options.spec.etcd.external)
     files = {paths[name]: data for name, data in _etcd_client_files(options).items()}
     context = PreflightContext(options.spec, node, facts, host, environ=os.environ, new_files=files)
-    preflight.require_ready(context, options, emit)
+    return preflight.require_ready(context, options, emit)
 
 
 def _etcd_client_files(options: InitOptions) -> Mapping[str, bytes]:

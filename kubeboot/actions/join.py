@@ -14,6 +14,7 @@ from kubeboot.actions import (
     existing_settings,
     membership,
     moved_machine,
+    packages,
     preflight,
 )
 from kubeboot.actions.etcd import member as etcd_member
@@ -28,6 +29,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Step
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube import (
@@ -51,7 +53,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     """All phases of `kubeboot join`, in order. A machine that joins again stays the same Node.
 
     Nothing is changed before the cluster's authority is verified and the machine has passed preflight, but
-    for firewalls that are to be opened and keep it from the cluster.
+    for firewalls that are to be opened and keep it from the cluster, and for packages that preflight needs.
     """
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
@@ -59,15 +61,15 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
             options.host, options.port, options.spec, options.role, emit, "join", options.timeout_scale
         )
     api, authority = discovery.discover(_discovery(options))
-    machine = _read_cluster(options, api, authority)
+    machine = _read_cluster(options, api, authority, emit)
     moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
     if options.role == "control_plane":
         machine = _fetch_shared_files(machine)
     source = artifact_source.select(
         machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run
     )
-    _run_preflight(machine, emit)
-    plan = _plan(machine, source).without(options.skip, strict=True)
+    installation = _run_preflight(machine, emit)
+    plan = packages.with_installation(_plan(machine, source).without(options.skip, strict=True), installation)
     local_api, access = _access(machine, emit)
     name, scale, cluster_name = machine.node.name, options.timeout_scale, machine.spec.cluster_name
     if options.dry_run:
@@ -135,7 +137,7 @@ def _discovery(options: JoinOptions) -> discovery.Discovery:
     return discovery.Discovery(address, token, options.ca_pins, timeout_scale=options.timeout_scale)
 
 
-def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes) -> _Machine:
+def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, emit: Emit) -> _Machine:
     """Read the cluster's configuration and derive this machine's; raise if it cannot join in this role."""
     host = LocalView(timeout_scale=options.timeout_scale)
     facts = host.facts()
@@ -158,6 +160,7 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes) ->
             reason="KB_ROLE",
         )
     membership.require_same_name(member, options.spec.node.name)
+    facts = preflight.require_ip(spec, options.role, facts, host, options, emit)
     merged = existing_settings.merge_existing_node(
         host, facts, member, options.role, spec, single=spec.single
     )
@@ -180,11 +183,8 @@ def _fetch_shared_files(machine: _Machine) -> _Machine:
     return dataclasses.replace(machine, spec=environment.with_values(machine.spec, machine.administrator()))
 
 
-def _run_preflight(machine: _Machine, emit: Emit) -> None:
-    """PreflightFailed if this machine cannot join, unless this is a dry run."""
-    options = machine.options
-    if "preflight" in options.skip:
-        return
+def _run_preflight(machine: _Machine, emit: Emit) -> Step | None:
+    """PreflightFailed if this machine cannot join; see `preflight.require_ready`."""
     paths, files = cluster_access.shared_file_paths(machine.spec.etcd.external), machine.shared_files
     context = PreflightContext(
         machine.spec,
@@ -195,7 +195,7 @@ def _run_preflight(machine: _Machine, emit: Emit) -> None:
         cluster=machine.surroundings,
         new_files={path: files[name] for name, path in paths.items() if name in files},
     )
-    preflight.require_ready(context, options, emit)
+    return preflight.require_ready(context, machine.options, emit)
 
 
 def _plan(machine: _Machine, source: Source) -> Plan:

@@ -23,6 +23,7 @@ class RunOptions:
 
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
+    install_packages: bool = False
     dry_run: bool = False
     timeout_scale: float = 1.0
 

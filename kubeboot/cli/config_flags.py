@@ -91,6 +91,7 @@ class RunFields(TypedDict):
 
     skip: frozenset[str]
     ignore_preflight: frozenset[str]
+    install_packages: bool
     dry_run: bool
     timeout_scale: float
 
@@ -101,6 +102,7 @@ def run_fields(params: Mapping[str, Any], configured: RunSettings) -> RunFields:
     return RunFields(
         skip=skipped_phases((*params["skip_phases"], *configured.skip_phases)),
         ignore_preflight=frozenset(ignored),
+        install_packages=params["install_packages"],
         dry_run=params["dry_run"] or configured.dry_run,
         timeout_scale=params["timeout_scale"],
     )

@@ -94,6 +94,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         skip=config_flags.skipped_phases((*params["skip_phases"], *loaded.run.skip_phases)),
+        install_packages=params.get("install_packages", False),
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
         timeout_scale=params.get("timeout_scale", 1.0),
     )

@@ -113,6 +113,11 @@ skip_phases_option = list_option("--skip-phases", help="leave out these groups o
 ignore_preflight_errors_option = list_option(
     "--ignore-preflight-errors", help="continue despite these findings, or `all`", metavar="NAME"
 )
+install_packages_option = click.option(
+    "--install-packages",
+    is_flag=True,
+    help="install missing tools and kernel modules with apt, dnf or zypper; reset leaves them",
+)
 dry_run_option = click.option("--dry-run", is_flag=True, help="print what would be done, and change nothing")
 timeout_scale_option = click.option(
     "--timeout-scale",
@@ -178,6 +183,7 @@ def run_options(command: F) -> F:
     for option in (
         timeout_scale_option,
         dry_run_option,
+        install_packages_option,
         ignore_preflight_errors_option,
         skip_phases_option,
         config_option,

@@ -43,6 +43,8 @@ class NodeSettings:
     resolver_options: tuple[str, ...] = ()
     """The machine's `search` and `options` lines, for the same file."""
     cgroup_v2: bool = True
+    has_selinux: bool = False
+    """SELinux is enforcing or permissive."""
     can_lower_oom_score: bool = True
     labels: tuple[tuple[str, str], ...] = ()
     taints: tuple[tuple[str, str, str], ...] = ()

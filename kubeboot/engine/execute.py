@@ -108,6 +108,8 @@ def _apply(step: Step, target: Target, cache: ReadCache, run: RunContext) -> Non
 def _verify(step: Step, target: Target, run: RunContext) -> None:
     result = step.check(target.view, run.values)
     if isinstance(result, Drift):
+        if result.if_persistent is not None:
+            raise _cannot_apply(step, result.if_persistent)
         raise errors.KubebootError(
             f"{step.title}: applied, but the machine still differs: {result.summary}",
             hint="another program on this machine may change it back; run the same command again to find out",

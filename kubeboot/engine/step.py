@@ -56,6 +56,8 @@ class Drift:
     """Only a file mode or the like differs: running processes are not affected."""
     replaces: str = ""
     """What somebody has set by hand, and is lost by the change."""
+    if_persistent: Blocked | None = None
+    """The error if this difference is still there after `apply`, where the step knows what that means."""
 
 
 @dataclasses.dataclass(frozen=True)

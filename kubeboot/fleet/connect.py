@@ -17,7 +17,7 @@ from typing import TypeVar
 from kubeboot import errors
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostStage
-from kubeboot.fleet.login import InteractiveOpener, OpenHost, open_host
+from kubeboot.fleet.login import InteractiveOpener, LoginPrompter, OpenHost, open_host
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
@@ -86,10 +86,18 @@ class ConnectResult:
 
 
 class Connector:
-    """Connects to machines when they are needed, and closes all connections in the end."""
+    """Connects to machines when they are needed, and closes all connections in the end.
 
-    def __init__(self, emit: Emit, opener: OpenHost) -> None:
-        self.opener = opener
+    `prepare` is called for each machine before anything else sees it; it may raise, as a connection does.
+    """
+
+    def __init__(
+        self,
+        emit: Emit,
+        opener: OpenHost,
+        prepare: Callable[[ConnectedMachine], ConnectedMachine] = lambda machine: machine,
+    ) -> None:
+        self.opener, self._prepare = opener, prepare
         self._emit, self._pool = emit, Pool()
         self._jump_hosts: dict[str, threading.Semaphore] = {"": threading.Semaphore(MAX_CONNECTIONS)}
         self._hosts: dict[str, HostTarget] = {}
@@ -139,6 +147,12 @@ class Connector:
         return self._connecting[machine.name]
 
     def _connect(self, machine: Machine) -> ConnectedMachine:
+        connected = self._connect_with_prompts(machine)
+        if isinstance(self.opener, LoginPrompter):
+            self.opener.on_connected(connected.facts)
+        return self._prepare(connected)
+
+    def _connect_with_prompts(self, machine: Machine) -> ConnectedMachine:
         """Connect, and try again as long as the user's answers help."""
         self._emit(HostStage(machine.name, "connecting"))
         for _ in range(MAX_PROMPTS):

@@ -54,8 +54,11 @@ class NewCluster:
             )
         self._tasks = run.plan_tasks(self._machines, self._first_task)
         run.run_preflight(self._tasks, None)
+        self._require_first_machines()
+
+    def _require_first_machines(self) -> None:
         for machine in (self._first, self._control_plane):
-            if not run.results.is_good(machine.name):
+            if not self._run.results.is_good(machine.name):
                 raise FirstMachineFailed(f"the cluster cannot be created: {machine.name} failed")
 
     def lock_machines(self) -> None:
@@ -63,6 +66,12 @@ class NewCluster:
         self._run.results.fail(
             self._locks.lock_all(self._run.results.without_failed(self._machines).values())
         )
+
+    def install_packages(self) -> None:
+        """Install what preflight has found missing, and check those machines again."""
+        if self._run.options.install_packages:
+            self._run.install_all_packages(self._tasks)
+            self._require_first_machines()
 
     @contextlib.contextmanager
     def preparing_workers(self) -> Iterator[None]:

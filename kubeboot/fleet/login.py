@@ -11,6 +11,7 @@ from typing import Protocol, runtime_checkable
 from kubeboot import errors
 from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalHost
+from kubeboot.host.model import Facts
 from kubeboot.host.ssh import client_config, exec, host_keys
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.errors import EncryptedKey, SudoPasswordNeeded, UnknownHostKey
@@ -127,8 +128,13 @@ class LoginPrompter:
         passphrase: str | None = None,
         sudo_password: str | None = None,
         timeout_scale: float = 1.0,
+        on_connected: Callable[[Facts], None] = lambda facts: None,
     ) -> None:
-        """`ask_host_key` is given the key and the file for it; `ask_secret` asks for a named password."""
+        """`ask_host_key` is given the key and the file for it; `ask_secret` asks for a named password.
+
+        `on_connected` gets the facts of each machine after its login.
+        """
+        self.on_connected = on_connected
         self._ask_host_key, self._ask_secret = ask_host_key, ask_secret
         self._settings = LoginSettings((known_hosts,), passphrase, sudo_password, timeout_scale)
         self._trusted: set[str] = set()

@@ -30,6 +30,7 @@ class FleetOptions:
     """Asks whether an IPv4 cluster may get IPv6, which stays."""
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
+    install_packages: bool = False
     timeout_scale: float = 1.0
     catalogs: Mapping[str, Catalog] = dataclasses.field(default_factory=dict)
     """With --from: binaries and images of the cluster's machines, by architecture."""

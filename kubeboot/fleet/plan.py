@@ -17,6 +17,7 @@ from kubeboot.fleet.execute import Preview, TaskRunner
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.packages import RequireIp
 from kubeboot.fleet.results import run_finished, run_started
 from kubeboot.fleet.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.tasks import Task
@@ -33,7 +34,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
     start = time.monotonic()
     request = check_request(options, emit)
     emit(run_started("plan", request.options, request.machines))
-    with connect.Connector(emit, opener) as connector:
+    with connect.Connector(emit, opener, RequireIp(request.options, emit, dry_run=True)) as connector:
         connector.connect_early(
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
@@ -106,7 +107,7 @@ def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machin
     def make(machine: Machine) -> Task:
         task = tasks.get(machine.name) or make_task(run.connector.connect(machine))
         run.check_identity(task, left)
-        return task
+        return run.with_missing_packages(task)
 
     def make_task(reached: ConnectedMachine) -> Task:
         return run.join_task(reached, run.cluster) if run.cluster else workers.preparation_task(run, reached)

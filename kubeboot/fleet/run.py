@@ -8,11 +8,12 @@ import threading
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
 
 from kubeboot import errors
-from kubeboot.actions import existing_settings, kubelet_verification, preflight
+from kubeboot.actions import existing_settings, kubelet_verification, packages, preflight
 from kubeboot.artifacts import sources
 from kubeboot.config import endpoint, existing_cluster, new_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice
+from kubeboot.engine.step import Step
 from kubeboot.fleet import connect, discover, etcd, execute, hooks, moves, record, remove, topology
 from kubeboot.fleet.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.delivery import ArtifactSources
@@ -186,6 +187,8 @@ class FleetRun:
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)
         self.arrivals = NewMachines()
+        self._installations: dict[str, tuple[Step, Cluster | None]] = {}
+        """By machine, the step for what preflight has found missing, and the cluster of that check."""
         self.results.fail(self.discovered.failures)
         selected = self.options.inventory.select(self.options.limit)
         names = {machine.name for machine in selected}
@@ -261,12 +264,55 @@ class FleetRun:
         self.results.fail(failed)
 
     def check_machine(self, task: Task, cluster: Cluster | None) -> None:
-        """Run preflight on one machine; PreflightFailed for its errors."""
+        """Run preflight on one machine; PreflightFailed for its errors.
+
+        With --install-packages, what a package corrects is no error: `install_packages` must follow.
+        """
+        findings = self._find_problems(task, cluster)
+        if self.options.install_packages and task.node is not None:
+            context, ignored = self.factory.preflight_context(task, task.node, cluster), self.factory.ignored
+            installation = packages.plan_installation(context, findings, ignored)
+            step, findings = installation.step, installation.remaining
+            if "preflight" in self.factory.skip:
+                step = preflight.find_missing_packages(context, ignored)
+            if step is not None and not installation.is_blocked and not task.is_member:
+                self._installations[task.name] = (step, cluster)
+                return
+        preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
+
+    def install_packages(self, task: Task) -> None:
+        """Install what a new machine lacks, and check it again with these tools. It must be locked."""
+        if task.name not in self._installations:
+            return
+        step, cluster = self._installations.pop(task.name)
+        runner, host = self.runner, task.machine.host
+        runner.emit(HostStage(task.name, "installing packages"))
+        done = packages.install(step, host, runner.emit, runner.stop)
+        self.results.add(HostFinished(task.name, "changed", done.ok, done.changed, done.seconds), last=False)
+        task = dataclasses.replace(task, machine=dataclasses.replace(task.machine, facts=host.facts()))
+        findings = self._find_problems(task, cluster)
+        preflight.raise_for_findings(findings, runner.emit, emit_errors=True, installed=True)
+
+    def install_all_packages(self, tasks: Mapping[str, Task]) -> None:
+        """The same on all of these machines at once, but for those that have failed."""
+        pending = {name: task for name, task in tasks.items() if name in self._installations}
+        _, failed = connect.map_parallel(self.results.without_failed(pending), self.install_packages)
+        self.results.fail(failed)
+
+    def with_missing_packages(self, task: Task) -> Task:
+        """With --install-packages, the task with a first step that installs what the machine lacks."""
+        if not self.options.install_packages or task.node is None:
+            return task
+        context = self.factory.preflight_context(task, task.node, self.cluster)
+        step = preflight.find_missing_packages(context, self.factory.ignored)
+        return dataclasses.replace(task, plan=packages.with_installation(task.plan, step))
+
+    def _find_problems(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         self.runner.emit(HostStage(task.name, "preflight"))
         earlier, findings = self.arrivals.add(task), self.factory.run_preflight(task, cluster)
         if "preflight" not in self.factory.skip:
             findings += check_new_machines(task, earlier, self.factory.ignored)
-        preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
+        return findings
 
     def find_changes(self, members: Mapping[str, Task], answers: ReadCache) -> dict[str, Task]:
         """Tasks that would change something; the other machines are finished."""
@@ -280,6 +326,7 @@ class FleetRun:
         """The task if it would change something; else the machine is finished."""
         self.runner.emit(HostStage(task.name, "checking"))
         self.check_move(task)
+        task = self.with_missing_packages(task)
         preview = execute.preview(task, answers)
         if task.former_addresses:
             moves.require_no_conflict(preview.steps)

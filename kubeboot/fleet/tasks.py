@@ -181,25 +181,32 @@ class TaskFactory:
         machine = task.machine
         if cluster is not None and task.node.role in ("control_plane", "worker"):
             kube_cluster.require_free_name(cluster.api, task.node.name, machine.facts.machine_id)
+        findings = preflight.run_checks(self.preflight_context(task, task.node, cluster), self.ignored)
+        return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
+
+    def preflight_context(self, task: Task, node: NodeSettings, cluster: Cluster | None) -> PreflightContext:
+        """The input of a machine's preflight checks."""
+        machine = task.machine
         surroundings = _surroundings(machine, cluster)
-        if task.node.role == "etcd":
+        if node.role == "etcd":
             surroundings = surroundings or ClusterToJoin()
             surroundings = dataclasses.replace(surroundings, control_planes=task.etcd_peers)
         spec = up.machine_spec(self.spec, machine.entry)
         places = cluster_access.shared_file_paths(spec.etcd.external)
         files = {places[name]: data for name, data in task.shared_files.items() if name in places}
         # the workstation's environment is not the machine's
-        context = PreflightContext(
+        return PreflightContext(
             spec,
-            task.node,
+            node,
             machine.facts,
             machine.view(),
             cluster=surroundings,
             new_files=files,
             planned_nodes=self._count_nodes() if cluster is None else 1,
+            downloads_artifacts=spec.artifacts.delivery == "fetch"
+            and not spec.artifacts.is_offline
+            and not machine.entry.access.local,
         )
-        findings = preflight.run_checks(context, self.ignored)
-        return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
 
     def _count_nodes(self) -> int:
         inventory = self.hooks.inventory

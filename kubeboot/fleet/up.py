@@ -20,6 +20,7 @@ from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.moved_together import MovedTogether
 from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.packages import RequireIp
 from kubeboot.fleet.results import run_finished, run_started
 from kubeboot.fleet.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.update import ClusterUpdate
@@ -34,7 +35,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
     start = time.monotonic()
     request = check_request(options, emit)
     emit(run_started("up", request.options, request.machines))
-    with Connector(emit, opener) as connector, interruptible(emit) as stop:
+    with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
         connector.connect_early(workers.probably_new(request.machines))
         runner = TaskRunner(emit, stop, options.timeout_scale)
         try:
@@ -53,6 +54,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                 with NewCluster(run, locks) as new:
                     new.run_preflight()
                     new.lock_machines()
+                    new.install_packages()
                     with new.preparing_workers():
                         new.create_first_machine()
                         new.join_etcd_machines()
@@ -68,6 +70,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     with update.joining_new_workers() as (turns, answers):
                         update.find_changes(turns, answers)
                     update.lock_machines()
+                    update.install_packages()
                     update.roll_out_changes()
                     update.join_machines()
                     update.remove_machines()

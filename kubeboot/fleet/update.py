@@ -101,6 +101,10 @@ class ClusterUpdate:
             self._has_changes = True
             self._run.results.fail(self._locks.lock_all(task.machine for task in tasks.values()))
 
+    def install_packages(self) -> None:
+        """Install what preflight has found missing on new machines, and check those again."""
+        self._run.install_all_packages(self._new)
+
     def roll_out_changes(self) -> None:
         """Change etcd machines, control planes, load balancers, then workers; stop at a failure."""
         run = self._run

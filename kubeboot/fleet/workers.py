@@ -62,6 +62,7 @@ def prepare(run: FleetRun, locks: Locks) -> dict[str, ConnectedMachine]:
         task = preparation_task(run, machine)
         run.check_machine(task, None)
         locks.lock(machine)
+        run.install_packages(task)
         run.run_task(task, "preparing", last=False)
         return machine
 
@@ -84,6 +85,7 @@ def join(
         if task.is_control_plane or (workers_need_balancer and machine.role == "worker"):
             return task
         locks.lock(machine)
+        run.install_packages(task)
         runner = dataclasses.replace(run.runner, emit=turns.watch(machine.name, run.runner.emit))
         run.results.add(runner.run(task, "joining"))
         return None

@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from typing import Protocol
 
 from kubeboot import errors
+from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     Chain,
     Container,
@@ -60,6 +61,10 @@ class HostView(Protocol):
 
     def listdir(self, path: str) -> tuple[str, ...]: ...
     def sha256(self, path: str) -> str | None: ...
+    def mislabelled(self, paths: tuple[str, ...]) -> tuple[str, ...]:
+        """Those of the paths that exist and have another label than that of SELinux's policy."""
+        ...
+
     def unit(self, name: str) -> Unit: ...
     def sysctl(self, key: str) -> str | None: ...
     def has_module(self, name: str) -> bool: ...
@@ -113,7 +118,8 @@ class HostTarget(HostView, Protocol):
 
     Missing parent directories are created with mode 0755. A symbolic link at the path itself is replaced, not
     followed. A write that is killed leaves at most a temporary file, which the next run removes. An owner is
-    `user:group`, in names or numbers. Removing what does not exist is no error.
+    `user:group`, in names or numbers. Removing what does not exist is no error. Where SELinux is enabled,
+    what is created gets the label of the policy.
     """
 
     def write(self, path: str, data: bytes, mode: int = 0o644, owner: str = "root:root") -> None: ...
@@ -153,6 +159,16 @@ class HostTarget(HostView, Protocol):
 
     def remove_cgroup(self, path: str) -> None:
         """Remove a control group and those below it; none may contain a process."""
+        ...
+
+    def restore_labels(self, paths: tuple[str, ...]) -> None:
+        """Give these paths the labels of SELinux's policy, but not what is below them."""
+        ...
+
+    def install_packages(
+        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+    ) -> None:
+        """Install packages without questions, and start none of their services."""
         ...
 
     def daemon_reload(self) -> None: ...

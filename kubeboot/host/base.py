@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
-from kubeboot.host import commands, containerd, iptables, scripts
+from kubeboot.host import commands, containerd, iptables, packages, scripts, selinux
 from kubeboot.host.command import Command, Query, Runner
+from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     Chain,
     Container,
@@ -42,6 +43,10 @@ class CommandView:
     def facts(self) -> Facts:
         """All facts that a plan may depend on, in one round trip."""
         return self._query(commands.probe())
+
+    def mislabelled(self, paths: tuple[str, ...]) -> tuple[str, ...]:
+        """Those of the paths that have another label than that of SELinux's policy."""
+        return self._query(selinux.find_mislabelled(paths))
 
     def links(self) -> tuple[Link, ...]:
         """Network interfaces."""
@@ -113,6 +118,16 @@ class CommandTarget(CommandView):
 
     def _execute(self, command: Command, chunks: Iterable[bytes] = ()) -> None:
         command.verify(self._runner(command.argv, chunks, command.deadline), self._name)
+
+    def restore_labels(self, paths: tuple[str, ...]) -> None:
+        """Give these paths the labels of SELinux's policy."""
+        self._execute(selinux.restore_labels(paths))
+
+    def install_packages(
+        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+    ) -> None:
+        """Refresh the package lists and install packages; waits for another program's lock."""
+        self._execute(packages.install(manager, names), (packages.proxy_input(proxy),))
 
     def daemon_reload(self) -> None:
         """Make systemd read its unit files again."""

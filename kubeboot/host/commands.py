@@ -1,7 +1,8 @@
 """The closed table of commands that kubeboot runs on machines, local and remote ones alike.
 
-Besides it only `containerd`, `iptables` and `scripts` build command lines for machines. A script goes through
-`sh`, with positional arguments for what varies: no value ever becomes part of a script's text.
+Besides it only `containerd`, `iptables`, `packages`, `scripts` and `selinux` build command lines for
+machines. A script goes through `sh`, with positional arguments for what varies: no value ever becomes part of
+a script's text.
 """
 
 from __future__ import annotations

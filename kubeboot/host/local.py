@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, cast
 
-from kubeboot.host import commands, containerd, files, locks, parse, proc, transfer
+from kubeboot.host import commands, containerd, files, locks, parse, proc, selinux, transfer
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
@@ -121,17 +121,32 @@ class LocalHost(LocalView, CommandTarget):
         super().__init__(name, timeout_scale)
         self._locks: dict[str, locks.HeldLock] = {}
 
+    @contextlib.contextmanager
+    def _creating(self, path: str) -> Iterator[None]:
+        """Where SELinux is enabled, label the path and its new parent directories."""
+        if not selinux.is_enabled():
+            yield
+            return
+        path = str(Path(path).absolute())  # commands run in another directory
+        if not Path(path).parent.is_dir():
+            self._execute(selinux.make_parents(path))
+        yield
+        self.restore_labels((path,))
+
     def write(self, path: str, data: bytes, mode: int = 0o644, owner: str = "root:root") -> None:
         """Replace a file's bytes, mode and owner atomically."""
-        files.replace(path, (data,), mode, owner)
+        with self._creating(path):
+            files.replace(path, (data,), mode, owner)
 
     def append(self, path: str, data: bytes, mode: int = 0o600) -> None:
         """Append to a file, durably."""
-        files.append(path, data, mode)
+        with contextlib.nullcontext() if os.path.lexists(path) else self._creating(path):
+            files.append(path, data, mode)
 
     def put(self, path: str, chunks: Iterable[bytes], sha256: str, mode: int = 0o755) -> None:
         """Write a file from a stream; it appears only if its SHA-256 matches."""
-        files.replace(path, chunks, mode, None, sha256)
+        with self._creating(path):
+            files.replace(path, chunks, mode, None, sha256)
         with files.wrap_os_errors(path):
             transfer.note_checksum(path, sha256, transfer.CHECKSUMS_PATH)
 
@@ -147,11 +162,13 @@ class LocalHost(LocalView, CommandTarget):
 
     def mkdir(self, path: str, mode: int = 0o755) -> None:
         """Create a directory with this mode."""
-        files.mkdir(path, mode)
+        with self._creating(path):
+            files.mkdir(path, mode)
 
     def symlink(self, path: str, target: str) -> None:
         """Create a symbolic link."""
-        files.symlink(path, target)
+        with self._creating(path):
+            files.symlink(path, target)
 
     def chmod(self, path: str, mode: int, owner: str = "root:root") -> None:
         """Set mode and owner of a file or directory."""

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
+from kubeboot.host.distributions import parse_os_ids
 from kubeboot.pki.addresses import is_ip
 
 
@@ -264,6 +265,10 @@ class Facts:
     """The lines `search` and `options` of /etc/resolv.conf."""
     capabilities: int = (1 << 41) - 1
     commands: frozenset[str] = frozenset()
+    os_ids: tuple[str, ...] = ()
+    """The words of ID and ID_LIKE in os-release(5)."""
+    read_only_usr: bool = False
+    """/usr is read-only, as on image-based systems."""
     selinux: str = "disabled"
     apparmor: bool = False
     clock: float = 0.0
@@ -362,6 +367,8 @@ def _facts(fields: _Fields) -> Facts:
         resolver_options=tuple(fields.get("resolver", ())),
         capabilities=int(_word(fields, "capabilities", 1) or "0", 16),
         commands=frozenset(fields.get("command", ())),
+        os_ids=parse_os_ids(fields.get("os", ())),
+        read_only_usr="read_only_usr" in fields,
         selinux=_SELINUX.get(_last(fields, "selinux"), "disabled"),
         apparmor=_last(fields, "apparmor") == "Y",
         clock=float(_last(fields, "clock").removesuffix(".%N") or 0),

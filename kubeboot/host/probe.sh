@@ -31,18 +31,23 @@ fields nameserver /etc/resolv.conf nameserver
 fields resolver /etc/resolv.conf search options
 fields resolved /run/systemd/resolve/resolv.conf nameserver
 fields capabilities /proc/1/status CapBnd:
+if [ -r /etc/os-release ]; then release=/etc/os-release; else release=/usr/lib/os-release; fi
+fields os "$release" ID= ID_LIKE=
 first_line selinux /sys/fs/selinux/enforce
 first_line apparmor /sys/module/apparmor/parameters/enabled
 [ -e /sys/fs/cgroup/cgroup.controllers ] && echo "cgroup_v2=1"
 [ -e /etc/kubernetes/kubelet.conf ] && echo "joined=1"
 first_line kept_containerd /etc/containerd/kept-by-kubeboot
 for name in sh systemctl journalctl modprobe ip nft mount umount flock sha256sum openssl conntrack ethtool iptables socat tc \
-    swapoff tar ctr containerd runc crictl docker dockerd kubelet kubeadm kubectl firewall-cmd ufw apt-get dnf; do
+    swapoff tar ctr containerd runc crictl docker dockerd kubelet kubeadm kubectl firewall-cmd ufw apt-get dnf yum zypper \
+    rpm-ostree transactional-update awk find cmp findmnt gzip curl wget restorecon; do
     command -v "$name" >/dev/null 2>&1 && printf 'command=%s\n' "$name"
 done
 printf 'arch=%s\n' "$(uname -m)"
 printf 'cpus=%s\n' "$(nproc)"
-printf 'uid=%s\n' "$(id -u)"
+uid=$(id -u)
+printf 'uid=%s\n' "$uid"
+if [ -e /run/ostree-booted ] || { [ "$uid" = 0 ] && [ ! -w /usr ]; }; then echo "read_only_usr=1"; fi
 printf 'user=%s\n' "$(id -un)"
 printf 'clock=%s\n' "$(date +%s.%N)"
 if command -v ip >/dev/null 2>&1; then

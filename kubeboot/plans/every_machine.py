@@ -7,7 +7,7 @@ from kubeboot.components import containerd, firewall, flannel, kernel, network_p
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
-from kubeboot.steps import artifacts, files
+from kubeboot.steps import artifacts, files, selinux
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, ...]:
@@ -15,8 +15,10 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
     catalog = source.catalog()
     images = containerd.image_steps(spec, node, catalog, source)
     unused = () if spec.networking.has_flannel else (flannel.RUN_DIR,)
+    directories = tuple(path for path in files.DATA_DIRS if path not in unused)
     return (
-        *files.data_dir_steps(node.name, [path for path in files.DATA_DIRS if path not in unused]),
+        *files.data_dir_steps(node.name, directories),
+        *((selinux.labels_step(node.name, directories),) if node.has_selinux else ()),
         *artifacts.verify_steps(node, catalog, source),
         *kernel.steps(spec, node),
         *kernel.service_route_steps(spec, node),

@@ -53,6 +53,7 @@ def derive(
         nameservers=nameservers,
         resolver_options=facts.resolver_options if nameservers else (),
         cgroup_v2=facts.cgroup_v2,
+        has_selinux=facts.selinux != "disabled",
         can_lower_oom_score=facts.may_lower_oom_score,
         labels=tuple(sorted(spec.node.labels.items())),
         taints=_taints(spec, role),

@@ -23,6 +23,7 @@ from kubeboot.preflight import (
     network,
     network_managers,
     other_clusters,
+    packages,
     proxies,
     static_pods,
     storage,
@@ -33,6 +34,7 @@ from kubeboot.preflight.model import Check, Finding, MachineInUse, PreflightCont
 
 CHECKS = (
     *machine.CHECKS,
+    *packages.CHECKS,
     *identity.CHECKS,
     *kernel.CHECKS,
     *sysctls.CHECKS,
@@ -53,6 +55,20 @@ CHECKS = (
     *external_etcd.CHECKS,
     *load_balancer.CHECKS,
 )
+PACKAGE_CHECKS = (*packages.CHECKS, kernel.modules, kernel.network_policies)
+"""Those whose findings `--install-packages` corrects."""
+CHECKS_WITHOUT_ADDRESS = (
+    *machine.CHECKS,
+    *packages.CHECKS,
+    *kernel.CHECKS,
+    *swap.CHECKS,
+    *storage.CHECKS,
+    *mounts.CHECKS,
+    network.ports,
+    *containerd.CHECKS,
+    *other_clusters.INSTALLER_CHECKS,
+)
+"""Those that can run on a machine without `ip`, whose addresses and links are unknown."""
 
 
 def run_checks(
@@ -106,14 +122,18 @@ def with_level(finding: Finding, ignored: frozenset[str]) -> Finding:
     return dataclasses.replace(finding, level="warning") if is_ignored else finding
 
 
-def raise_for_errors(findings: Iterable[Finding]) -> None:
-    """Raise PreflightFailed with all errors and their fixes, if there are errors."""
+def raise_for_errors(findings: Iterable[Finding], *, installed: bool = False) -> None:
+    """Raise PreflightFailed with all errors and their fixes, if there are errors.
+
+    `installed`: this run has installed packages, with which the errors were found.
+    """
     failed = [finding for finding in findings if finding.level == "error"]
     if not failed:
         return
     names = ",".join(sorted({finding.name for finding in failed}))
+    changes = "packages were installed, and nothing else was changed" if installed else "nothing was changed"
     raise errors.PreflightFailed(
-        f"{len(failed)} preflight {'check' if len(failed) == 1 else 'checks'} failed; nothing was changed",
+        f"{len(failed)} preflight {'check' if len(failed) == 1 else 'checks'} failed; {changes}",
         output="\n".join(f"{finding}\n    fix: {finding.hint}" for finding in failed),
         hint=f"fix these errors, or continue anyway with --ignore-preflight-errors={names}",
     )

@@ -11,6 +11,7 @@ from typing import Any
 from kubeboot.components.containerd import CERTS
 from kubeboot.config import containerd
 from kubeboot.config.versions import OLDEST_CONTAINERD
+from kubeboot.host import distributions
 from kubeboot.preflight.model import Finding, PreflightContext
 
 MIN_RUNC = (1, 1)
@@ -36,7 +37,7 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
                 f"Old-{name}",
                 f"{name} {installed[name]} is installed; Kubernetes {context.spec.kubernetes_version} needs "
                 f"{'.'.join(map(str, minimum))} or newer: {_REPLACED}",
-                f"apt-get remove {name}, if nothing else needs it",
+                f"if nothing else needs it: {distributions.remove_command(context.facts, name)}",
                 "warning",
             )
 

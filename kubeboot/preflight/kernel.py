@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterable
 
 from kubeboot.components import kernel, kube_proxy
 from kubeboot.components import network_policies as policies
-from kubeboot.preflight import config_dirs
+from kubeboot.host import distributions
+from kubeboot.preflight import config_dirs, packages
 from kubeboot.preflight.model import Finding, PreflightContext, read_each
+from kubeboot.steps.packages import Requirement, lists_module
 
 CONTROLLERS = ("cpu", "memory", "pids", "cpuset")
 MODPROBE_DIRS = ("/etc/modprobe.d", "/run/modprobe.d", "/usr/lib/modprobe.d", "/lib/modprobe.d")
@@ -19,6 +21,8 @@ _DISABLED = re.compile(
 )
 """`install NAME COMMAND` disables a module if the command does not load one."""
 CMDLINE = "/proc/cmdline"
+FIRMWARE_CMDLINES = ("/boot/firmware/current/cmdline.txt", "/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
+"""The kernel's command line on a Raspberry Pi, which has no GRUB; the first that exists counts."""
 _DISABLED_AT_BOOT = re.compile(r"\b(?:module_blacklist|modprobe\.blacklist)=(\S+)")
 
 
@@ -55,9 +59,23 @@ def cgroups(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "CgroupV1",
             "this machine uses cgroup v1, which works but is deprecated in Kubernetes",
-            "boot with systemd.unified_cgroup_hierarchy=1",
+            f"add systemd.unified_cgroup_hierarchy=1 to {_command_line(context)}, and reboot",
             "warning",
         )
+
+
+def _command_line(context: PreflightContext) -> str:
+    """Where the kernel's command line is changed on this machine."""
+    firmware = next((path for path, stat in context.stats(FIRMWARE_CMDLINES).items() if stat), None)
+    if firmware:
+        return f"the one line in {firmware}"
+    tools = {
+        "debian": " (/etc/default/grub, then update-grub)",
+        "rhel": " (grubby --update-kernel=ALL, with --args or --remove-args)",
+        "suse": " (/etc/default/grub, then update-bootloader)",
+        None: "",
+    }
+    return f"the kernel's command line{tools[distributions.family(context.facts)]}"
 
 
 def controllers(context: PreflightContext) -> Iterable[Finding]:
@@ -67,7 +85,8 @@ def controllers(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 f"CgroupController-{name}",
                 f"the cgroup controller {name} is disabled, and the kubelet does not start without it",
-                f"boot with cgroup_enable={name} (and without cgroup_disable={name})",
+                f"add cgroup_enable={name} to {_command_line(context)}, remove cgroup_disable={name} if it "
+                "is there, and reboot",
             )
 
 
@@ -88,11 +107,12 @@ def modules(context: PreflightContext) -> Iterable[Finding]:
         return
     loaded = read_each(context.host.has_module, _modules(context))
     for name in loaded:
-        if not loaded[name] and installed and not _is_installed(name, installed):
-            yield Finding(
+        if not loaded[name] and installed and not lists_module(installed, name):
+            yield packages.missing(
+                context,
+                Requirement(name, "module"),
                 f"KernelModule-{name}",
                 f"the kernel {context.facts.kernel} has no module {name}, also not in {directory}",
-                "install the kernel's extra modules (linux-modules-extra, kernel-modules-extra) or reboot",
             )
     if not installed and not all(loaded.values()):
         yield Finding(
@@ -109,18 +129,15 @@ def network_policies(context: PreflightContext) -> Iterable[Finding]:
     if not (installed and runs_pods and context.spec.network_policies.enforced):
         return
     name = policies.MODULE
-    if not (_is_installed(name, installed) or context.host.has_module(name)):
-        yield Finding(
+    if not (lists_module(installed, name) or context.host.has_module(name)):
+        yield packages.missing(
+            context,
+            Requirement(name, "module"),
             "NetworkPolicies",
             f"the kernel {context.facts.kernel} has no module {name}, so this machine cannot enforce "
             "NetworkPolicies: its pods accept all connections",
-            "install the kernel's extra modules (linux-modules-extra, kernel-modules-extra)",
             "warning",
         )
-
-
-def _is_installed(name: str, modules_dep: str) -> bool:
-    return re.search(rf"/{name.replace('_', '[-_]')}\.ko", modules_dep) is not None
 
 
 def _is_container(context: PreflightContext) -> bool:
@@ -136,7 +153,7 @@ def modules_off(context: PreflightContext) -> Iterable[Finding]:
             f"ModuleDisabled-{name}",
             f"{path} disables the module {name}, which the pod network needs"
             f"{'; it is loaded now, but will not be after a reboot' if loaded else ''}",
-            "remove it from the kernel's command line (/etc/default/grub, update-grub), and reboot"
+            f"remove it from {_command_line(context)}, and reboot"
             if path == CMDLINE
             else f"sed -i -E '/(install|blacklist)\\s+{name.replace('_', '[-_]')}/d' {path}",
             "warning" if loaded else "error",

@@ -35,7 +35,7 @@ def find_problems(
         return (planned.get(path) or host.read(path) or b"").decode(errors="replace")
 
     ours = Place("in node.kubeletExtraArgs", f": {correction.hint('with the corrected list')}")
-    flags = command_line.read_variable(read(kubelet_service.FLAGS), "KUBELET_KUBEADM_ARGS")
+    flags = command_line.read_variable(read(kubelet_service.FLAGS), kubelet_service.FLAGS_VARIABLE)
     yield from find_flag_problems("kubelet", flags or (), change, ours)
     for path, words in _user_flags(read):
         yield from find_flag_problems("kubelet", words, change, Place(f"in {path}"))
@@ -50,11 +50,11 @@ def find_problems(
 
 def _user_flags(read: Callable[[str], str]) -> list[tuple[str, list[str]]]:
     """The user's own flags, and where they are."""
-    found = [
-        (path, command_line.read_variable(read(path), "KUBELET_EXTRA_ARGS"))
-        for path in kubelet_service.ENVIRONMENT_FILES
-    ]
-    return [(path, words) for path, words in found if words is not None][-1:]
+    texts = {path: read(path) for path in kubelet_service.ENVIRONMENT_FILES}
+    path = kubelet_service.effective_environment_file(texts)
+    if path is None:
+        return []
+    return [(path, command_line.read_variable(texts[path], kubelet_service.EXTRA_FLAGS_VARIABLE) or [])]
 
 
 def _merge_files(host: HostView, read: Callable[[str], str]) -> tuple[dict[str, Any], dict[str, str]]:

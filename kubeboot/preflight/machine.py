@@ -1,10 +1,11 @@
-"""Checks the machine itself: privileges, CPUs, memory, commands, SELinux and AppArmor, time service."""
+"""Checks the machine itself: privileges, CPUs, memory, fapolicyd and AppArmor, time service."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
 
+from kubeboot.host import distributions
 from kubeboot.preflight import clock
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -23,25 +24,7 @@ CPU_QUOTA = (
 )
 MIN_PIDS = 2_000
 MIN_CPUS = {"control_plane": 2, "worker": 1, "etcd": 1, "load_balancer": 1}
-COMMANDS = {
-    "sh": "dash",
-    "systemctl": "systemd",
-    "journalctl": "systemd",
-    "modprobe": "kmod",
-    "ip": "iproute2",
-    "nft": "nftables",
-    "mount": "mount",
-    "umount": "mount",
-    "flock": "util-linux",
-    "sha256sum": "coreutils",
-}
 ARCHITECTURES = ("amd64", "arm64")
-CONTAINER_POLICY = (
-    "/var/lib/selinux/targeted/active/modules/200/container",
-    "/var/lib/selinux/targeted/active/modules/100/container",
-    "/usr/share/selinux/packages/container.pp.bz2",
-    "/usr/share/selinux/packages/targeted/container.pp.bz2",
-)
 FAPOLICYD = "fapolicyd.service"
 FAPOLICYD_DIR = "/etc/fapolicyd"
 PROGRAMS = ("/usr/local/bin/", "/opt/cni/bin/")
@@ -129,44 +112,6 @@ def architecture(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-def commands(context: PreflightContext) -> Iterable[Finding]:
-    for command, package in COMMANDS.items():
-        if command not in context.facts.commands:
-            yield Finding(
-                f"FileExisting-{command}",
-                f"{command} is not on the PATH",
-                f"apt-get install {package} (or this distribution's package for it)",
-            )
-
-
-def openssl(context: PreflightContext) -> Iterable[Finding]:
-    """It renews certificates, and on control planes it reads kubelets' requests for theirs."""
-    if "openssl" in context.facts.commands:
-        return
-    if context.node.role == "control_plane":
-        yield Finding(
-            "OpenSSL",
-            "openssl is not on the PATH, so kubelets get no certificates from this control plane",
-            "apt-get install openssl (or this distribution's package for it)",
-        )
-    if context.node.role == "etcd":
-        yield Finding(
-            "OpenSSL",
-            "openssl is not on the PATH, so this machine's certificates do not renew themselves",
-            "apt-get install openssl; without it, `kubeboot up` and `kubeboot certs renew` renew them",
-            "warning",
-        )
-
-
-def selinux(context: PreflightContext) -> Iterable[Finding]:
-    if context.facts.selinux == "enforcing" and not any(context.host.stat(path) for path in CONTAINER_POLICY):
-        yield Finding(
-            "SELinux",
-            "SELinux is enforcing and has no policy for containers, so etcd cannot write its data",
-            "dnf install container-selinux",
-        )
-
-
 def fapolicyd(context: PreflightContext) -> Iterable[Finding]:
     """fapolicyd blocks programs that are not from a package, unless a rule or a trust file allows them."""
     if FAPOLICYD not in context.host.active_units():
@@ -188,13 +133,15 @@ def fapolicyd(context: PreflightContext) -> Iterable[Finding]:
 
 
 def apparmor(context: PreflightContext) -> Iterable[Finding]:
+    """containerd works without the parser. Whether to confine the machine is its owner's decision."""
     is_mounted = context.host.stat("/sys/kernel/security/apparmor") is not None
     has_parser = any(context.host.stat(f"{path}/apparmor_parser") for path in ("/sbin", "/usr/sbin"))
     if context.facts.apparmor and is_mounted and not has_parser:
         yield Finding(
             "AppArmor",
-            "AppArmor is enabled, but apparmor_parser is missing, so containers run unconfined",
-            "apt-get install apparmor",
+            "AppArmor is enabled, but apparmor_parser is missing, so containers run unconfined, and pods "
+            "that ask for a profile do not start",
+            f"{distributions.install_hint(context.facts, 'apparmor_parser')}; restart containerd if it runs",
             "warning",
         )
 
@@ -202,15 +149,16 @@ def apparmor(context: PreflightContext) -> Iterable[Finding]:
 def time_sync(context: PreflightContext) -> Iterable[Finding]:
     """Not in a container, which uses the clock of its host."""
     if context.host.stat("/run/systemd/container") is None and not context.host.active_units() & TIME_UNITS:
+        install = distributions.install_hint(context.facts, distributions.TIME_SERVICE)
         yield Finding(
             "TimeSync",
             "no service synchronizes this machine's clock, on which certificates and etcd depend",
-            "apt-get install systemd-timesyncd (or chrony), then timedatectl set-ntp true",
+            f"{install}; then timedatectl set-ntp true",
             "warning",
         )
 
 
 CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
-    privileged, init_system, architecture, cpus, memory, processes, commands, openssl, selinux, fapolicyd,
-    apparmor, clock.clock, time_sync,
+    privileged, init_system, architecture, cpus, memory, processes, fapolicyd, apparmor, clock.clock,
+    time_sync,
 )  # fmt: skip

@@ -13,6 +13,7 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, Stat
 from kubeboot.kube.cluster import NodeInfo
+from kubeboot.steps.packages import Requirement
 
 Level = Literal["error", "warning"]
 T = TypeVar("T")
@@ -39,6 +40,13 @@ class Finding:
 @dataclasses.dataclass(frozen=True)
 class MachineInUse(Finding):
     """The machine is part of another cluster, which the fixes of all other findings would harm."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Missing(Finding):
+    """The machine lacks something that a package of its distribution may provide."""
+
+    requirement: Requirement = dataclasses.field(kw_only=True)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -72,6 +80,8 @@ class PreflightContext:
     """Files that the run will write, by path."""
     planned_nodes: int = 1
     """The number of nodes after this run."""
+    downloads_artifacts: bool = False
+    """The machine downloads binaries and images with its own tools."""
 
     @property
     def runs_etcd(self) -> bool:

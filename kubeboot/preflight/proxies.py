@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from kubeboot.artifacts import http
-from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES
+from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES, effective_environment_file
 from kubeboot.config import containerd
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
@@ -89,9 +89,18 @@ def open_files(context: PreflightContext) -> Iterable[Finding]:
 
 def arguments(context: PreflightContext) -> Iterable[Finding]:
     """The kubelet's unit reads these files, as kubeadm's does. An unknown flag stops the kubelet."""
-    for path, text in context.texts(ENVIRONMENT_FILES).items():
+    texts = context.texts(ENVIRONMENT_FILES)
+    effective = effective_environment_file(texts)
+    for path, text in texts.items():
         flags = re.search(r"^KUBELET_EXTRA_ARGS=[\"']?([^\"'\n]+)", text, re.MULTILINE)
-        if flags and not context.is_managed:
+        if flags and path != effective:
+            yield Finding(
+                "KubeletExtraArgs",
+                f"the kubelet flags in {path} have no effect: {effective} sets KUBELET_EXTRA_ARGS too",
+                f"move the flags to {effective}, or remove KUBELET_EXTRA_ARGS from {path}",
+                "warning",
+            )
+        elif flags and not context.is_managed:
             yield Finding(
                 "KubeletExtraArgs",
                 f"{path} adds kubelet flags that are not in the cluster's configuration: {flags[1]}",

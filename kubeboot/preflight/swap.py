@@ -23,7 +23,7 @@ SWAP_UNITS = ("dphys-swapfile.service", "swapspace.service")
 """Services that create swap files."""
 _SWAPON = re.compile(r"^[^#\n]*\bswapon\b", re.MULTILINE)
 _ALLOWED = re.compile(r"^[^#\n]*(failSwapOn: false|--fail-swap-on=false)", re.MULTILINE)
-_KUBELET_FILES = (kubelet_service.ADOPTED_CONFIG, kubelet_service.CONFIG, *kubelet_service.ENVIRONMENT_FILES)
+_KUBELET_FILES = (kubelet_service.ADOPTED_CONFIG, kubelet_service.CONFIG)
 GENERATOR_DIR = "/run/systemd/generator.late"
 """Has units for the swap partitions that systemd finds at boot by their GPT type."""
 
@@ -130,8 +130,11 @@ def _is_allowed(context: PreflightContext) -> bool:
     """By the shared configuration, or on an adopted machine by its own settings or flags."""
     if context.spec.kubelet.get("failSwapOn") is False:
         return True
-    own = context.texts(_KUBELET_FILES).values() if context.is_managed else ()
-    return any(map(_ALLOWED.search, own))
+    if not context.is_managed:
+        return False
+    texts = context.texts((*_KUBELET_FILES, *kubelet_service.ENVIRONMENT_FILES))
+    paths = filter(None, (*_KUBELET_FILES, kubelet_service.effective_environment_file(texts)))
+    return any(_ALLOWED.search(texts[path]) for path in paths)
 
 
 def _unless_allowed(

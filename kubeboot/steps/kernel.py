@@ -9,6 +9,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target,
 from kubeboot.engine.undo import RestoreSysctl, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import api
+from kubeboot.steps.packages import Requirement
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -24,7 +25,11 @@ class EnsureModule(Step):
         try:
             target.host.load_module(self.name)
         except api.CommandFailed as error:
-            error.hint = "install the running kernel's modules, or reboot into the kernel that has them"
+            facts = target.host.facts()
+            has_tool = "modprobe" in facts.commands
+            error.hint = (Requirement(self.name, "module") if has_tool else Requirement("modprobe")).hint(
+                facts
+            )
             raise
 
 

@@ -10,6 +10,7 @@ from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreUnit, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import api
+from kubeboot.host.model import Unit
 
 INPUTS_VARIABLE = "KUBEBOOT_INPUTS"
 """The environment variable of a unit's process with the digest of the inputs that it was started with."""
@@ -159,11 +160,17 @@ class EnsureUnit(Step):
         unit = view.host.unit(self.unit)
         if unit.active != "active":
             return Drift(f"start {self.unit}", "create")
-        if unit.environment.get(INPUTS_VARIABLE) != self.digest:
-            return Drift(f"restart {self.unit}: its inputs have changed", "change")
+        if drift := self.compare_process(view.host, unit):
+            return drift
         if self.enable and not unit.enabled:
             return Drift(f"enable {self.unit}", "change", no_impact=True)
         return Ok()
+
+    def compare_process(self, host: api.HostView, unit: Unit) -> Drift | None:
+        """Why the process of the active unit must be restarted; None if it need not be."""
+        if unit.environment.get(INPUTS_VARIABLE) != self.digest:
+            return Drift(f"restart {self.unit}: its inputs have changed", "change")
+        return None
 
     def undo(self, view: View) -> Sequence[Undo]:
         return undo_unit(view, self.unit)
@@ -174,7 +181,7 @@ class EnsureUnit(Step):
             target.host.enable(self.unit)  # which reloads systemd too
         elif unit.stale or not unit.never_ran:
             target.host.daemon_reload()  # systemd does not notice a new directory of drop-ins by itself
-        if unit.active == "active" and unit.environment.get(INPUTS_VARIABLE) == self.digest:
+        if unit.active == "active" and self.compare_process(target.host, unit) is None:
             return
         try:
             # restart also a unit that has failed, or waits for its automatic restart

@@ -181,3 +181,9 @@ def test_a_flag_from_the_environment_must_be_true_or_false(acts: Actions, value:
     ran = run("init", env={"KUBEBOOT_DRY_RUN": value})
     assert (ran.code, len(acts.asked)) == ((2, 0) if value else (0, 1))
     assert "KUBEBOOT_DRY_RUN" in ran.err or not value
+
+
+def test_install_packages_is_a_flag_and_a_variable(acts: Actions) -> None:
+    run("init", "--install-packages")
+    run("init", env={"KUBEBOOT_INSTALL_PACKAGES": "true"})
+    assert acts.asked == [InitOptions(spec=ClusterSpec(), install_packages=True)] * 2

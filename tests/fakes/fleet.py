@@ -55,6 +55,7 @@ class Silent:
         return Facts(
             self.name,
             machine_id=self.world.clones.get(self.name, self.name),
+            commands=frozenset({"ip"}),
             joined=self.name in self.world.elsewhere,
             clock=time.time() + self.world.clocks.get(self.name, 0.0),
         )

@@ -11,10 +11,11 @@ import dataclasses
 import hashlib
 import posixpath
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.host.api import CommandFailed
+from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     Container,
     EtcdRestore,
@@ -28,6 +29,12 @@ from tests.fakes.entries import MODULE_SYSCTLS, Change, Dir, Fault, File, below,
 from tests.fakes.systemd import full_name
 from tests.fakes.view import FakeView
 
+UNKNOWN_PACKAGE = {
+    "debian": "Reading package lists...\nE: Unable to locate package {0}",
+    "rhel": "No match for argument: {0}\nError: Unable to find a match: {0}",
+    "suse": "'{0}' not found in package names. Trying capabilities.\nNo provider of '{0}' found.",
+}
+
 
 class FakeHost(FakeView):
     """An in-memory HostTarget."""
@@ -39,6 +46,9 @@ class FakeHost(FakeView):
         self.on_start: dict[str, Callable[[FakeHost], None]] = {}
         self.changes: list[Change] = []
         self.faults: dict[int | str, Fault] = {}
+        self.repository: dict[str, Callable[[FakeHost], None]] = {}
+        """The packages that can be installed, and what each does to the machine."""
+        self.package_proxy: Mapping[str, str] = {}
         self._mutex = threading.RLock()
 
     def fail_at(self, at: int | str, error: BaseException | None = None, after: bool = False) -> None:
@@ -170,6 +180,24 @@ class FakeHost(FakeView):
         with self._change("remove_cgroup", path):
             for entry in [entry for entry in self.dirs if below(entry, (path,))]:
                 del self.dirs[entry]
+
+    def restore_labels(self, paths: tuple[str, ...]) -> None:
+        with self._change("restore_labels", " ".join(paths)):
+            self.wrong_labels -= set(paths)
+
+    def install_packages(
+        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+    ) -> None:
+        """As the real ones, it installs all packages or none."""
+        with self._change("install_packages", " ".join((manager.program, *names))):
+            assert manager.program in self.known_facts.commands, f"{manager.program} is not installed"
+            for name in names:
+                if name not in self.repository:
+                    output = UNKNOWN_PACKAGE[manager.family].format(name)
+                    raise CommandFailed("`install packages` failed", host=self._name, output=output)
+            self.package_proxy = proxy
+            for name in names:
+                self.repository[name](self)
 
     def daemon_reload(self) -> None:
         with self._change("daemon_reload", ""):

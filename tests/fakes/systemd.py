@@ -31,6 +31,8 @@ class FakeSystemd:
     broken: dict[str, str] = dataclasses.field(default_factory=dict)
     loaded: dict[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     next_pid: int = 1000
+    may_read: Callable[[str], bool] = lambda path: True
+    """Whether SELinux lets it read an EnvironmentFile; it says nothing of one that it may not."""
 
     def show(self, name: str) -> Unit:
         """As `systemctl show`: an unknown unit is not loaded."""
@@ -111,7 +113,8 @@ class FakeSystemd:
             if key == "Environment":
                 environment = {**environment, **_pairs(shlex.split(value))} if value else {}
             elif key == "EnvironmentFile":
-                found = self.files().get(value.removeprefix("-"))
+                path = value.removeprefix("-")
+                found = self.files().get(path) if self.may_read(path) else None
                 text = found.data.decode() if found else ""
                 from_files |= _pairs(" ".join(shlex.split(row)) for row in text.splitlines() if "=" in row)
         return environment | from_files

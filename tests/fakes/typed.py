@@ -43,33 +43,49 @@ def read(text: str, wanted: Purpose = layers.CREATE) -> loader.LoadedConfig:
 
 
 def type_init(
-    world: World, text: str = "", told: list[Event] | None = None, etcd: FakeEtcd | None = None
+    world: World,
+    text: str = "",
+    told: list[Event] | None = None,
+    etcd: FakeEtcd | None = None,
+    checked: bool = False,
+    **more: Any,
 ) -> InitResult:
-    """`kubeboot init --config FILE` with these lines in the file."""
+    """`kubeboot init --config FILE` with these lines in the file. `checked`: preflight runs."""
     members = etcd or FakeEtcd(member(1))
-    with _here(world), mock.patch.object(etcd_local, "connect", lambda *given: members):
+    with _here(world, checked), mock.patch.object(etcd_local, "connect", lambda *given: members):
         loaded = read(text)
-        options = InitOptions(loaded.spec, TOKEN, doubts=loaded.default_conflicts, timeout_scale=SCALE)
+        options = InitOptions(
+            loaded.spec, TOKEN, doubts=loaded.default_conflicts, timeout_scale=SCALE, **more
+        )
         return init.init(options, (told if told is not None else []).append)
 
 
 def type_join(
-    world: World, text: str = "", role: Role = "worker", authority: bytes | None = None, **more: Any
+    world: World,
+    text: str = "",
+    role: Role = "worker",
+    authority: bytes | None = None,
+    checked: bool = False,
+    **more: Any,
 ) -> JoinResult:
     """`kubeboot join` to the cluster that the world's API serves."""
     who = authority or (world.signer.certificate if world.signer else _authority(world))
-    with _here(world), mock.patch.object(discovery, "discover", lambda search: (world.api, who)):
+    with _here(world, checked), mock.patch.object(discovery, "discover", lambda search: (world.api, who)):
         options = JoinOptions(
             "192.0.2.1", 8443, TOKEN, (), read(text, layers.JOIN).spec, role, timeout_scale=SCALE, **more
         )
         return join.join(options, lambda event: None)
 
 
-def type_etcd(world: World, text: str = "", invited: EtcdInvitation | None = None) -> EtcdMachineResult:
+def type_etcd(
+    world: World, text: str = "", invited: EtcdInvitation | None = None, checked: bool = False, **more: Any
+) -> EtcdMachineResult:
     """`kubeboot etcd init`, or with an invitation `etcd join`."""
     members = FakeEtcd(member(1))
-    with _here(world), mock.patch.object(etcd_member, "connect", lambda *given: members):
-        options = EtcdMachineOptions(read(text, layers.ETCD_MACHINE).spec, invited, timeout_scale=SCALE)
+    with _here(world, checked), mock.patch.object(etcd_member, "connect", lambda *given: members):
+        options = EtcdMachineOptions(
+            read(text, layers.ETCD_MACHINE).spec, invited, timeout_scale=SCALE, **more
+        )
         return etcd_member.set_up_member(options, lambda event: None)
 
 
@@ -79,7 +95,7 @@ def _authority(world: World) -> bytes:
 
 
 @contextlib.contextmanager
-def _here(world: World) -> Iterator[None]:
+def _here(world: World, checked: bool = False) -> Iterator[None]:
     """The commands work on this machine, and reach its cluster."""
 
     def view(timeout_scale: float = 1.0) -> World:
@@ -90,14 +106,14 @@ def _here(world: World) -> Iterator[None]:
         return world.host  # type: ignore[return-value]
 
     with contextlib.ExitStack() as stack:
-        for module in (init, join, etcd_member, open_firewalls):
+        for module in (init, join, etcd_member, open_firewalls, preflight):
             stack.enter_context(mock.patch.object(module, "LocalView", view))
             stack.enter_context(mock.patch.object(module, "LocalHost", host))
         for where, name, stand_in in (
             (cluster_access, "lazy_api", lambda *given, **more: world.api),
             (artifact_source, "select", lambda *given, **more: FakeSource()),
             (preflight, "load_join_context", lambda api, cluster: ClusterToJoin()),
-            (preflight, "run_checks", lambda scene, ignored: ()),
+            (preflight, "run_checks", preflight.run_checks if checked else lambda scene, ignored: ()),
             (cluster, "with_unavailable", lambda cluster, peers: cluster),
         ):
             stack.enter_context(mock.patch.object(where, name, stand_in))

@@ -72,6 +72,8 @@ class FakeView:
         self.sync: float | None = 0.001
         self.dialers: dict[tuple[str, int], Callable[[], socket.socket]] = {}
         self.unreachable = False
+        self.wrong_labels: set[str] = set()
+        """Paths whose SELinux label is not the policy's."""
 
     def snapshot(
         self, *, ignore: tuple[str, ...] = ("/var/lib/kubeboot", "/var/log/kubeboot")
@@ -161,6 +163,10 @@ class FakeView:
     def sha256(self, path: str) -> str | None:
         data = self.read(path)
         return None if data is None else hashlib.sha256(data).hexdigest()
+
+    def mislabelled(self, paths: tuple[str, ...]) -> tuple[str, ...]:
+        self._reach()
+        return tuple(path for path in paths if path in self.wrong_labels)
 
     def unit(self, name: str) -> Unit:
         self._reach()

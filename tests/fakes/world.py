@@ -246,7 +246,7 @@ class World:
         if self.has("haproxy"):
             command = ("haproxy", "-W", "-db", "-f", haproxy.CONFIG)
             for pid in HAPROXY_PIDS:
-                host.process_table[pid] = Process(pid, "haproxy", "/kubepods/haproxy", command)
+                host.process_table[pid] = Process(pid, "haproxy", "/kubepods.slice/haproxy", command)
         if self._exists("apps/v1", "DaemonSet", "kube-proxy", "kube-system"):
             host.nft = [table for table in host.nft if table != ("ip", "kube-proxy")] + [("ip", "kube-proxy")]
             self._daemon("kube-system", {"k8s-app": "kube-proxy"})

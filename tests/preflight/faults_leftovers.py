@@ -9,15 +9,14 @@ from kubeboot.host.model import Chain, Container, Process
 from kubeboot.kube.api import NoApi
 from kubeboot.pki.build import KeyPair
 from kubeboot.plans import node_settings
-from kubeboot.preflight.machine import COMMANDS
 from tests.fakes import tls
 from tests.fakes.commands import SOURCE
-from tests.preflight.seeds import UNITS, Fault, Seed, Stage, all_of, facts, host, link, put, run
+from tests.preflight.seeds import FIT, UNITS, Fault, Seed, Stage, all_of, facts, host, link, put, run
 
 
 def _containerd(text: str) -> Seed:
     return all_of(
-        facts(commands=frozenset({*COMMANDS, "openssl", "containerd"})),
+        facts(commands=FIT.commands | {"containerd"}),
         host(lambda h: setattr(h, "containerd_config", text)),
     )
 

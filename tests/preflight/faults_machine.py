@@ -3,8 +3,19 @@
 from __future__ import annotations
 
 from kubeboot.config.spec import Etcd, ObjectStore, Snapshots
-from kubeboot.preflight.machine import COMMANDS
-from tests.preflight.seeds import KERNEL, UNITS, Fault, all_of, facts, host, link_to, mount, put, spec
+from tests.preflight.seeds import (
+    KERNEL,
+    UNITS,
+    Fault,
+    all_of,
+    facts,
+    host,
+    link_to,
+    mount,
+    put,
+    spec,
+    without,
+)
 
 _NO_MODULES = host(lambda h: h.files.pop(f"/lib/modules/{KERNEL}/modules.dep"))
 
@@ -16,16 +27,15 @@ FAULTS = (
     Fault("-", "Architecture", "error", "uname", facts(arch="s390x")),
     Fault("-", "NumCPU", "error", "CPUs that may be used", facts(cpus=1)),
     Fault("-", "Mem", "error", "/proc/meminfo", facts(memory=1 << 30)),
-    Fault(
-        "-", "FileExisting-nft", "error", "PATH", facts(commands=frozenset({*COMMANDS, "openssl"}) - {"nft"})
-    ),
-    Fault("-", "OpenSSL", "error", "PATH", facts(commands=frozenset(COMMANDS))),
+    Fault("-", "FileExisting-nft", "error", "PATH", without("nft")),
+    Fault("-", "FileExisting-tar", "warning", "PATH", without("tar")),
+    Fault("-", "OpenSSL", "error", "PATH", without("openssl")),
     Fault(
         "-",
         "OpenSSL",
         "warning",
         "PATH",
-        all_of(facts(commands=frozenset(COMMANDS)), lambda stage: setattr(stage, "role", "etcd")),
+        all_of(without("openssl"), lambda stage: setattr(stage, "role", "etcd")),
     ),
     Fault("29", "MachineID", "error", "/etc/machine-id", facts(machine_id="")),
     Fault("28", "Hostname", "error", "hostname, --node-name", facts(hostname="localhost")),

@@ -13,12 +13,13 @@ from kubeboot.host.model import Facts, Link, Listener, Mount, Nic
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.plans import node_settings
 from kubeboot.preflight import checks
-from kubeboot.preflight.machine import COMMANDS
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
+from kubeboot.preflight.packages import COMMANDS
 from tests.fakes.host import FakeHost
 
 MACHINE_ID = "0123456789abcdef0123456789abcdef"
 KERNEL = "6.1.0-30-cloud-amd64"
+MODULES = f"/lib/modules/{KERNEL}/modules.dep"
 FIT = Facts(
     hostname="cp-1",
     machine_id=MACHINE_ID,
@@ -29,19 +30,20 @@ FIT = Facts(
     default_nic="eth0",
     default_source="192.0.2.11",
     nameservers=("192.0.2.53",),
-    commands=frozenset({*COMMANDS, "openssl"}),
+    commands=frozenset({*COMMANDS, "openssl", "tar", "gzip", "curl", "restorecon", "apt-get"}),
+    os_ids=("debian",),
     clock=time.time(),
 )
 NETWORKING = "networking"
 UNITS = "systemd's active units"
 
 
-def fit() -> FakeHost:
+def fit(host: FakeHost | None = None) -> FakeHost:
     """A Debian machine as it is after its installation."""
-    host = FakeHost()
+    host = host or FakeHost()
     names = ("fs/overlayfs/overlay", "net/bridge/br_netfilter", "net/netfilter/nf_conntrack")
     names += ("drivers/net/vxlan/vxlan", "net/netfilter/nf_tables", "net/netfilter/nft_queue")
-    put(f"/lib/modules/{KERNEL}/modules.dep", "".join(f"kernel/{n}.ko.xz:\n" for n in names))(Stage(host))
+    put(MODULES, "".join(f"kernel/{n}.ko.xz:\n" for n in names))(Stage(host))
     for path, text in {
         "/sys/fs/cgroup/cgroup.controllers": "cpuset cpu io memory hugetlb pids rdma misc\n",
         "/proc/1/status": "Name:\tsystemd\nNoNewPrivs:\t0\nSeccomp:\t0\n",
@@ -100,6 +102,10 @@ def facts(**changes: object) -> Seed:
         stage.facts = dataclasses.replace(stage.facts, **changes)  # type: ignore[arg-type]
 
     return seed
+
+
+def without(*commands: str) -> Seed:
+    return lambda stage: facts(commands=stage.facts.commands - set(commands))(stage)
 
 
 def spec(**changes: Any) -> Seed:

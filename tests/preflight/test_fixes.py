@@ -124,3 +124,41 @@ def test_a_containerd_config_of_another_shape_ends_no_preflight(text: str) -> No
     put("/etc/containerd/config.toml", text)(stage)
     put("/etc/containerd/conf.d/a.toml", "plugins = 3\n")(stage)
     assert stage.findings() == ()
+
+
+@pytest.mark.parametrize(
+    ("os_id", "firmware", "place"),
+    [
+        ("debian", "/boot/firmware/cmdline.txt", "the one line in /boot/firmware/cmdline.txt"),
+        ("debian", "/boot/cmdline.txt", "the one line in /boot/cmdline.txt"),
+        ("debian", "/boot/grub/grub.cfg", "update-grub"),
+        ("rhel", "/boot/grub2/grub.cfg", "grubby"),
+    ],
+)
+def test_the_fix_for_the_memory_cgroup_names_the_machines_boot_loader(
+    os_id: str, firmware: str, place: str
+) -> None:
+    stage = Stage(seeds.fit())
+    seeds.facts(os_ids=(os_id,))(stage)
+    put(firmware)(stage)
+    put("/sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids\n")(stage)
+    [found] = stage.findings()
+    assert found.hint.startswith("add cgroup_enable=memory to ") and place in found.hint
+
+
+def test_the_empty_file_of_the_kubelets_rpm_package_hides_the_flags_in_the_other() -> None:
+    stage = Stage(seeds.fit(), touched=True)
+    put("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--fail-swap-on=false\n")(stage)
+    seeds.facts(swap=("/swapfile",))(stage)
+    assert stage.findings() == ()
+    put("/etc/sysconfig/kubelet", "KUBELET_EXTRA_ARGS=\n")(stage)
+    swap, flags = stage.findings()
+    assert swap.name == "Swap" and "/etc/default/kubelet have no effect" in flags.message
+
+
+def test_the_finding_about_selinux_does_not_claim_that_pods_are_confined() -> None:
+    stage = Stage(seeds.fit())
+    seeds.facts(selinux="enforcing", os_ids=("rhel",), commands=seeds.FIT.commands | {"dnf"})(stage)
+    [found] = stage.findings()
+    assert "the kubelet's flags" in found.message and "etcd" not in found.message
+    assert found.hint.startswith("dnf install container-selinux;")

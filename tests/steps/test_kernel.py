@@ -14,6 +14,7 @@ from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Stat
 from kubeboot.kube.api import ApiUnavailable
 from kubeboot.steps import kernel, waits
+from tests.fakes.distributions import ROCKY, boot
 from tests.fakes.host import FakeHost
 from tests.fakes.step_contract import converges
 from tests.fakes.step_views import check, target
@@ -36,11 +37,11 @@ def test_a_module_is_loaded_once() -> None:
 
 
 def test_a_missing_module_says_what_to_do() -> None:
-    host = FakeHost()
+    host = boot(FakeHost(), ROCKY)
     host.missing_modules.add("br_netfilter")
     with pytest.raises(CommandFailed) as failed:
         module().apply(target(host), Values())
-    assert "install the running kernel's modules" in (failed.value.hint or "")
+    assert f"dnf install {ROCKY.modules};" in (failed.value.hint or "")
 
 
 def sysctl(value: str = "10", **more: object) -> kernel.EnsureSysctl:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions import artifact_source, cluster_access, membership, preflight
+from kubeboot.actions import artifact_source, cluster_access, membership, packages, preflight
 from kubeboot.actions.etcd.local import require_data
 from kubeboot.actions.open_firewalls import open_way_to
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
@@ -41,23 +41,24 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     facts = host.facts()
     if facts.uid == 0:
         _require_same_etcd(host, invited)
+    facts = preflight.require_ip(options.spec, "etcd", facts, host, options, emit)
     if invited is not None and not options.dry_run:
         first, *_ = member_hosts(invited)
         open_way_to(first, etcd.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
     spec, node = _settings(options.spec, host, facts, invited, scale)
     source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)
-    if "preflight" not in options.skip:
-        others = (each for each in member_hosts(invited) if not (existing and existing.address == each))
-        members_to_reach = tuple((other, etcd.CLIENT_PORT) for other in others)
-        surroundings = ClusterToJoin(control_planes=members_to_reach) if invited else None
-        context = PreflightContext(spec, node, facts, host, environ=os.environ, cluster=surroundings)
-        preflight.require_ready(context, options, emit)
+    others = (each for each in member_hosts(invited) if not (existing and existing.address == each))
+    members_to_reach = tuple((other, etcd.CLIENT_PORT) for other in others)
+    surroundings = ClusterToJoin(control_planes=members_to_reach) if invited else None
+    context = PreflightContext(spec, node, facts, host, environ=os.environ, cluster=surroundings)
+    installation = preflight.require_ready(context, options, emit)
     plan = etcd_plans.plan(spec, node, source, invited).without(options.skip, strict=True)
     cluster = ClusterAccess(etcd=_invited_members(invited, scale))
     if existing is not None and invited is None:
         plan = init.with_member(plan, node, etcd_machine.READY)
         cluster = ClusterAccess(etcd=connect(host, read_authority(host)))
+    plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, NoApi(), emit, cluster=cluster)
         return EtcdMachineResult(0, 0, 0.0, node.name)

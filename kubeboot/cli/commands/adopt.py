@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -63,10 +62,12 @@ def _print_plan(ctx: click.Context, run_options: FleetOptions, prompter: LoginPr
 
 
 def _plan_data(found: AdoptionPlan) -> dict[str, Any]:
+    from kubeboot.cli.output import results
+
     return {
         "configuration": found.configuration,
         "stages": [{"title": stage.title, "machines": stage.machines} for stage in found.stages],
-        "findings": [dataclasses.asdict(finding) for finding in found.findings],
+        "findings": [results.finding_data(finding) for finding in found.findings],
     }
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import click
@@ -34,7 +33,7 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     data = {
         "healthy": diagnosis.healthy,
         "checks": diagnosis.checks,
-        "findings": [dataclasses.asdict(finding) for finding in diagnosis.findings],
+        "findings": [results.finding_data(finding) for finding in diagnosis.findings],
     }
     command_output.print_output(
         runtime, "Diagnosis", data, lambda: results.format_findings(diagnosis.findings, diagnosis.checks)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import click
@@ -35,7 +34,7 @@ def preflight(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - cl
     runtime = command_output.open_log(ctx, dry_run=True)
     ignored = frozenset((*params["ignore_preflight_errors"], *loaded.run.ignore_preflight_errors))
     findings, checks = run_preflight(loaded.spec, ignored)
-    data = {"checks": checks, "findings": [dataclasses.asdict(finding) for finding in findings]}
+    data = {"checks": checks, "findings": [results.finding_data(finding) for finding in findings]}
     command_output.print_output(
         runtime, "PreflightResult", data, lambda: results.format_findings(findings, checks)
     )

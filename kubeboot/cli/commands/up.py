@@ -32,6 +32,7 @@ _WOULD_CHANGE = 10
 @options.kube_proxy_option
 @options.network_policies_option
 @options.open_firewall_option
+@options.install_packages_option
 @options.ignore_preflight_errors_option
 @click.option(
     "-y", "--yes", is_flag=True, help="do not ask before machines are removed, or IPv6 is added for good"
@@ -65,6 +66,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @options.kube_proxy_option
 @options.network_policies_option
 @options.open_firewall_option
+@options.install_packages_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan; exit code 0: no changes; 10: changes; 1: a machine could not be examined."""

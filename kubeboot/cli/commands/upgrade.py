@@ -218,6 +218,8 @@ def _seconds(duration: datetime.timedelta) -> float:
 
 
 def _plan_data(found: UpgradePlan) -> dict[str, Any]:
+    from kubeboot.cli.output import results
+
     return {
         "from": found.source,
         "to": found.target,
@@ -226,7 +228,7 @@ def _plan_data(found: UpgradePlan) -> dict[str, Any]:
         "steps": [{"to": version, "notes": notes} for version, notes in found.notes.items()],
         "versions": [dataclasses.asdict(change) for change in found.versions],
         "stages": [{"title": stage.title, "machines": stage.machines} for stage in found.stages],
-        "findings": [dataclasses.asdict(finding) for finding in found.findings],
+        "findings": [results.finding_data(finding) for finding in found.findings],
     }
 
 

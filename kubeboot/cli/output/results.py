@@ -185,6 +185,11 @@ def format_table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     return "\n".join(line.rstrip() for line in lines)
 
 
+def finding_data(finding: Finding) -> dict[str, str]:
+    """A finding as JSON."""
+    return {name: getattr(finding, name) for name in ("name", "message", "hint", "level", "host")}
+
+
 def format_findings(findings: Sequence[Finding], checks: int) -> str:
     """Findings of preflight or doctor with their fixes, and their number."""
     lines: list[str] = []

@@ -1,22 +1,27 @@
 """The kubelet's service: binaries, configuration and units at the paths of kubeadm and its packages.
 
-The user's own flags are read from /etc/default/kubelet (Debian, Ubuntu) and /etc/sysconfig/kubelet (RHEL
-family).
+The user's own flags are read from /etc/default/kubelet (Debian, Ubuntu) and /etc/sysconfig/kubelet (the
+families of RHEL and SUSE).
 """
 
 from __future__ import annotations
 
 import dataclasses
+import re
+from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import pull_records
 from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config
-from kubeboot.config import containerd, derived, security
+from kubeboot.config import command_line, containerd, derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Patch
-from kubeboot.engine.step import ConfiguredUnit, Step, StepRef
+from kubeboot.engine.step import Blocked, ConfiguredUnit, Drift, Step, StepRef
+from kubeboot.host import distributions
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts, Unit
 from kubeboot.steps import artifacts, files, restarts, units
 
 DATA_DIR = "/var/lib/kubelet"
@@ -27,6 +32,8 @@ ADOPTED_CONFIG = f"{CONFIG_DIR}/20-adopted.conf"
 """What an adopted machine's configuration had beyond the shared one. It is its owner's from then on."""
 ENVIRONMENT_FILES = ("/etc/default/kubelet", "/etc/sysconfig/kubelet")
 """Files for users' own flags; the last one that sets KUBELET_EXTRA_ARGS counts."""
+EXTRA_FLAGS_VARIABLE = "KUBELET_EXTRA_ARGS"
+FLAGS_VARIABLE = "KUBELET_KUBEADM_ARGS"
 INSTANCE_CONFIG = f"{DATA_DIR}/instance-config.yaml"
 FLAGS = f"{DATA_DIR}/kubeadm-flags.env"
 UNIT = restarts.KUBELET_UNIT
@@ -47,6 +54,71 @@ READ = frozenset(
     }
 )
 """The steps that write what the kubelet reads only when it starts: each of them restarts it."""
+
+
+def effective_environment_file(texts: Mapping[str, str]) -> str | None:
+    """The file whose KUBELET_EXTRA_ARGS the kubelet gets; `texts` has the content of ENVIRONMENT_FILES.
+
+    An empty value counts too: the kubelet's RPM packages install /etc/sysconfig/kubelet with one.
+    """
+    for path in reversed(ENVIRONMENT_FILES):
+        if command_line.read_variable(texts[path], EXTRA_FLAGS_VARIABLE) is not None:
+            return path
+    return None
+
+
+def file_for_extra_flags(texts: Mapping[str, str], facts: Facts) -> str:
+    """The file in which users set their own flags on this machine."""
+    default, sysconfig = ENVIRONMENT_FILES
+    usual = sysconfig if distributions.family(facts) in ("rhel", "suse") else default
+    return effective_environment_file(texts) or usual
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RunKubelet(units.EnsureUnit):
+    """The kubelet runs with its current inputs, and has the flags of kubeadm-flags.env.
+
+    systemd silently ignores that file if it cannot read it, as happens with a wrong SELinux label.
+    """
+
+    flags: str
+    """The expected content of the file; it is read only if the kubelet has other flags."""
+
+    def compare_process(self, host: HostView, unit: Unit) -> Drift | None:
+        if drift := super().compare_process(host, unit):
+            return drift
+        if not _missing_flags(unit, self.flags):
+            return None
+        # the file may be the user's own, if its step is skipped
+        missing = ", ".join(_missing_flags(unit, (host.read(FLAGS) or b"").decode(errors="replace")))
+        if not missing:
+            return None
+        problem = f"runs without the flags of {FLAGS}: {missing}"
+        if FLAGS_VARIABLE in unit.environment:
+            hint = f"remove {FLAGS_VARIABLE} from the other files that `systemctl cat kubelet` names"
+        else:
+            hint = (
+                "systemd did not read that file: check that `systemctl cat kubelet` still has it as an "
+                "EnvironmentFile; with SELinux, `ausearch -m avc -c systemd` shows a denial, and "
+                f"{DATA_DIR} needs the label of the package container-selinux"
+            )
+        error = Blocked(
+            f"the kubelet {problem}", f"{hint}; then run the same command again", "KB_KUBELET_FLAGS"
+        )
+        return Drift(f"restart {self.unit}: it {problem}", "change", if_persistent=error)
+
+
+def _missing_flags(unit: Unit, text: str) -> list[str]:
+    """The names of the flags in an environment file that the unit's process was not started with."""
+    running = _plain_words(unit.environment.get(FLAGS_VARIABLE, ""))
+    values = re.findall(rf"^{FLAGS_VARIABLE}=(.*)", text, re.MULTILINE)
+    wanted = _plain_words(values[-1]) if values else []
+    return list(dict.fromkeys(word.partition("=")[0] for word in wanted if word not in running))
+
+
+def _plain_words(text: str) -> list[str]:
+    """Without quotes and backslashes, some of which systemd removes."""
+    return re.sub(r"""["'\\]""", "", text).split()
 
 
 def unit(catalog: Catalog) -> str:
@@ -147,7 +219,7 @@ def _enable_step(node: NodeSettings, files: tuple[Step, ...]) -> Step:
 
 
 def _service_step(node: NodeSettings, reader: units.UnitReader, requires: frozenset[StepRef]) -> Step:
-    return units.EnsureUnit(
+    return RunKubelet(
         id=SERVICE,
         title="Run the kubelet",
         on=node.name,
@@ -156,6 +228,7 @@ def _service_step(node: NodeSettings, reader: units.UnitReader, requires: frozen
         enable=False,
         unit=UNIT,
         digest=reader.digest,
+        flags=flags_env(node),
         settle=restarts.UnitRuns(UNIT),
         rollback_on_failure=True,
     )

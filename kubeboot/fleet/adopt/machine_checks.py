@@ -93,12 +93,16 @@ def _kubelet_flags(context: PreflightContext) -> dict[str, str]:
     }
 
 
+def _extra_flags_file(context: PreflightContext) -> str:
+    texts = context.texts(kubelet_service.ENVIRONMENT_FILES)
+    return kubelet_service.file_for_extra_flags(texts, context.facts)
+
+
 def _flags_that_stay(context: PreflightContext) -> str:
     """The text of the files from which the kubelet gets flags afterwards too."""
     names = [name for name in context.host.listdir(_DROP_INS) if name.endswith(".conf")]
     drop_ins = [path for name in names if (path := f"{_DROP_INS}/{name}") != kubelet_service.KUBEADM_FILE]
-    paths = (kubelet_service.FLAGS, *kubelet_service.ENVIRONMENT_FILES, *drop_ins)
-    return "\n".join(context.texts(paths).values())
+    return "\n".join(context.texts((kubelet_service.FLAGS, _extra_flags_file(context), *drop_ins)).values())
 
 
 def kubelet_flags(context: PreflightContext) -> Iterator[Finding]:
@@ -115,13 +119,13 @@ def kubelet_flags(context: PreflightContext) -> Iterator[Finding]:
         yield Finding(
             "KubeletFlags",
             f"the kubelet has {' '.join(lost)} from its unit or 10-kubeadm.conf, which kubeboot replaces",
-            f"add that to KUBELET_EXTRA_ARGS in {kubelet_service.ENVIRONMENT_FILES[0]}",
+            f"add that to KUBELET_EXTRA_ARGS in {_extra_flags_file(context)}",
         )
     if re.search(r"^ExecStart=", staying, re.MULTILINE):
         yield Finding(
             "KubeletCommand",
             f"a file in {_DROP_INS} sets ExecStart, so kubeboot's kubelet would not run",
-            f"remove these lines, and add their flags to {kubelet_service.ENVIRONMENT_FILES[0]}",
+            f"remove these lines, and add their flags to {_extra_flags_file(context)}",
         )
 
 

@@ -1,11 +1,12 @@
 """Scripts that change a machine."""
 
+from kubeboot.host import selinux
 from kubeboot.host.shell.read import STATE_FUNCTION, SUMS
 
-_FOLDER = """\
-umask 022
-folder=${1%/*}/
-[ -d "$folder" ] || mkdir -p -- "$folder" || exit
+_FOLDER = f"""\
+{selinux.FUNCTIONS}umask 022
+folder=${{1%/*}}/
+make_folder "$folder" || exit
 """
 
 _SENT = """\
@@ -43,7 +44,7 @@ _PLACE = (
     STATE_FUNCTION
     + """\
 place() { # FILE PATH MODE
-    chmod -- "$3" "$1" && sync -- "$1" && mv -fT -- "$1" "$2" && sync -- "${2%/*}/"
+    chmod -- "$3" "$1" && sync -- "$1" && mv -fT -- "$1" "$2" && label "$2" && sync -- "${2%/*}/"
 }
 note() { # SHA256 PATH NOTES: where there are notes
     [ -d "${3%/*}" ] || return 0
@@ -66,7 +67,7 @@ REPLACE = f"""\
 chmod -- "$3" "$temporary" && dd of="$temporary" bs=1M conv=notrunc,fsync status=none || exit
 sent "$temporary" "$2" "$1" "$5" && swap "$1" || exit
 trap - EXIT
-sync -- "$folder" && note "$2" "$1" "$5"
+label "$1" && sync -- "$folder" && note "$2" "$1" "$5"
 """
 """PATH SHA256 MODE OWNER NOTES: write stdin to a file and note its checksum. A lost connection leaves
 nothing, because the checksum does not match."""
@@ -91,7 +92,7 @@ exec 9>>"$2" && flock -n 9 && truncate -s "$3" -- "/proc/$$/fd/9" && exec cat >&
 late; a lost connection looks like the end of the input."""
 
 COMMIT = f"""\
-{_SENT}{_PLACE}
+{selinux.FUNCTIONS}{_SENT}{_PLACE}
 [ "$(stat -c %s -- "$4")" = "$5" ] || {{ echo "$1: not all of its $5 bytes have arrived" >&2; exit 1; }}
 [ -z "$6" ] || sent "$4" "$2" "$1" large || exit
 place "$4" "$1" "$3" && note "$2" "$1" "$7"
@@ -101,7 +102,7 @@ checksum is verified, for bytes that arrived by several connections."""
 
 APPEND = f"""\
 {_FOLDER}{_INPUT}cat >"$temporary" && sent "$temporary" "$2" "$1" || exit
-[ -e "$1" ] || {{ : >>"$1" && chmod -- "$3" "$1" && sync -- "$folder"; }} || exit
+[ -e "$1" ] || {{ : >>"$1" && chmod -- "$3" "$1" && label "$1" && sync -- "$folder"; }} || exit
 size=$(stat -L -c %s -- "$1") || exit
 dd if="$temporary" of="$1" bs=1M oflag=append conv=notrunc,fsync status=none || {{
     truncate -s "$size" -- "$1"
@@ -109,14 +110,14 @@ dd if="$temporary" of="$1" bs=1M oflag=append conv=notrunc,fsync status=none || 
 }}
 """
 
-MKDIR = """\
-umask 022
-mkdir -p -- "$1" && chmod -- "$2" "$1" && sync -- "${1%/*}/"
+MKDIR = f"""\
+{selinux.FUNCTIONS}umask 022
+if [ -d "$1" ]; then label "$1"; else make_folder "$1/"; fi && chmod -- "$2" "$1" && sync -- "${{1%/*}}/"
 """
 
 SYMLINK = f"""\
 {_FOLDER}{_TEMPORARY}ln -s -- "$2" "$temporary" || exit
-mv -fT -- "$temporary" "$1" && sync -- "$folder" || {{ rm -f -- "$temporary"; exit 1; }}
+mv -fT -- "$temporary" "$1" && label "$1" && sync -- "$folder" || {{ rm -f -- "$temporary"; exit 1; }}
 """
 
 CHMOD = """\
@@ -147,9 +148,9 @@ clear() { # ENTRY POINT...
 clear "$@"
 """
 
-RENAME = """\
-[ -e "$1" ] || [ ! -e "$2" ] || exit 0
-mv -T -- "$1" "$2" && sync -- "${1%/*}/" "${2%/*}/"
+RENAME = f"""\
+{selinux.FUNCTIONS}[ -e "$1" ] || [ ! -e "$2" ] || exit 0
+mv -T -- "$1" "$2" && label "$2" && sync -- "${{1%/*}}/" "${{2%/*}}/"
 """
 
 COPY_FILE = f"""\
@@ -161,8 +162,8 @@ note "$3" "$1" "$notes"
 """
 """NOTES PATH FROM SHA256 MODE: copy a file to PATH, and note its checksum."""
 
-COPY_TREE = """\
-cp -a --reflink=auto -T -- "$1" "$2" && sync -f -- "$2"
+COPY_TREE = f"""\
+{selinux.FUNCTIONS}cp -a --reflink=auto -T -- "$1" "$2" && label "$2" && sync -f -- "$2"
 """
 
 REMOVE_CGROUP = """

@@ -134,3 +134,23 @@ def test_an_old_containerd_on_a_full_disk_loses_images(
 
     names = [finding.name for finding in findings(seed, put(kubelet_service.CONFIG, config))]
     assert ("ImageCollection" in names) is is_found
+
+
+@pytest.mark.parametrize(
+    ("os_id", "files", "advised"),
+    [
+        ("debian", {}, "/etc/default/kubelet"),
+        ("rhel", {}, "/etc/sysconfig/kubelet"),
+        ("suse", {}, "/etc/sysconfig/kubelet"),
+        ("rhel", {"/etc/default/kubelet": "--v=2"}, "/etc/default/kubelet"),
+        (
+            "debian",
+            {"/etc/default/kubelet": "--max-pods=43", "/etc/sysconfig/kubelet": ""},
+            "/etc/sysconfig/kubelet",
+        ),
+    ],
+)
+def test_flags_belong_into_the_file_that_counts(os_id: str, files: dict[str, str], advised: str) -> None:
+    written = (put(path, f"KUBELET_EXTRA_ARGS={flags}\n") for path, flags in files.items())
+    [found] = findings(kubelet("--max-pods=43"), seeds.facts(os_ids=(os_id,)), *written)
+    assert found.hint == f"add that to KUBELET_EXTRA_ARGS in {advised}"

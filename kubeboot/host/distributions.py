@@ -1,0 +1,177 @@
+"""What differs between distributions: their package managers, and the names of their packages."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from kubeboot.host.model import Facts
+
+Family = Literal["debian", "rhel", "suse"]
+
+_FAMILIES: Mapping[str, Family] = {
+    "debian": "debian",
+    "ubuntu": "debian",
+    "rhel": "rhel",
+    "centos": "rhel",
+    "fedora": "rhel",
+    "suse": "suse",
+    "opensuse": "suse",
+    "sles": "suse",
+}
+"""By the words of ID and ID_LIKE in os-release(5)."""
+
+CONTAINER_POLICY = "SELinux's policy for containers"
+TIME_SERVICE = "a time service"
+
+_COLUMNS: tuple[Family, ...] = ("debian", "rhel", "suse")
+PACKAGES: Mapping[str, tuple[str | None, str | None, str | None]] = {
+    "sh": ("dash", "bash", "bash"),
+    "systemctl": ("systemd", "systemd", "systemd"),
+    "journalctl": ("systemd", "systemd", "systemd"),
+    "modprobe": ("kmod", "kmod", "kmod"),
+    "ip": ("iproute2", "iproute", "iproute2"),
+    "nft": ("nftables", "nftables", "nftables"),
+    "mount": ("mount", "util-linux", "util-linux"),
+    "umount": ("mount", "util-linux", "util-linux"),
+    "flock": ("util-linux", "util-linux", "util-linux"),
+    "findmnt": ("util-linux", "util-linux", "util-linux-systemd"),
+    "sha256sum": ("coreutils", "coreutils", "coreutils"),
+    "awk": ("mawk", "gawk", "gawk"),
+    "find": ("findutils", "findutils", "findutils"),
+    "cmp": ("diffutils", "diffutils", "diffutils"),
+    "openssl": ("openssl", "openssl", "openssl"),
+    "tar": ("tar", "tar", "tar"),
+    "gzip": ("gzip", "gzip", "gzip"),
+    "curl": ("curl", "curl", "curl"),
+    "restorecon": ("policycoreutils", "policycoreutils", "policycoreutils"),
+    "apparmor_parser": ("apparmor", None, "apparmor-parser"),
+    CONTAINER_POLICY: (None, "container-selinux", "container-selinux"),
+    TIME_SERVICE: ("systemd-timesyncd", "chrony", "chrony"),
+}
+"""The package that has a command or another feature, in the families of Debian, RHEL and SUSE."""
+
+
+@dataclasses.dataclass(frozen=True)
+class PackageManager:
+    """A package manager, and its arguments for a run without questions."""
+
+    program: str
+    family: Family
+    refresh_arguments: tuple[str, ...]
+    install_arguments: tuple[str, ...]
+    needs_refresh: bool = False
+    """It does not download its package lists by itself, and cloud images have none."""
+
+
+_APT_OPTIONS = ("--yes", "--no-install-recommends", "--no-remove", "-o", "Dpkg::Options::=--force-confold")
+_DNF_INSTALL = ("--assumeyes", "--setopt=install_weak_deps=False", "install")
+_ZYPPER_INSTALL = ("--non-interactive", "install", "--no-recommends")
+MANAGERS = (
+    PackageManager("apt-get", "debian", ("update",), ("install", *_APT_OPTIONS), needs_refresh=True),
+    PackageManager("dnf", "rhel", ("clean", "expire-cache"), _DNF_INSTALL),
+    PackageManager("yum", "rhel", ("clean", "expire-cache"), _DNF_INSTALL),
+    PackageManager("zypper", "suse", ("--non-interactive", "refresh"), _ZYPPER_INSTALL),
+)
+
+_IMAGE_COMMANDS = {
+    "rpm-ostree": "rpm-ostree {verb}",
+    "transactional-update": "transactional-update pkg {verb}",
+}
+"""The commands that change the packages of an image-based system. They take effect at the next boot."""
+
+
+def parse_os_ids(lines: Iterable[str]) -> tuple[str, ...]:
+    """The words of ID, then those of ID_LIKE, from the lines of os-release(5)."""
+    values = {key: value for key, _, value in (line.strip().partition("=") for line in lines)}
+    return tuple(word for key in ("ID", "ID_LIKE") for word in values.get(key, "").strip("\"'").split())
+
+
+def family_of(os_ids: Iterable[str]) -> Family | None:
+    """The family of a distribution with these words in ID and ID_LIKE; None if it is unknown."""
+    return next((_FAMILIES[name] for name in os_ids if name in _FAMILIES), None)
+
+
+def _installed_manager(facts: Facts) -> PackageManager | None:
+    """Only that of the machine's own family counts: Debian has a package of dnf, and Fedora one of apt."""
+    own = family_of(facts.os_ids)
+    installed = (manager for manager in MANAGERS if manager.program in facts.commands)
+    return next((manager for manager in installed if own in (None, manager.family)), None)
+
+
+def family(facts: Facts) -> Family | None:
+    """The family of a machine's distribution, by its os-release or else by its package manager."""
+    manager = _installed_manager(facts)
+    return manager.family if manager else family_of(facts.os_ids)
+
+
+def package_manager(facts: Facts) -> PackageManager | None:
+    """The package manager that can change the running system; None if there is none."""
+    return None if facts.read_only_usr else _installed_manager(facts)
+
+
+def package_of(facts: Facts, name: str) -> str | None:
+    """The package that has something of PACKAGES; None if this distribution's is unknown."""
+    own = family(facts)
+    return PACKAGES[name][_COLUMNS.index(own)] if own else None
+
+
+def modules_package(facts: Facts) -> str | None:
+    """The package with the remaining modules of the running kernel.
+
+    Debian's kernels have all their modules in one package. SUSE's small kernel can only be replaced.
+    """
+    if family(facts) == "rhel":
+        return f"{'kernel-uek' if 'uek' in facts.kernel else 'kernel'}-modules-extra-{facts.kernel}"
+    return f"linux-modules-extra-{facts.kernel}" if "ubuntu" in facts.os_ids else None
+
+
+def install_hint(facts: Facts, name: str) -> str:
+    """How to install something of PACKAGES by hand."""
+    package = package_of(facts, name)
+    if package is None:
+        return _with_obstacle(facts, f"install this distribution's package that has {name}")
+    return install_command(facts, package)
+
+
+def modules_hint(facts: Facts) -> str:
+    """How to get a module that the running kernel lacks."""
+    if package := modules_package(facts):
+        return install_command(facts, package)
+    if family(facts) == "suse" and package_manager(facts):
+        return (
+            "zypper install --force-resolution kernel-default (it replaces kernel-default-base), and reboot"
+        )
+    return "boot a kernel that has this module, such as the distribution's standard kernel"
+
+
+def install_command(facts: Facts, package: str) -> str:
+    """The command that installs a package on this machine."""
+    manager = package_manager(facts)
+    refresh = f"{manager.program} update && " if manager and manager.needs_refresh else ""
+    return refresh + _command(facts, "install", package)
+
+
+def remove_command(facts: Facts, package: str) -> str:
+    """The command that removes a package from this machine."""
+    return _command(facts, "remove", package)
+
+
+def _command(facts: Facts, verb: str, package: str) -> str:
+    if manager := package_manager(facts):
+        return f"{manager.program} {verb} {package}"
+    for program, command in _IMAGE_COMMANDS.items():
+        if facts.read_only_usr and program in facts.commands:
+            return f"{command.format(verb=verb)} {package}, and reboot (/usr is read-only)"
+    return _with_obstacle(facts, f"{verb} the package {package}")
+
+
+def _with_obstacle(facts: Facts, advice: str) -> str:
+    """The advice, with the reason why no command can be named."""
+    if facts.read_only_usr:
+        return f"{advice} in this system's image (/usr is read-only)"
+    if package_manager(facts) is None:
+        return f"{advice} by hand (no package manager was found: apt-get, dnf, yum or zypper)"
+    return advice

@@ -1,0 +1,65 @@
+"""The command that installs packages without questions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from kubeboot.host.command import Command
+from kubeboot.host.commands import sh
+from kubeboot.host.distributions import PackageManager
+
+LOCK_SECONDS = 600
+"""How long to wait for another program's lock, such as that of unattended-upgrades after the first boot."""
+
+_INSTALL = """\
+end=$(($(date +%s) + $1)) count=$2
+shift 2
+export http_proxy="${http_proxy:-$HTTP_PROXY}" https_proxy="${https_proxy:-$HTTPS_PROXY}"
+export no_proxy="${no_proxy:-$NO_PROXY}"
+if [ "$http_proxy$https_proxy" ]; then cat >/dev/null; fi
+while IFS= read -r variable; do export "$variable"; done
+for name in http_proxy https_proxy no_proxy; do eval "[ \\"\\$$name\\" ]" || unset "$name"; done
+export DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none NEEDRESTART_SUSPEND=1 SYSTEMD_OFFLINE=1
+unlocked() { # COMMAND...: run it, and again while another program holds the lock
+    while :; do
+        output=$("$@" 2>&1 </dev/null) && return
+        status=$?
+        case $output in
+            *"Could not get lock"* | *"management is locked"* | *"transaction lock"*) ;;
+            *) return "$status" ;;
+        esac
+        [ "$(date +%s)" -lt "$end" ] || return "$status"
+        sleep 1
+    done
+}
+refresh= at=1
+while [ "$at" -le "$count" ]; do refresh="$refresh \\"\\${$at}\\"" at=$((at + 1)); done
+eval "unlocked $refresh"
+refreshed=$output
+shift "$count"
+unlocked "$@" && exit
+printf '%s\\n' "$refreshed" | tail -n 5 >&2
+printf '%s\\n' "$output" | tail -n 15 >&2
+exit "$status"
+"""
+"""SECONDS COUNT REFRESH... INSTALL...: refresh the package lists with COUNT words, then install.
+
+* A failed refresh is no error yet: one broken repository must not hide the others.
+* The proxy comes on stdin, because its URL may have a password. One in the environment takes precedence.
+* With SYSTEMD_OFFLINE systemctl starts and restarts nothing: nftables.service would flush all rules.
+* The output is collected here, so that the package manager finishes if kubeboot is killed.
+* It does not wait for cloud-init itself, which may be what runs kubeboot.
+"""
+
+
+def install(manager: PackageManager, names: Iterable[str], lock_seconds: int = LOCK_SECONDS) -> Command:
+    """Install packages; `proxy_input` is its input."""
+    refresh = (manager.program, *manager.refresh_arguments)
+    words = (*refresh, manager.program, *manager.install_arguments, *names)
+    argv = sh("install packages", _INSTALL, str(lock_seconds), str(len(refresh)), *words)
+    return Command(argv, deadline=lock_seconds + 1200.0)
+
+
+def proxy_input(variables: Mapping[str, str]) -> bytes:
+    """Proxy variables as lines, with names in lower case: apt and curl read only those."""
+    return "".join(f"{name.lower()}={value}\n" for name, value in variables.items()).encode()

@@ -1,0 +1,82 @@
+"""Checks for what comes from the distribution's packages: commands, kernel modules, SELinux's policy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from kubeboot.preflight.model import Finding, Level, Missing, PreflightContext
+from kubeboot.steps.packages import CONTAINER_POLICY, Requirement
+
+COMMANDS = (
+    "sh", "systemctl", "journalctl", "modprobe", "ip", "nft", "mount", "umount", "flock", "sha256sum", "awk",
+    "find", "cmp", "findmnt",
+)  # fmt: skip
+"""What kubeboot and the scripts of its units run."""
+
+
+def missing(
+    context: PreflightContext, requirement: Requirement, name: str, message: str, level: Level = "error"
+) -> Finding:
+    """The finding for a requirement that the machine does not meet, with the command that installs it."""
+    return Missing(name, message, requirement.hint(context.facts), level, requirement=requirement)
+
+
+def _command(
+    context: PreflightContext, command: str, consequence: str = "", level: Level = "error", name: str = ""
+) -> Iterable[Finding]:
+    if command not in context.facts.commands:
+        message = ", ".join(filter(None, (f"{command} is not on the PATH", consequence)))
+        yield missing(context, Requirement(command), name or f"FileExisting-{command}", message, level)
+
+
+def commands(context: PreflightContext) -> Iterable[Finding]:
+    for command in COMMANDS:
+        yield from _command(context, command)
+
+
+def openssl(context: PreflightContext) -> Iterable[Finding]:
+    """It renews certificates, and on control planes it reads kubelets' requests for theirs."""
+    if context.node.role == "control_plane":
+        consequence = "so kubelets get no certificates from this control plane"
+        yield from _command(context, "openssl", consequence, name="OpenSSL")
+    if context.node.role == "etcd":
+        consequence = "so only `kubeboot up` and `kubeboot certs renew` renew this machine's certificates"
+        yield from _command(context, "openssl", consequence, "warning", "OpenSSL")
+
+
+def archives(context: PreflightContext) -> Iterable[Finding]:
+    """tar unpacks the machine's own downloads, and compares unpacked images with their gzipped layers."""
+    for command in ("tar", "gzip"):
+        if context.downloads_artifacts:
+            yield from _command(context, command, "and `artifacts.delivery: fetch` needs it")
+        else:
+            consequence = "so images that a power loss has damaged are neither found nor repaired"
+            yield from _command(context, command, consequence, "warning")
+
+
+def downloads(context: PreflightContext) -> Iterable[Finding]:
+    snapshots = context.spec.etcd.snapshots
+    if context.runs_etcd and snapshots.enabled and snapshots.s3 is not None:
+        yield from _command(context, "curl", "so etcd's snapshots cannot be copied to S3")
+    elif context.downloads_artifacts and "wget" not in context.facts.commands:
+        yield from _command(context, "curl", "nor is wget, and `artifacts.delivery: fetch` needs one of them")
+
+
+def selinux(context: PreflightContext) -> Iterable[Finding]:
+    """containerd's `enable_selinux` is off, so pods have no labels of their own. The host's services do."""
+    if context.facts.selinux == "disabled":
+        return
+    is_enforcing = context.facts.selinux == "enforcing"
+    consequence = "so kubeboot's files cannot get the labels of SELinux's policy"
+    yield from _command(context, "restorecon", consequence, "error" if is_enforcing else "warning")
+    if is_enforcing and not CONTAINER_POLICY.is_met(context.host, context.facts):
+        message = (
+            "SELinux is enforcing and has no policy for containerd, the kubelet and their files, so systemd "
+            "may not be allowed to read the kubelet's flags"
+        )
+        yield missing(context, CONTAINER_POLICY, "SELinux", message)
+
+
+CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+    commands, openssl, archives, downloads, selinux,
+)  # fmt: skip

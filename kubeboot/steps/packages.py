@@ -1,0 +1,141 @@
+"""What a machine needs from its distribution, and the step that installs it."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterable, Mapping
+from typing import Literal
+
+from kubeboot import errors
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host import distributions
+from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.distributions import PackageManager
+from kubeboot.host.model import Facts
+
+STEP = "packages/install"
+REASON = "KB_PACKAGES"
+CONTAINER_POLICY_FILES = (
+    "/var/lib/selinux/targeted/active/modules/200/container",
+    "/var/lib/selinux/targeted/active/modules/100/container",
+    "/etc/selinux/targeted/active/modules/200/container",
+    "/usr/share/selinux/packages/container.pp.bz2",
+    "/usr/share/selinux/packages/targeted/container.pp.bz2",
+)
+_PROBLEM = re.compile(
+    r"^(E: |W: Failed to fetch|Error|Failed to|No match for|No provider of|Problem|.*management is locked).*",
+    re.MULTILINE,
+)
+"""The lines in which apt, dnf and zypper say what went wrong."""
+
+
+def lists_module(modules_dep: str, name: str) -> bool:
+    """Whether the content of modules.dep has a module."""
+    return re.search(rf"/{name.replace('_', '[-_]')}\.ko", modules_dep) is not None
+
+
+@dataclasses.dataclass(frozen=True)
+class Requirement:
+    """A command, a kernel module, or SELinux's policy for containers."""
+
+    name: str
+    kind: Literal["command", "module", "policy"] = "command"
+
+    def is_met(self, host: HostView, facts: Facts) -> bool:
+        """Whether the machine has it, no matter from which package."""
+        if self.kind == "command":
+            return self.name in facts.commands
+        if self.kind == "policy":
+            return any(host.stats(CONTAINER_POLICY_FILES).values())
+        listed = (host.read(f"/lib/modules/{facts.kernel}/modules.dep") or b"").decode(errors="replace")
+        return lists_module(listed, self.name) or host.has_module(self.name)
+
+    def package(self, facts: Facts) -> str | None:
+        """The package that has it; None if there is none, or its name is unknown."""
+        if self.kind == "module":
+            return distributions.modules_package(facts)
+        return distributions.package_of(facts, self.name)
+
+    def is_installable(self, facts: Facts) -> bool:
+        """Whether kubeboot can install it on this machine."""
+        return distributions.package_manager(facts) is not None and self.package(facts) is not None
+
+    def hint(self, facts: Facts) -> str:
+        """How to get it on this machine."""
+        is_module = self.kind == "module"
+        by_hand = (
+            distributions.modules_hint(facts) if is_module else distributions.install_hint(facts, self.name)
+        )
+        if not self.is_installable(facts):
+            return by_hand
+        return f"{by_hand}; or run init, join or up with --install-packages"
+
+
+CONTAINER_POLICY = Requirement(distributions.CONTAINER_POLICY, "policy")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class InstallPackages(Step):
+    """The machine meets these requirements. There is no undo: other software may come to use a package."""
+
+    manager: PackageManager
+    packages: Mapping[Requirement, str]
+    """The package for each requirement."""
+    proxy: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
+    """Variables for the package manager, unless its environment has a proxy."""
+    cost: float = 10.0
+
+    def check(self, view: View, values: Values) -> Check:
+        missing = self._find_missing(view.host)
+        if not missing:
+            return Ok()
+        names = " ".join(self._names(missing))
+        still_missing = Blocked(
+            f"{self.manager.program} reports that {names} is installed, but "
+            f"{', '.join(requirement.name for requirement in missing)} is still missing",
+            "reinstall the package if its files were removed; a module may need another kernel",
+            REASON,
+        )
+        return Drift(f"{self.manager.program} install {names}", if_persistent=still_missing)
+
+    def apply(self, target: Target, values: Values) -> None:
+        names = self._names(self._find_missing(target.host))
+        try:
+            if names:
+                target.host.install_packages(self.manager, names, self.proxy)
+        except CommandFailed as error:
+            raise errors.KubebootError(
+                f"{self.manager.program} could not install {' '.join(names)}: {_summary(error)}",
+                hint="check the machine's package repositories and its proxy, or install the packages by "
+                "hand; then run the same command again",
+                reason=REASON,
+                output=error.output,
+            ) from error
+
+    def _find_missing(self, host: HostView) -> tuple[Requirement, ...]:
+        facts = host.facts()
+        return tuple(requirement for requirement in self.packages if not requirement.is_met(host, facts))
+
+    def _names(self, requirements: Iterable[Requirement]) -> tuple[str, ...]:
+        return tuple(sorted({self.packages[requirement] for requirement in requirements}))
+
+
+def _summary(error: CommandFailed) -> str:
+    """The first problem, which is usually the cause, and the last one: a fleet's result has no output."""
+    output = error.output or error.message
+    problems = [match[0].strip() for match in _PROBLEM.finditer(output)] or output.splitlines()[-1:]
+    return "; ".join(dict.fromkeys((problems[0], problems[-1])))
+
+
+def install_step(
+    host: str, facts: Facts, requirements: Iterable[Requirement], proxy: Mapping[str, str]
+) -> InstallPackages | None:
+    """The step for those requirements that can be installed; None if there are none."""
+    manager = distributions.package_manager(facts)
+    packages = {each: package for each in requirements if (package := each.package(facts))}
+    if manager is None or not packages:
+        return None
+    title = f"Install {', '.join(sorted(set(packages.values())))}"
+    return InstallPackages(id=STEP, title=title, on=host, manager=manager, packages=packages, proxy=proxy)
