@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Mapping
@@ -14,6 +15,7 @@ import yaml
 from kubeboot import errors, render
 from kubeboot.actions import chart_options
 from kubeboot.config import versions
+from kubeboot.host.local import SEARCH_PATH
 from kubeboot.kube.api import Object
 
 
@@ -58,10 +60,11 @@ class Chart:
 
 
 def _run(*arguments: str) -> str:
-    """What `helm` prints."""
+    """What `helm` prints. sudo's PATH may lack /usr/local/bin, where its installer puts it."""
+    helm = shutil.which("helm") or shutil.which("helm", path=SEARCH_PATH) or "helm"
     try:
         done = subprocess.run(
-            ("helm", *arguments), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+            (helm, *arguments), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
         )
     except FileNotFoundError:
         raise errors.UsageProblem(

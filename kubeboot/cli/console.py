@@ -10,6 +10,8 @@ import threading
 from collections.abc import Mapping
 from typing import Literal, TextIO
 
+from kubeboot.cli.sudo_paths import SudoPaths
+
 
 class Stream:
     """A thread-safe text stream that may be closed, full or unable to encode."""
@@ -51,20 +53,25 @@ def _encodable(text: str, raw: TextIO) -> str:
 
 
 class Console:
-    """stdout and stderr of one run."""
+    """stdout and stderr of one run. Commands in their text get full paths where sudo needs them."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         self._environ = environ
         self.out = Stream(sys.stdout)
         self.err = Stream(sys.stderr)
+        self.sudo_paths = SudoPaths(environ)
 
     def print_data(self, text: str) -> None:
         """Write results to stdout, as whole lines."""
+        self.print_verbatim(self.sudo_paths.complete(text))
+
+    def print_verbatim(self, text: str) -> None:
+        """The same for text that is not kubeboot's own, such as a configuration or a command's output."""
         self.out.write(text if text.endswith("\n") else f"{text}\n")
 
     def say(self, text: str) -> None:
         """Write a message to stderr."""
-        self.err.write(f"{text}\n")
+        self.err.write(f"{self.sudo_paths.complete(text)}\n")
 
     def stderr(self, color: ColorChoice) -> Terminal:
         """The capabilities of stderr."""

@@ -266,6 +266,7 @@ def _login_prompter(ctx: click.Context, params: Mapping[str, Any]) -> LoginPromp
         _HostKeyPrompt(runtime, bool(params.get("accept_new_host_keys"))),
         lambda question: _ask_secret(runtime, question) or None if prompt.is_interactive(runtime) else None,
         **answers,
+        on_connected=lambda facts: runtime.console.sudo_paths.note_distribution(facts.os_ids),
         timeout_scale=params.get("timeout_scale", 1.0),
     )
 

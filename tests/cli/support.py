@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from unittest import mock
 
 from kubeboot import log
-from kubeboot.cli import app
+from kubeboot.cli import app, sudo_paths
 from kubeboot.cli.runtime import Runtime
 from kubeboot.config import loader
 
@@ -44,13 +44,14 @@ def run(
     encoding: str = "utf-8",
     default_file: pathlib.Path = pathlib.Path("/nonexistent/cluster.yaml"),
     tty: bool = False,
+    root: str = "/nonexistent",
 ) -> Ran:
-    """Run `kubeboot ARGUMENTS`."""
+    """Run `kubeboot ARGUMENTS`. `root`: where it looks for os-release and sudoers."""
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding=encoding) for _ in range(2))
     text = stdin.encode() if isinstance(stdin, str) else stdin
     source = (Tty if tty else io.TextIOWrapper)(io.BytesIO(text), encoding="utf-8", errors="surrogateescape")
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("KUBEBOOT_", "_KUBEBOOT"))}
-    for name in ("NO_COLOR", "FORCE_COLOR", "COLUMNS", "TERM"):
+    for name in ("NO_COLOR", "FORCE_COLOR", "COLUMNS", "TERM", "SUDO_USER"):
         clean.pop(name, None)
     with contextlib.ExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory())
@@ -59,6 +60,7 @@ def run(
             mock.patch.object(log, "default_directory", lambda *_: pathlib.Path(directory) / "logs")
         )
         stack.enter_context(mock.patch.object(loader, "DEFAULT_FILE", default_file))
+        stack.enter_context(mock.patch.object(sudo_paths, "ROOT", root))
         stack.enter_context(mock.patch.object(sys, "stdin", source))
         stack.enter_context(contextlib.redirect_stdout(out))
         stack.enter_context(contextlib.redirect_stderr(err))

@@ -88,7 +88,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
 def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
     from kubeboot import render
 
-    runtime.console.print_data(
+    runtime.console.print_verbatim(
         json.dumps(document, indent=2) if runtime.settings.json else render.dump(document)
     )
 
@@ -132,5 +132,5 @@ def schema(ctx: click.Context, markdown: bool) -> int:
     from kubeboot.config import schema as config_schema
 
     text = reference.markdown() if markdown else json.dumps(config_schema.json_schema(), indent=2)
-    current_runtime(ctx).console.print_data(text)
+    current_runtime(ctx).console.print_verbatim(text)
     return 0

@@ -37,7 +37,7 @@ def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     width = max(len(machine.name) for machine in inventory.machines)
 
     def print_line(machine: str, line: str, is_error: bool) -> None:
-        (runtime.console.say if is_error else runtime.console.print_data)(f"{machine:<{width}}  {line}")
+        (runtime.console.err if is_error else runtime.console.out).write(f"{machine:<{width}}  {line}\n")
 
     from kubeboot.fleet import exec as fleet_exec
     from kubeboot.fleet.options import ExecOptions

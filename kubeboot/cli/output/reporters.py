@@ -70,8 +70,14 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
 
 
 def _cleaner(runtime: Runtime) -> Callable[[str], str]:
-    """Removes secrets from sentences and, unless they become JSON, control characters."""
-    clean = runtime.redactor.redact
+    """Removes secrets from sentences and, unless they become JSON, control characters.
+
+    It also completes commands, because the live display does not write through the console.
+    """
+
+    def clean(text: str) -> str:
+        return runtime.console.sudo_paths.complete(runtime.redactor.redact(text))
+
     return clean if runtime.settings.json else lambda text: escape_control_characters(clean(text))
 
 
