@@ -116,6 +116,11 @@ def lacks_module(host: HostView, line: str) -> bool:
     return not all(host.has_module(name) for name in _MODULE.findall(line)) or not _MODULE.search(line)
 
 
+def is_arm64(host: HostView, line: str) -> bool:
+    """On amd64 every kernel has 48 bits of virtual addresses."""
+    return host.facts().arch == "arm64"
+
+
 def has_early_certificate(host: HostView, line: str) -> bool:
     """Whether a certificate of the machine is not valid yet, although the clock is right.
 

@@ -46,6 +46,8 @@ _PROGRESS = frozenset({"SuccessfulCreate", "Scheduled", "Pulled", "Created", "St
 
 _LOG_LINE = re.compile(r'[IWEF]\d{4} |\{"|time="|\[(ALERT|WARNING|NOTICE|INFO|ERROR|FATAL)\]')
 _NO_NETWORK = re.compile(r"NetworkPluginNotReady|cni plugin not initialized")
+_CRASHING = re.compile(r"restarting failed container=(\S+) pod=([a-z0-9.-]+)_([a-z0-9-]+)\(([\w-]+)\)")
+"""In the message of a container that is in CrashLoopBackOff, such as one of an addon."""
 _POD = re.compile(r"(?:\bpods?=[\[\"]+|/etc/kubernetes/manifests/)(?:([a-z0-9-]+)/)?([a-z0-9.-]+)")
 
 
@@ -119,7 +121,8 @@ def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> Likely
             if cause.pattern.search(line.text) and (host is None or cause.is_possible(host, line.text)):
                 matches[cause.id] = LikelyCause(cause, line)
                 break
-    return next((matches[cause.id] for cause in CAUSES if cause.id in matches), None)
+    found = next((matches[cause.id] for cause in CAUSES if cause.id in matches), None)
+    return LikelyCause(found.cause.for_machine(host), found.line) if found and host else found
 
 
 def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
@@ -142,6 +145,10 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
         if namespace in ("kube-system", "kube-flannel") and wait.concerns(component):
             since = now - (running_age if component in running else stopped_age)
             yield from _read_pod_logs(host, f"{LOG_DIR}/{pod}", since)
+    for container, name, namespace, uid in _CRASHING.findall(wait.last):
+        since = now - (running_age if container in running else stopped_age)
+        lines = _read_pod_logs(host, f"{LOG_DIR}/{namespace}_{name}_{uid}", since)
+        yield from (line for line in lines if line.source == container)
 
 
 def _read_events(api: ApiView, wait: FailedWait, now: float) -> Iterator[LogLine]:

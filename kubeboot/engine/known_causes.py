@@ -8,7 +8,9 @@ from collections.abc import Callable
 
 from kubeboot.config import containerd
 from kubeboot.engine import cause_checks
+from kubeboot.host import distributions
 from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts
 
 Still = Callable[[HostView, str], bool]
 """Whether a machine is in the state that a line of its log reports."""
@@ -24,6 +26,14 @@ class Cause:
     fix: str
     is_still_true: Still | None = None
     """Checks on the machine whether the cause is possible."""
+    fix_on_machine: Callable[[Facts], str] | None = None
+    """The fix with the commands of a machine's distribution."""
+
+    def for_machine(self, host: HostView) -> Cause:
+        """The cause with the fix for this machine."""
+        return (
+            dataclasses.replace(self, fix=self.fix_on_machine(host.facts())) if self.fix_on_machine else self
+        )
 
     @property
     def hint(self) -> str:
@@ -35,9 +45,17 @@ class Cause:
         return self.is_still_true is None or self.is_still_true(host, line)
 
 
-def cause(id: str, pattern: str, meaning: str, fix: str, still: Still | None = None) -> Cause:
+def cause(
+    id: str,
+    pattern: str,
+    meaning: str,
+    fix: str,
+    still: Still | None = None,
+    *,
+    on_machine: Callable[[Facts], str] | None = None,
+) -> Cause:
     """A cause whose pattern ignores case."""
-    return Cause(id, re.compile(pattern, re.IGNORECASE), meaning, fix, still)
+    return Cause(id, re.compile(pattern, re.IGNORECASE), meaning, fix, still, on_machine)
 
 
 # Images, certificates and etcd.
@@ -212,6 +230,8 @@ CLUSTER = (
 # A machine: kernel, disks, containerd, kubelet.
 
 _EXEC = r"Failed at step EXEC spawning \S+|fork/exec \S+|\bexec \S+"
+_RESTART_APPARMOR = "systemctl restart apparmor containerd"
+_RESTORE_LABELS = "restorecon -R /var/lib/etcd /etc/kubernetes"
 
 MACHINE = (
     cause(
@@ -244,7 +264,8 @@ MACHINE = (
         "cgroup-controller",
         r"failed to find (subsystem|cgroup controller)|missing (required )?cgroups?[: ]",
         "a cgroup controller is disabled in the kernel",
-        "boot with cgroup_enable=memory, then check /sys/fs/cgroup/cgroup.controllers",
+        "boot with cgroup_enable=memory (on a Raspberry Pi: in /boot/firmware/cmdline.txt), then check "
+        "/sys/fs/cgroup/cgroup.controllers",
     ),
     cause(
         "containerd-down",
@@ -374,9 +395,12 @@ MACHINE = (
     ),
     cause(
         "apparmor",
-        r"apparmor failed to apply profile|AppArmor enabled on system but .*cannot",
+        r"apparmor failed to apply profile|AppArmor enabled on system but .*cannot|apparmor is not supported",
         "AppArmor is enabled in the kernel, but its tools are missing or the profile is not loaded",
-        "apt-get install apparmor; systemctl restart apparmor containerd",
+        f"install the package that has apparmor_parser; {_RESTART_APPARMOR}",
+        on_machine=lambda facts: (
+            f"{distributions.install_hint(facts, 'apparmor_parser')}; {_RESTART_APPARMOR}"
+        ),
     ),
     cause(
         "runc",
@@ -388,7 +412,10 @@ MACHINE = (
         "selinux",
         r"avc:\s+denied|SELinux.*denied",
         "SELinux denied access to a file or a device",
-        "dnf install container-selinux; restorecon -R /var/lib/etcd /etc/kubernetes",
+        f"install {distributions.CONTAINER_POLICY}; {_RESTORE_LABELS}",
+        on_machine=lambda facts: (
+            f"{distributions.install_hint(facts, distributions.CONTAINER_POLICY)}; {_RESTORE_LABELS}"
+        ),
     ),
     cause(
         "address",
@@ -418,6 +445,22 @@ MACHINE = (
         "a kernel module is missing",
         "install the running kernel's modules, or reboot into the installed kernel",
         cause_checks.lacks_module,
+        on_machine=lambda facts: f"{distributions.modules_hint(facts)}; after a kernel update, reboot",
+    ),
+    cause(
+        "address-bits",
+        r"MmapAligned\(\) failed",
+        "Envoy's memory allocator needs a kernel with 48 bits of virtual addresses, and this one has fewer, "
+        "as on Raspberry Pi OS",
+        "boot a kernel that was built with CONFIG_ARM64_VA_BITS_48, such as Debian's or Ubuntu's",
+        cause_checks.is_arm64,
+    ),
+    cause(
+        "nft-crash",
+        r"(nft: |nftables sync failed.*)signal: segmentation fault",
+        "the nft in kube-proxy's image crashes on a set that a newer nft (1.1.3 or later) has created",
+        "upgrade to Kubernetes 1.36.5, 1.37.1 or later, whose images have a corrected nft; until then, "
+        "remove the named sets of the machine's firewall: nft list sets",
     ),
     cause(
         "flags",

@@ -47,6 +47,9 @@ class Fault:
 
 FAULTS = [Fault(*line.split("\t")) for line in (GOLDEN / "log-lines.txt").read_text().splitlines()]
 EVERYTHING = FailedWait(f"{' '.join(diagnosis.COMPONENTS)} to be well", "not yet", seconds=120.0)
+NAMESPACES = {"kube-flannel": "kube-flannel", "envoy": "projectcontour"}
+CRASHING = "pod envoy-cp-1: back-off 40s restarting failed container=envoy pod=envoy-cp-1_projectcontour(1)"
+"""What the wait for an addon says of a container in CrashLoopBackOff."""
 
 
 def _active(name: str) -> Callable[[FakeHost], None]:
@@ -75,7 +78,12 @@ def _certificates(authority_age: float) -> Callable[[FakeHost], None]:
     return do
 
 
+def _arm64(host: FakeHost) -> None:
+    host.known_facts = dataclasses.replace(host.known_facts, arch="arm64")
+
+
 MADE: Mapping[str, Callable[[FakeHost], None]] = {
+    "address-bits": _arm64,
     "damaged-program": _set(damaged=[DamagedImage("etcd:3.7", "sha256:1", ("usr/local/bin/etcd",))]),
     "early": _certificates(9),
     "disk-pressure": _set(free=1 << 30),
@@ -104,7 +112,7 @@ PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
     ],
     "module": lambda host: host.load_module("br_netfilter"),
     "image": lambda host: host.image_table.update(
-        {name: Image(name, "") for name in (f"{REGISTRY}/etcd:3.7.3-0", f"{REGISTRY}/kube-proxy:v1.37.3")}
+        {name: Image(name, "") for name in (f"{REGISTRY}/etcd:3.7.3-0", f"{REGISTRY}/kube-proxy:v1.37.1")}
     ),
     "cni-subnet": lambda host: host.write("/run/flannel/subnet.env", b""),
     "cni": lambda host: host.write("/etc/cni/net.d/10-flannel.conflist", b"{}"),
@@ -144,7 +152,7 @@ def machine(*lines: tuple[str, str], age: float = 5.0, runs: bool = False) -> Ma
             logs[source].append(f"{_timestamp(NOW - age)} stderr F {text}\n")
             host.container_table[source] = Container(source, "image", source, pid=7 if runs else 0)
     for source, texts in logs.items():
-        namespace = "kube-flannel" if source == "kube-flannel" else "kube-system"
+        namespace = NAMESPACES.get(source, "kube-system")
         host.write(f"/var/log/pods/{namespace}_{source}-cp-1_1/{source}/0.log", "".join(texts).encode())
     return host
 
@@ -158,7 +166,8 @@ def broken(fault: Fault, **how: float) -> tuple[Machine, FailedWait]:
     said = [] if fault.source == "-" else [(fault.source, fault.text)]
     host = machine(*HEALTHY, *said, **how)  # type: ignore[arg-type]
     MADE.get(fault.id, lambda host: None)(host)
-    return host, dataclasses.replace(EVERYTHING, last=fault.text) if fault.source == "-" else EVERYTHING
+    last = {"-": fault.text, "envoy": CRASHING}.get(fault.source, EVERYTHING.last)
+    return host, dataclasses.replace(EVERYTHING, last=last)
 
 
 class Remembering:
@@ -356,3 +365,11 @@ def test_the_registry_that_the_fix_for_plain_http_describes_is_valid() -> None:
     text = fix.replace("HOST:PORT", "registry.lan:5000")
     loaded = config_support.load(f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{text}\n")
     assert loaded.spec.registries[0].server == "http://registry.lan:5000"
+
+
+@pytest.mark.parametrize(("id", "fix"), [("apparmor", "apparmor-parser"), ("selinux", "container-selinux")])
+def test_a_fix_names_the_package_of_the_machines_distribution(id: str, fix: str) -> None:
+    host, wait = broken(next(fault for fault in FAULTS if fault.id == id))
+    host.known_facts = dataclasses.replace(host.known_facts, os_ids=("suse",), commands=frozenset({"zypper"}))
+    found = diagnosis.diagnose(host, wait)
+    assert found is not None and found.cause.hint.startswith(f"zypper install {fix}; ")
