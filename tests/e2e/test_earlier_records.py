@@ -14,7 +14,7 @@ from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_cluster import join_command
 from tests.e2e.test_etcd import configmaps
 from tests.e2e.test_ha import eventually, kubectl
-from tests.e2e.test_own_addon import ENABLE, PRESENT, give_files
+from tests.e2e.test_own_addon import ENABLE, IMAGE, give_files, give_image
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -40,7 +40,8 @@ def commit(
     kubectl(cp, "create", "configmap", "kept")
     kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
     if request.param == earlier.WITH_ADDONS:
-        give_files(cp, tmp_path_factory.mktemp("addon"), PRESENT)
+        give_image(lab, tmp_path_factory.mktemp("image"))
+        give_files(cp, tmp_path_factory.mktemp("addon"), IMAGE)
         cp.run(*earlier.KUBEBOOT, *ENABLE[1:], "--set", "greeting=welcome")
         cp.run("rm", "-r", "/root/addons")
         cp.run(*earlier.KUBEBOOT, "etcd", "snapshot", "save")

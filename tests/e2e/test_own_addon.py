@@ -56,10 +56,15 @@ def cluster(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Machine:
     cp = lab["cp-1"]
     cp.run("kubeboot", "init")
     lab["worker-1"].run(*cp.run("kubeboot", "token", "create", "--print-join-command").out.split())
-    archive = image_archive.write_busybox(IMAGE, tmp_path_factory.mktemp("image"))
+    give_image(lab, tmp_path_factory.mktemp("image"))
+    return cp
+
+
+def give_image(lab: Lab, directory: pathlib.Path) -> None:
+    """Import the page's image on every machine."""
+    archive = image_archive.write_busybox(IMAGE, directory)
     for machine in lab.machines:
         machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=archive)
-    return cp
 
 
 def give_files(cp: Machine, directory: pathlib.Path, image: str, more: str = "") -> None:

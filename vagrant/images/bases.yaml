@@ -75,7 +75,7 @@ distroless-iptables: # has neither busybox nor conntrack
       /usr/sbin/ip6tables-legacy-save: xtables-legacy-multi
 
 alpine: # /usr is not merged: /usr/bin/wget exists, and /bin/wget does not
-  source: {repository: github.com/alpinelinux/aports, file: main/alpine-baselayout and main/busybox, version: "3.23"}
+  source: {repository: docker.io/library/alpine, file: a published listing of its layer, version: latest in April 2026}
   directories: {/tmp: "1777", /root: "0700", /run: "0755", /var/lib: "0755"}
   debian:
     <<: *certificates-and-netbase

@@ -106,8 +106,8 @@ keepalived-2.0:
   directories: {/usr/local/etc/keepalived: "0755", /etc/keepalived: "0755"}
   config: {entrypoint: [/container/tool/run], command: []}
 
-httpd: &httpd
-  source: {repository: github.com/docker-library/httpd, file: 2.4/Dockerfile, version: "2.4"}
+httpd: &httpd # the stop signal and the order of PATH are those of the current Alpine variant
+  source: {repository: github.com/docker-library/httpd, file: 2.4/Dockerfile, version: 01bbb884}
   base: debian-slim
   debian:
     /usr/local/apache2/bin/httpd: [/usr/sbin/apache2]
