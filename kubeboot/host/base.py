@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import abc
+import threading
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
@@ -20,17 +22,19 @@ from kubeboot.host.model import (
     Link,
     Rule,
     StandaloneContainer,
+    Unit,
 )
 
 T = TypeVar("T")
 
 
-class CommandView:
+class CommandView(abc.ABC):
     """The reads that need a command. Has no method that changes anything."""
 
     def __init__(self, name: str, runner: Runner) -> None:
         self._name = name
         self._runner = runner
+        self._changing_unit_files = threading.Lock()
 
     @property
     def name(self) -> str:
@@ -39,6 +43,21 @@ class CommandView:
 
     def _query(self, query: Query[T]) -> T:
         return query.parse_result(self._runner(query.argv, (query.stdin,), query.deadline), self._name)
+
+    def unit(self, name: str) -> Unit:
+        """A systemd unit, and the environment of its main process.
+
+        Recent versions of systemd report every unit as stale from the moment when any unit is enabled or
+        disabled until the next reload. So a stale unit is read again when no such change is in progress.
+        """
+        unit = self._read_unit(name)
+        if not unit.stale:
+            return unit
+        with self._changing_unit_files:
+            return self._read_unit(name)
+
+    @abc.abstractmethod
+    def _read_unit(self, name: str) -> Unit: ...
 
     def facts(self) -> Facts:
         """All facts that a plan may depend on, in one round trip."""
@@ -146,12 +165,16 @@ class CommandTarget(CommandView):
         self._execute(commands.stop(unit))
 
     def enable(self, unit: str, *, reload: bool = True) -> None:
-        """Start the unit at boot, and make systemd read its unit files again."""
-        self._execute(commands.enable(unit, reload=reload))
+        """Start the unit at boot. Without `reload`, systemd is reloaded only if it then asks for that."""
+        with self._changing_unit_files:
+            self._execute(commands.enable(unit, reload=reload))
+            if not reload and self._read_unit(unit).stale:
+                self.daemon_reload()
 
     def disable(self, unit: str) -> None:
         """Do not start the unit at boot."""
-        self._execute(commands.disable(unit))
+        with self._changing_unit_files:
+            self._execute(commands.disable(unit))
 
     def load_module(self, name: str) -> None:
         """Load a kernel module, unless it is loaded or built in."""

@@ -66,8 +66,7 @@ class LocalView(CommandView):
         with files.wrap_os_errors(path):
             return transfer.noted_checksum(path, transfer.CHECKSUMS_PATH) or files.sha256(path)
 
-    def unit(self, name: str) -> Unit:
-        """A systemd unit, and the environment of its main process."""
+    def _read_unit(self, name: str) -> Unit:
         properties = self._query(commands.unit(name))
         pid = properties.get("MainPID", "0")
         environ = b"" if pid == "0" else self._environ(pid)

@@ -68,8 +68,7 @@ class SshView(CommandView):
         """A file's SHA-256 in hex."""
         return self._query(scripts.sha256(path))
 
-    def unit(self, name: str) -> Unit:
-        """A systemd unit, and the environment of its main process."""
+    def _read_unit(self, name: str) -> Unit:
         return self._query(scripts.unit(name))
 
     def sysctl(self, key: str) -> str | None:
