@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import platform
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from kubeboot.artifacts import api, bundle_writer, directory, push, sources
@@ -16,6 +16,7 @@ from kubeboot.artifacts.lock import LockData
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Registries
 from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -77,15 +78,19 @@ def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None, progress: Pro
     return to or sources.cache_directory(spec.artifacts)
 
 
-def create_bundle(
-    specs: Sequence[ClusterSpec], arch: str, to: Path, progress: ProgressCallbacks, origin: Path | None = None
-) -> str:
-    """Create a bundle, from upstream or from the directory `origin`; returns its sha256.
+def specs_to_bundle(spec: ClusterSpec, others: Sequence[str], origin: Path | None) -> tuple[ClusterSpec, ...]:
+    """One spec for each Kubernetes version of a bundle, made from upstream or the directory `origin`."""
+    first = _with_origin(spec, origin)
+    found = (sources.available_patch(first.artifacts, v) if versions.is_minor(v) else v for v in others)
+    return (first, *(first.model_copy(update={"kubernetes_version": versions.normalize(v)}) for v in found))
 
-    `specs`: one for each Kubernetes version that it is to hold.
-    """
+
+def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path, progress: ProgressCallbacks) -> str:
+    """Create a bundle from the result of `specs_to_bundle`; returns its sha256."""
     with contextlib.ExitStack() as stack:
-        stocks = [stack.enter_context(_upstream(spec, arch, progress, origin)) for spec in specs]
+        stocks = [
+            stack.enter_context(sources.release_source(each, arch, progress=progress)) for each in specs
+        ]
         for stock in stocks:
             stock.verify()
         progress.on_message(f"writing {to}")
@@ -96,15 +101,16 @@ def create_bundle(
             raise invalid_artifact(f"{to} cannot be written: {error.strerror}") from None
 
 
-@contextlib.contextmanager
-def _upstream(
-    spec: ClusterSpec, arch: str, progress: ProgressCallbacks, origin: Path | None = None
-) -> Iterator[ReleaseSource]:
-    """Upstream or a directory, even if the configuration names a bundle."""
+def _upstream(spec: ClusterSpec, arch: str, progress: ProgressCallbacks) -> ReleaseSource:
+    return sources.release_source(_with_origin(spec, None), arch, progress=progress)
+
+
+def _with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
+    """The spec with upstream or a directory as its source, even if the configuration names a bundle."""
     overrides = {"bundle": None, "directory": str(origin) if origin else None}
-    without_bundle = spec.model_copy(update={"artifacts": spec.artifacts.model_copy(update=overrides)})
-    with sources.release_source(without_bundle, arch, progress=progress) as stock:
-        yield stock
+    return sources.with_available_patch(
+        spec.model_copy(update={"artifacts": spec.artifacts.model_copy(update=overrides)})
+    )
 
 
 def verify_bundle(path: Path) -> tuple[api.Catalog, ...]:

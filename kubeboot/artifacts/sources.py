@@ -56,14 +56,16 @@ def with_available_patch(spec: ClusterSpec) -> ClusterSpec:
     """The spec with the Kubernetes patch that its source holds, unless the configuration names a patch."""
     if not spec.leaves_patch_open:
         return spec
-    return existing_cluster.with_open_patch(spec, available_patch(spec.artifacts, spec.kubernetes_version))
+    minor = spec.kubernetes_version.rpartition(".")[0]
+    return existing_cluster.with_open_patch(spec, available_patch(spec.artifacts, minor))
 
 
-def available_patch(settings: Artifacts, newest: str) -> str:
-    """The Kubernetes version that a minor means with this source. `newest`: the patch that kubeboot pins.
+def available_patch(settings: Artifacts, minor: str) -> str:
+    """The Kubernetes version that a minor means with this source: the pinned patch, if the source has it.
 
     A bundle, a directory or a required lock file that an earlier kubeboot wrote holds an earlier patch.
     """
+    newest = versions.normalize(minor)
     try:
         held = _kubernetes_versions(settings)
     except errors.KubebootError:  # whoever opens the source reports this

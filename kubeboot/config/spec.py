@@ -5,6 +5,7 @@ Field names follow kubeadm's v1beta4 where they mean the same. Unknown fields ar
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PrivateAttr
@@ -392,6 +393,13 @@ class Certificates(Model):
     ca_validity_days: Annotated[int, Field(ge=1, le=36500)] = 3650
 
 
+@dataclasses.dataclass(frozen=True)
+class _Notation:
+    """How a configuration was written, which makes no difference when two are compared."""
+
+    minor_only: bool = dataclasses.field(default=False, compare=False)
+
+
 class ClusterSpec(Model):
     """The configuration of a cluster."""
 
@@ -426,17 +434,17 @@ class ClusterSpec(Model):
     hosts: tuple[HostEntry, ...] = ()
     hooks: Hooks = Hooks()
 
-    _names_minor_only: bool = PrivateAttr(default=False)
+    _notation: _Notation = PrivateAttr(default=_Notation())
 
     @property
     def leaves_patch_open(self) -> bool:
         """Whether the configuration names no Kubernetes version, or only a minor such as `1.37`."""
-        return self._names_minor_only or "kubernetes_version" not in self.model_fields_set
+        return self._notation.minor_only or "kubernetes_version" not in self.model_fields_set
 
     def naming_minor_only(self) -> ClusterSpec:
         """The spec as if its Kubernetes version had been written without the patch."""
         copy = self.model_copy()
-        copy._names_minor_only = True
+        copy._notation = _Notation(minor_only=True)
         return copy
 
     @property

@@ -39,6 +39,8 @@ CONTENTS = bundle_writer.Contents(
     ),
     binaries=(
         bundle_writer.Binary("kubelet", "v1.37.3", "/usr/local/bin/kubelet", bundle_writer.Blob.of(KUBELET)),
-        bundle_writer.Binary("cni-bridge", "v1.9.1", "/opt/cni/bin/bridge", bundle_writer.Blob.of(b"bridge")),
+        bundle_writer.Binary(
+            "cni-bridge", "v1.10.0", "/opt/cni/bin/bridge", bundle_writer.Blob.of(b"bridge")
+        ),
     ),
 )

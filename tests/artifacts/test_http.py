@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
+import ssl
+from pathlib import Path
+
 import pytest
 
 from kubeboot import errors
 from kubeboot.artifacts.download import DownloadRequest
 from kubeboot.artifacts.http import HttpClient
+from kubeboot.pki.build import KeyPair
+from tests.e2e.sites.identity import Identity
 from tests.fakes import downloads as fake
 from tests.fakes import tls
 from tests.fakes.download_scene import DATA, PATH, PATIENT, SUM, Scene, refusal
@@ -104,3 +110,21 @@ def test_proxies_are_asked(scene: Scene, authority: str) -> None:
         assert scene.fetch(urls=("http://mirror.example/kubelet",)).read_bytes() == DATA
         scene.web.close()
     assert proxy.asked[0].headers["host"] == "mirror.example"
+
+
+def test_a_ca_without_key_usage_is_trusted_whatever_pythons_default(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def strict() -> ssl.SSLContext:
+        """The default context of Python 3.13 and later."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", strict)
+    identity = Identity.new()
+    (tmp_path / "ca.pem").write_bytes(identity.ca)
+    server = tls.Server(lambda request: tls.Reply(body=DATA), KeyPair(identity.server(["localhost"]), b""))
+    web = HttpClient(str(tmp_path / "ca.pem"), environ={})
+    with server.running(), contextlib.closing(web), web.open(f"https://localhost:{server.port}/") as reply:
+        assert reply.read(len(DATA) + 1) == DATA

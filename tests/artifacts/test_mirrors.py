@@ -167,3 +167,17 @@ def test_a_proxy_of_another_kind_is_refused_without_its_password() -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         http.proxy_for("https://a/", {"https_proxy": "socks5://user:secret@p:1"})
     assert "socks5" in caught.value.message and "secret" not in caught.value.message
+
+
+def test_official_images_have_a_second_source_unless_a_mirror_is_configured() -> None:
+    haproxy, other = (
+        Reference.parse("docker.io/haproxy:3.0"),
+        Reference.parse("docker.io/osixia/keepalived:2"),
+    )
+    assert Mirrors().repositories(haproxy) == (
+        "https://registry-1.docker.io/v2/library/haproxy",
+        "https://public.ecr.aws/v2/docker/library/haproxy",
+    )
+    assert Mirrors().repositories(other) == ("https://registry-1.docker.io/v2/osixia/keepalived",)
+    own = Mirrors({"https://docker.io": ("https://hub.example.org",)})
+    assert own.repositories(haproxy) == ("https://hub.example.org/v2/library/haproxy",)

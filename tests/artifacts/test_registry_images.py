@@ -54,14 +54,14 @@ def test_a_registry_whose_digest_does_not_fit_is_refused(user: User) -> None:
 
 def test_a_manifest_that_is_another_one_is_refused(user: User) -> None:
     manifests = user.internet.registry.manifests
-    digest = user.internet.registry.add("registry.k8s.io/etcd", "3.7.0-0", {"etcd": b"etcd"})
+    digest = user.internet.registry.add("registry.k8s.io/etcd", "3.7.3-0", {"etcd": b"etcd"})
     manifests["registry.k8s.io/etcd", digest] = manifests["registry.k8s.io/pause", "3.10.2"]
-    with pytest.raises(errors.ConfigInvalid, match=r"etcd:3\.7\.0-0 has a wrong checksum"):
+    with pytest.raises(errors.ConfigInvalid, match=r"etcd:3\.7\.3-0 has a wrong checksum"):
         user.stock().catalog()
 
 
 def test_an_image_without_our_architecture_is_refused(user: User) -> None:
-    user.internet.registry.add("registry.k8s.io/etcd", "3.7.0-0", {"etcd": b"etcd"}, archs=("s390x",))
+    user.internet.registry.add("registry.k8s.io/etcd", "3.7.3-0", {"etcd": b"etcd"}, archs=("s390x",))
     with pytest.raises(errors.Unreachable, match="has no image for linux/amd64"):
         user.stock().catalog()
 
@@ -86,7 +86,7 @@ def test_a_manifest_that_is_none_is_refused(user: User, body: bytes) -> None:
 
 def test_a_tag_that_moves_does_not_move_us(user: User) -> None:
     before = user.stock().catalog().image("etcd").digest
-    after = user.internet.registry.add("registry.k8s.io/etcd", "3.7.0-0", {"etcd": b"another"})
+    after = user.internet.registry.add("registry.k8s.io/etcd", "3.7.3-0", {"etcd": b"another"})
     again = user.stock()
     again.verify()
     assert again.catalog().image("etcd").digest == before != after

@@ -10,9 +10,12 @@ from pathlib import Path
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions import artifact_source
 from kubeboot.artifacts import bundle_writer, cache, releases, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
+from kubeboot.components import containerd
+from kubeboot.config.node import Role
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.host.model import Facts
 from kubeboot.plans import init, node_settings
@@ -24,7 +27,7 @@ def test_a_bundle_of_another_version_or_architecture_is_refused(tmp_path: Path) 
     spec = ClusterSpec(kubernetes_version="v1.37.3", artifacts=Artifacts(bundle=str(tmp_path / "b")))
     assert sources.select_source(spec, "amd64").catalog().kubernetes_version == "v1.37.3"
     for version, arch in (("v1.36.8", "amd64"), ("v1.37.3", "arm64")):
-        with pytest.raises(errors.ConfigInvalid, match=r"holds Kubernetes v1\.37\.1 for amd64") as caught:
+        with pytest.raises(errors.ConfigInvalid, match=r"holds Kubernetes v1\.37\.3 for amd64") as caught:
             sources.select_source(spec.model_copy(update={"kubernetes_version": version}), arch)
         assert f"--kubernetes-version {version} --arch {arch}" in str(caught.value.hint)
 
@@ -61,7 +64,7 @@ def test_with_locked_a_bundle_holds_what_the_lock_says(tmp_path: Path) -> None:
     lock.path.unlink()
     lock.add(LockData(files | {url["kubelet"]: Entry("0" * 64)}, images))
     with pytest.raises(
-        errors.ConfigInvalid, match=rf"another kubelet v1\.37\.1 than the lock.*instead of {'0' * 64}"
+        errors.ConfigInvalid, match=rf"another kubelet v1\.37\.3 than the lock.*instead of {'0' * 64}"
     ):
         sources.select_source(spec, "amd64")
 
@@ -116,3 +119,12 @@ def test_a_plan_can_be_made_before_anything_is_known(tmp_path: Path) -> None:
     source = sources.select_source(spec, "amd64", offline=True)
     steps = {step.id for step in init.plan(spec, node, source, ()).steps}
     assert {"runtime/binary-runc", "runtime/cni-flannel", "images/etcd", "kubelet/binary"} <= steps
+
+
+@pytest.mark.parametrize("role", ["control_plane", "worker", "load_balancer", "etcd"])
+def test_a_machine_asks_upstream_for_exactly_the_images_that_it_imports(tmp_path: Path, role: Role) -> None:
+    spec = ClusterSpec(artifacts=Artifacts(lock_file=str(tmp_path / "none")), addons={"metrics-server": {}})
+    everything = sources.select_source(spec, "amd64", offline=True).catalog()
+    own = artifact_source.select(spec, "amd64", lambda event: None, role=role, dry=True).catalog()
+    assert set(own.images) == set(containerd.required_images(spec, role, everything))
+    assert own.has_image("kube-apiserver") == (role == "control_plane")

@@ -25,11 +25,11 @@ GOLDEN = pathlib.Path(__file__).parents[1] / "golden"
 SPEC = ClusterSpec()
 NODE = NodeSettings("cp-1", "10.0.0.11", "control_plane")
 IMAGES = {
-    "kube-proxy": "registry.k8s.io/kube-proxy:v1.37.3",
+    "kube-proxy": "registry.k8s.io/kube-proxy:v1.37.1",
     "flannel": "ghcr.io/flannel-io/flannel:v0.28.4",
     "coredns": "registry.k8s.io/coredns/coredns:v1.14.7",
 }
-CATALOG = Catalog("v1.37.3", "amd64", (), tuple(Image(c, name, "sha256:0") for c, name in IMAGES.items()))
+CATALOG = Catalog("v1.37.1", "amd64", (), tuple(Image(c, name, "sha256:0") for c, name in IMAGES.items()))
 OURS = {image: addon_objects(image, SPEC, name) for image, name in IMAGES.items()}
 UPSTREAM = {
     "kube-proxy": "kubeadm-1.37.1/kube-proxy.yaml",

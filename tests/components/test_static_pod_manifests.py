@@ -1,4 +1,4 @@
-"""Static pods: kubeadm 1.37.3's own manifests are the golden files, and each difference has its reason."""
+"""Static pods: kubeadm 1.37.1's own manifests are the golden files, and each difference has its reason."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ REASONS = {
 }
 OWN_REASONS = {
     "etcd": {
-        "/spec/containers/etcd/image": "the newer patch that the lock file pairs with 1.37.3",
+        "/spec/containers/etcd/image": "the newer patch that the lock file pairs with 1.37.1",
         "*/etcd-data-marker/*": "it does not start without its data",
     },
     "kube-controller-manager": {
@@ -56,7 +56,7 @@ TUNED = {"kube-controller-manager": {f"--{flag}={value}" for flag, value in deri
 
 
 def pod(name: str, spec: ClusterSpec = SPEC, node: NodeSettings = NODE) -> StaticPod:
-    image = f"registry.k8s.io/{name}:v1.37.3"
+    image = f"registry.k8s.io/{name}:v1.37.1"
     match name:
         case "etcd":
             return stacked_etcd.pod(spec, node, "registry.k8s.io/etcd:3.7.3-0")

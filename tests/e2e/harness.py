@@ -55,6 +55,10 @@ class Machine:
         assert not check or code == 0, f"{self.name}: {' '.join(argv)}: {code}\n{done.out}\n{done.err}"
         return done
 
+    def put(self, path: str, data: bytes) -> None:
+        """Write a file as root, with its directory."""
+        self.run("sh", "-c", 'mkdir -p "${0%/*}/" && cat >"$0"', path, stdin=data)
+
 
 @dataclasses.dataclass(frozen=True)
 class Lab:
@@ -80,11 +84,13 @@ class Lab:
         ipv6: bool = False,
         debian: tuple[str, ...] = (),
         arch: str = "",
+        bundle: bool = True,
     ) -> Iterator[Lab]:
         """Boot machines, and remove them in any case; their logs are kept when a test has failed.
 
         `addons`: their bundle has the images of addons. `ipv6`: they have IPv6 addresses, too.
         `debian`: the releases that they get in turn. `arch`: the architecture that QEMU emulates.
+        `bundle`: they get the lab's bundle, which is built if necessary.
         """
         name = f"test-{os.getpid()}"
         counts = ("--control-planes", str(control_planes), "--workers", str(workers))
@@ -92,6 +98,7 @@ class Lab:
         counts += ("--ipv6",) if ipv6 else ()
         counts += tuple(f"--debian={suite}" for suite in debian)
         counts += ("--arch", arch) if arch else ()
+        counts += () if bundle else ("--no-build",)
         subprocess.run((str(LAB), "up", *counts, "--name", name, "--provider", provider), check=True)
         made = cls(name, _machines(name))
         try:

@@ -49,9 +49,9 @@ class Internet:
             return
         data = content(executable)
         if executable.member:
-            files = {
-                each.member: content(each) for each in self.release.executables if each.url == executable.url
-            }
+            prefix = "./" if executable.name.startswith("cni-") else ""  # as upstream's archives have it
+            packed = (each for each in self.release.executables if each.url == executable.url)
+            files = {prefix + each.member: content(each) for each in packed}
             data = registry.layer(files)
         sha256 = hashlib.sha256(data).hexdigest()
         name = executable.url.rpartition("/")[2]

@@ -78,7 +78,8 @@ def put(machine: SshHost, to: Path, stock: ReleaseSource, name: str) -> None:
 
 def test_binaries_are_fetched_and_an_archive_only_once(machine: SshHost, user: User, tmp_path: Path) -> None:
     stock = user.stock()
-    for name in ("kubelet", "containerd", "ctr"):
+    published_as_files = [each.name for each in stock.release.executables if each.url]
+    for name in (name for name in published_as_files if name != "containerd-shim-runc-v2"):
         put(machine, tmp_path / name, stock, name)
         found = hashlib.sha256((tmp_path / name).read_bytes()).hexdigest()
         assert found == stock.catalog().binary(name).sha256

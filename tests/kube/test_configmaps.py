@@ -1,4 +1,4 @@
-"""The objects that kubeboot makes of a cluster are those that kubeadm 1.37.3 made on a real API server.
+"""The objects that kubeboot makes of a cluster are those that kubeadm 1.37.1 made on a real API server.
 
 golden/kubeadm-1.37.1-objects.json was recorded from `kubeadm init phase upload-config` and `bootstrap-token`
 against a bare kube-apiserver of that version, with the configuration that SPEC describes.
@@ -28,6 +28,7 @@ WHERE = "10.0.0.11:8443"
 SPEC = ClusterSpec.model_validate_json(
     json.dumps(
         {
+            "kubernetesVersion": "v1.37.1",
             "apiServer": {
                 "certSANs": ["k.example"],
                 "extraArgs": [{"name": "audit-log-path", "value": "-"}],

@@ -86,7 +86,7 @@ def told(certificate: bytes) -> dict[str, object]:
     }
 
 
-# Recorded from kubeadm v1.37.3 for the cluster that SITE describes: `kubeadm init phase certs all` and
+# Recorded from kubeadm v1.37.1 for the cluster that SITE describes: `kubeadm init phase certs all` and
 # `kubeadm init phase kubeconfig all`, with ECDSA-P256.
 KUBEADM = json.loads((GOLDEN / "kubeadm-pki.json").read_text())
 MORE = {"apiserver": {"dns": {"localhost"}, "ip": {"127.0.0.1", "::1"}}}

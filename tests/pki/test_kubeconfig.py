@@ -65,7 +65,7 @@ def test_cluster_info_comes_back() -> None:
 
 
 def test_kubeadms_cluster_info_is_read() -> None:
-    """As kubeadm v1.37.3 writes it."""
+    """As kubeadm v1.37.1 writes it."""
     text = "apiVersion: v1\nclusters:\n- cluster:\n    certificate-authority-data: Q0E=\n"
     text += '    server: https://10.0.0.11:8443\n  name: ""\ncontexts: null\ncurrent-context: ""\n'
     assert kubeconfig.decode(text + "kind: Config\nusers: null\n") == CLUSTER_INFO

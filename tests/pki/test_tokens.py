@@ -113,7 +113,7 @@ def test_the_header_must_name_the_algorithm_and_the_token(header: str) -> None:
     assert not tokens.verify_cluster_info(f"{encoded}..{mac}", CONTENT, JOSHUA)
 
 
-# Recorded: `kubeadm init phase certs ca` v1.37.3, and its pin by
+# Recorded: `kubeadm init phase certs ca` v1.37.1, and its pin by
 # `openssl x509 -pubkey -noout | openssl pkey -pubin -outform der | sha256sum`.
 KUBEADM_CA = b"""\
 -----BEGIN CERTIFICATE-----

@@ -59,16 +59,14 @@ def bundle() -> None:
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the bundle, and print its checksum and name on stdout, as `sha256sum` does."""
     from kubeboot.artifacts import commands
-    from kubeboot.config.versions import normalize
 
     spec = _with_addons(config_flags.load_config(ctx, params["config"]).spec, params["addon"])
     arch = options.resolve_architecture(params["arch"])
-    to = Path(params["to"] or f"kubeboot-{spec.kubernetes_version}-{arch}.bundle")
     origin = Path(params["from"]) if params["from"] is not None else None
+    specs = commands.specs_to_bundle(spec, params["also_version"], origin)
+    to = Path(params["to"] or f"kubeboot-{specs[0].kubernetes_version}-{arch}.bundle")
     runtime = command_output.open_log(ctx)
-    others = (normalize(version) for version in params["also_version"])
-    specs = (spec, *(spec.model_copy(update={"kubernetes_version": version}) for version in others))
-    sha256 = commands.create_bundle(specs, arch, to, options.progress_printer(runtime), origin)
+    sha256 = commands.create_bundle(specs, arch, to, options.progress_printer(runtime))
     command_output.print_output(
         runtime, "Bundle", {"path": str(to), "sha256": sha256}, lambda: f"{sha256}  {to}"
     )

@@ -125,7 +125,9 @@ def _with_available_patches(run: FleetRun, path: Sequence[Version]) -> tuple[Ver
 
 
 def _available(run: FleetRun, newest: Version) -> Version:
-    return parse_version(sources.available_patch(run.options.spec.artifacts, str(newest)))
+    return parse_version(
+        sources.available_patch(run.options.spec.artifacts, f"{newest.major}.{newest.minor}")
+    )
 
 
 def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str, Catalog]:

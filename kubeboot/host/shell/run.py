@@ -61,7 +61,11 @@ fetch() {{
     done
     fetched "$sum" "$file" || {{ rm -f "$file"; echo "nothing with the sha256 $sum at $*" >&2; return 1; }}
     flock -u 9
-    if [ "$member" = - ]; then cat "$file"; else tar -xOzf "$file" -- "$member"; fi
+    if [ "$member" = - ]; then
+        cat "$file"
+    else # an archive may name its members with ./, which tar takes for another name
+        tar -xOzf "$file" -- "./$member" 2>/dev/null || tar -xOzf "$file" -- "$member"
+    fi
 }}
 """
 

@@ -1,10 +1,10 @@
 title: certificates by themselves, from an authority of the cluster or by ACME (cert-manager)
 alias: certificates
-images:
-  controller: quay.io/jetstack/cert-manager-controller:v1.21.3
-  webhook: quay.io/jetstack/cert-manager-webhook:v1.21.3
-  cainjector: quay.io/jetstack/cert-manager-cainjector:v1.21.3
-  acmesolver: quay.io/jetstack/cert-manager-acmesolver:v1.21.3
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  controller: quay.io/jetstack/cert-manager-controller:v1.21.3 # in use
+  webhook: quay.io/jetstack/cert-manager-webhook:v1.21.3 # in use
+  cainjector: quay.io/jetstack/cert-manager-cainjector:v1.21.3 # in use
+  acmesolver: quay.io/jetstack/cert-manager-acmesolver:v1.21.3 # in use
 options:
   email:
     title: your address at an ACME server such as Let's Encrypt; makes the issuer `acme`

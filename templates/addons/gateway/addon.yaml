@@ -1,8 +1,8 @@
 title: HTTP and HTTPS into the cluster, by Ingress, Gateway API and HTTPProxy (Contour and Envoy)
 alias: contour
-images:
-  contour: ghcr.io/projectcontour/contour:v1.33.8
-  envoy: docker.io/envoyproxy/envoy:distroless-v1.38.9
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  contour: ghcr.io/projectcontour/contour:v1.33.8 # in use, by one repository
+  envoy: docker.io/envoyproxy/envoy:distroless-v1.38.9 # in use, by one repository
 options:
   certificates:
     title: "host names that HTTPRoutes serve by HTTPS, each with its TLS Secret: {shop.example.com: NAMESPACE/NAME}"

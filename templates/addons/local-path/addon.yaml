@@ -1,7 +1,7 @@
 title: volumes on the disk of the Node where their pod runs
-images:
-  provisioner: docker.io/rancher/local-path-provisioner:v0.0.37
-  helper: docker.io/library/busybox:1.37.0
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  provisioner: docker.io/rancher/local-path-provisioner:v0.0.37 # in use
+  helper: docker.io/library/busybox:1.37.0 # in use
 options:
   path:
     title: the directory of the volumes on each machine

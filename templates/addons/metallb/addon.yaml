@@ -1,7 +1,7 @@
 title: addresses for Services of type LoadBalancer, without a cloud
-images:
-  controller: quay.io/metallb/controller:v0.16.2
-  speaker: quay.io/metallb/speaker:v0.16.2
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  controller: quay.io/metallb/controller:v0.16.2 # in use
+  speaker: quay.io/metallb/speaker:v0.16.2 # in use
 options:
   addresses:
     title: free addresses of the Nodes' network, as ranges or in CIDR notation; without the cluster's virtual IP

@@ -1,6 +1,6 @@
 title: CPU and memory of Nodes and pods, for `kubectl top` and the horizontal autoscaler
-images:
-  server: registry.k8s.io/metrics-server/metrics-server:v0.8.1
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  server: registry.k8s.io/metrics-server/metrics-server:v0.8.1 # manifest
 options:
   replicas:
     title: how many pods answer; two need two Nodes

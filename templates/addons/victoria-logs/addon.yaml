@@ -1,8 +1,8 @@
 title: the logs of all pods in one place, with search
-images:
-  store: docker.io/victoriametrics/victoria-logs:v1.54.0
-  agent: docker.io/victoriametrics/vlagent:v1.54.0
-  limit: docker.io/library/busybox:1.37.0
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  store: docker.io/victoriametrics/victoria-logs:v1.54.0 # in use
+  agent: docker.io/victoriametrics/vlagent:v1.54.0 # in use
+  limit: docker.io/library/busybox:1.37.0 # in use
 options:
   size:
     title: size of the volume

@@ -1,9 +1,9 @@
 title: monitoring of the cluster, its machines and its objects, with graphs and alerts
-images:
-  store: docker.io/victoriametrics/victoria-metrics:v1.151.0
-  alerts: docker.io/victoriametrics/vmalert:v1.151.0
-  machines: quay.io/prometheus/node-exporter:v1.13.1
-  objects: registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0
+images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+  store: docker.io/victoriametrics/victoria-metrics:v1.151.0 # in use
+  alerts: docker.io/victoriametrics/vmalert:v1.151.0 # in use
+  machines: quay.io/prometheus/node-exporter:v1.13.1 # in use
+  objects: registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0 # in use
 options:
   size:
     title: size of the volume

@@ -1,0 +1,177 @@
+"""What an earlier kubeboot recorded stays usable although this one pins other versions."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kubeboot import errors
+from kubeboot.artifacts import bundle_writer, commands, directory, recorded, releases, sources
+from kubeboot.artifacts.download import ProgressCallbacks
+from kubeboot.artifacts.lock import Entry, LockData
+from kubeboot.artifacts.releases import ImageRef, Release
+from kubeboot.config import existing_cluster, loader
+from kubeboot.config.spec import Artifacts, ClusterSpec
+from kubeboot.fleet.delivery import ArtifactSources
+from tests.every import every
+from tests.fakes import downloads, internet
+from tests.fakes.internet import User, a_release
+
+EARLIER_PINS: Mapping[str, str] = {
+    "containerd": "v2.3.7",
+    "containerd-shim-runc-v2": "v2.3.7",
+    "ctr": "v2.3.7",
+    "runc": "v1.5.2",
+    **dict.fromkeys(("cni-bridge", "cni-loopback", "cni-portmap", "cni-host-local"), "v1.9.1"),
+    "cni-flannel": "v1.9.1-flannel1",
+    "etcd": "3.7.0-0",
+    "coredns": "v1.14.6",
+    "flannel": "v0.28.4",
+    "haproxy": "2.6.29",
+}
+"""Those of commit ce20b4fd, beside Kubernetes v1.37.1."""
+
+
+def with_versions(release: Release, versions: Mapping[str, str]) -> Release:
+    def image(pinned: ImageRef) -> ImageRef:
+        repository, _, tag = pinned.name.rpartition(":")
+        return ImageRef(pinned.component, f"{repository}:{versions.get(pinned.component, tag)}")
+
+    executables = (
+        releases.find_executable(each.name, versions.get(each.name, each.version), release.arch)
+        for each in release.executables
+    )
+    return dataclasses.replace(
+        release, executables=tuple(executables), images=tuple(map(image, release.images))
+    )
+
+
+def lock_of(*held: Release) -> LockData:
+    entry = Entry("0" * 64)
+    files = {url: entry for release in held for url in release.urls()}
+    return LockData(files, {name: {each.arch: entry} for each in held for name in each.image_names()})
+
+
+EARLIER = with_versions(a_release("v1.37.1"), EARLIER_PINS)
+
+
+@pytest.fixture
+def earlier_user(tmp_path: Path) -> User:
+    """Somebody who has downloaded everything with the earlier kubeboot, and is offline now."""
+    (tmp_path / "ca.pem").write_bytes(downloads.authority().certificate)
+    with internet.using(tmp_path, str(tmp_path / "ca.pem"), EARLIER) as user:
+        stock = user.stock()
+        stock.verify()
+        directory.copy_release(tmp_path / "site", stock)
+        with bundle_writer.collect(stock) as contents:
+            bundle_writer.write(tmp_path / "site.bundle", contents)
+    return user
+
+
+def load(text: str) -> ClusterSpec:
+    document = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{text}\n"
+    return loader.load(loader.Sources(texts=(("cluster.yaml", document.encode()),))).spec
+
+
+def test_its_directory_bundle_and_lock_file_give_their_own_versions(earlier_user: User) -> None:
+    root, own = earlier_user.root, f"lockFile: {earlier_user.lock.path}, cacheDir: {earlier_user.cache.root}"
+    places = (
+        f"directory: {root}/site",
+        f"bundle: {root}/site",
+        f"bundle: {root}/site.bundle",
+        "locked: true",
+    )
+    for place in (*places, f"bundle: {root}/site.bundle, locked: true"):
+        for version in ("", "kubernetesVersion: '1.37'", "kubernetesVersion: v1.37.1"):
+            spec = sources.with_available_patch(load(f"artifacts: {{{place}, {own}}}\n{version}"))
+            source = sources.select_source(spec, "amd64")
+            source.verify()
+            catalog = source.catalog()
+            assert catalog.kubernetes_version == "v1.37.1", (place, version)
+            assert {image.name for image in catalog.images} == {image.name for image in EARLIER.images}
+            assert b"v1.5.2" in b"".join(source.binary(catalog.binary("runc")))
+
+
+def test_a_bundle_can_be_made_from_its_directory(earlier_user: User) -> None:
+    root = earlier_user.root
+    spec = load(f"artifacts: {{lockFile: {root}/none.yaml}}")
+    specs = commands.specs_to_bundle(spec, (), root / "site")
+    commands.create_bundle(specs, "amd64", root / "new.bundle", ProgressCallbacks())
+    assert commands.bundle_contents(root / "new.bundle") == commands.bundle_contents(root / "site.bundle")
+
+
+def test_a_new_bundle_has_the_pinned_patch_although_an_old_one_is_configured(earlier_user: User) -> None:
+    spec = sources.with_available_patch(load(f"artifacts: {{bundle: {earlier_user.root}/site.bundle}}"))
+    specs = commands.specs_to_bundle(spec, ("1.36", "1.35.2"), None)
+    assert [each.kubernetes_version for each in specs] == ["v1.37.3", "v1.36.8", "v1.35.2"]
+
+
+def test_a_patch_that_is_named_is_never_replaced(earlier_user: User) -> None:
+    spec = load(f"artifacts: {{bundle: {earlier_user.root}/site.bundle}}\nkubernetesVersion: v1.37.3")
+    with pytest.raises(
+        errors.ConfigInvalid, match=r"holds Kubernetes v1\.37\.1 for amd64, and not v1\.37\.3"
+    ):
+        sources.select_source(sources.with_available_patch(spec), "amd64")
+
+
+def test_a_new_workstation_gets_the_versions_that_the_cluster_stores(tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_bytes(downloads.authority().certificate)
+    with internet.using(tmp_path, str(tmp_path / "ca.pem"), EARLIER) as user:
+        stored = user.stock().catalog()
+        user.internet.registry.add("docker.io/library/haproxy", "2.6.29", {"bin/it": b"the tag has moved"})
+        settings = Artifacts(
+            mirrors=dict(user.internet.mirrors().table),
+            ca_file=user.authority,
+            lock_file=str(tmp_path / "new.yaml"),
+            cache_dir=str(tmp_path / "new"),
+        )
+        spec = ClusterSpec(kubernetes_version="v1.37.1", artifacts=settings)
+        fleet = ArtifactSources(spec, lambda event: None, dry_run=False, stored_catalogs={"amd64": stored})
+        source, haproxy = fleet.source("amd64"), stored.image("haproxy")
+        assert b"v2.3.7" in b"".join(source.binary(stored.binary("containerd")))
+        assert haproxy.digest.encode() in b"".join(source.image(haproxy))
+        source.open_source().storage.close()  # type: ignore[attr-defined]
+
+
+@given(st.sets(st.sampled_from(sorted(EARLIER_PINS))), st.booleans())
+def test_whatever_a_lock_file_holds_is_used_and_pinned_versions_come_first(
+    older: set[str], both: bool
+) -> None:
+    pinned = a_release()
+    held = with_versions(pinned, {name: EARLIER_PINS[name] for name in older})
+    found = recorded.from_lock(pinned, lock_of(held, *([pinned] if both else [])))
+    locked = lock_of(pinned if both else held)
+    assert set(found.urls()) <= set(locked.files) and set(found.image_names()) <= set(locked.images)
+
+
+def test_kubernetes_and_the_minor_of_etcd_are_never_replaced() -> None:
+    pinned = a_release()
+    found = recorded.from_lock(pinned, lock_of(a_release("v1.36.8")))
+    assert found == pinned
+
+
+@every(
+    ("running", "written", "result"),
+    [
+        ("v1.37.1", "", "v1.37.1"),
+        ("v1.37.1", "kubernetesVersion: '1.37'", "v1.37.1"),
+        ("v1.37.9", "kubernetesVersion: v1.37", "v1.37.9"),
+        ("v1.36.5", "", "v1.36.5"),
+        ("v1.36.5", "kubernetesVersion: '1.37'", None),
+        ("v1.37.1", "kubernetesVersion: v1.37.3", None),
+    ],
+)
+def test_a_minor_means_the_patch_of_an_existing_cluster(
+    running: str, written: str, result: str | None
+) -> None:
+    existing = ClusterSpec(kubernetes_version=running)
+    if result is None:
+        with pytest.raises(errors.ConfigInvalid, match="kubeboot upgrade apply"):
+            existing_cluster.apply_changes(existing, load(written))
+    else:
+        assert existing_cluster.apply_changes(existing, load(written)).kubernetes_version == result

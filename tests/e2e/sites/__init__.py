@@ -1,0 +1,1 @@
+"""Stand-ins for the release sites and registries that kubeboot downloads from."""
