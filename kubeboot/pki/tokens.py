@@ -119,6 +119,8 @@ def encode(data: bytes) -> str:
 
 def _decode(text: str) -> bytes:
     data = text.encode("ascii")
+    if b"+" in data or b"/" in data:  # Python accepts them, from 3.15 on with a warning
+        raise ValueError("it is not in the URL-safe alphabet of Base64")
     return base64.b64decode(data + b"=" * (-len(data) % 4), altchars=b"-_", validate=True)
 
 
@@ -159,5 +161,4 @@ def read_jwt_part(token: bytes, part: int) -> Any:  # noqa: ANN401 - JSON is unt
 
     IndexError or ValueError for anything else.
     """
-    text = token.split(b".")[part]
-    return json.loads(base64.urlsafe_b64decode(text + b"=" * (-len(text) % 4)))
+    return json.loads(_decode(token.split(b".")[part].decode("ascii")))
