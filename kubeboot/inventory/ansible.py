@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import getopt
-import importlib.util
 import json
 import os
 import re
 import shlex
-import shutil
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
 from pathlib import Path
@@ -20,7 +17,9 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.config import syntax
 from kubeboot.config.node import Role
-from kubeboot.inventory import ansible_messages, ansible_values, model
+from kubeboot.inventory import ansible_messages, ansible_programs, ansible_values, model
+from kubeboot.inventory.ansible_programs import require_ansible as require_ansible
+from kubeboot.inventory.ansible_programs import search_path as search_path
 from kubeboot.inventory.ansible_values import is_template
 from kubeboot.inventory.model import (
     Access,
@@ -174,13 +173,19 @@ def _cluster_settings(variables: HostVariables) -> Mapping[str, Any]:
 def _run_ansible_inventory(path: Path) -> Mapping[str, Any]:
     """The output of `ansible-inventory --list`, with evaluated variables."""
     tool = require_ansible("an Ansible inventory", "list the machines as `hosts` in the Cluster file")
-    result = subprocess.run(
-        (tool, "--inventory", str(path.absolute()), "--list"),
-        env={**os.environ, **ansible_values.QUIET_ENVIRONMENT, "PATH": search_path()},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        check=False,
-    )
+    try:
+        result = subprocess.run(
+            (tool, "--inventory", str(path.absolute()), "--list"),
+            env={**os.environ, **ansible_values.QUIET_ENVIRONMENT, "PATH": search_path()},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,
+        )
+    except OSError:
+        ansible_programs.require_working(tool)
+        raise
+    if result.returncode != 0:
+        ansible_programs.require_working(tool)
     messages = result.stderr.decode(errors="replace")
     try:
         listed = json.loads(result.stdout) if result.returncode == 0 else None
@@ -192,7 +197,7 @@ def _run_ansible_inventory(path: Path) -> Mapping[str, Any]:
         return listed
     if messages and not _cluster_hosts(_groups(listed)):
         raise _unreadable(path, messages)
-    return _evaluate(listed, path, str(Path(tool).with_name("ansible")))
+    return _evaluate(listed, path, tool)
 
 
 def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, Any]:
@@ -220,23 +225,6 @@ def _unreadable(path: Path, messages: str) -> errors.ConfigInvalid:
     if "vault" in messages:
         hint = "set ANSIBLE_VAULT_PASSWORD_FILE to the path of a file with the vault's password"
     return inventory_error(str(path), "cannot be read", hint, ansible_messages.without_source(messages))
-
-
-def require_ansible(what: str, instead: str) -> str:
-    """The path of `ansible-inventory`; ConfigInvalid (KB_ANSIBLE) without ansible-core."""
-    tool = shutil.which("ansible-inventory", path=search_path())
-    if importlib.util.find_spec("ansible") is None or tool is None:
-        raise errors.ConfigInvalid(
-            f"{what} needs ansible-core, which is not installed here",
-            hint=f"pip install 'kubeboot[ansible]', or {instead}",
-            reason="KB_ANSIBLE",
-        )
-    return tool
-
-
-def search_path() -> str:
-    """PATH, preceded by the folder of this Python: its virtual environment need not be activated."""
-    return os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", "")))
 
 
 # Ansible's connection variables, and kubespray's for a node, as a Machine. Where several names mean the same,

@@ -1,7 +1,7 @@
 """A lookup plugin that Ansible runs for `ansible_values`: it evaluates variables as a play would.
 
-It may run in another Python than kubeboot's, so it imports nothing from kubeboot. The values are written to a
-pipe, so that no callback, log or file of Ansible's has a password.
+It runs in Ansible's Python, which may be as old as 3.8, so it imports nothing from kubeboot. The values are
+written to a pipe, so that no callback, log or file of Ansible's has a password.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from ansible.plugins.loader import lookup_loader
+from ansible import constants
+from ansible.plugins import loader
 from ansible.plugins.lookup import LookupBase
 
 
@@ -42,8 +43,10 @@ class LookupModule(LookupBase):  # type: ignore[misc]
 
 def _setting(option: str, plugin: Mapping[str, str]) -> Any:  # noqa: ANN401 - of any type
     """The value from ansible.cfg or the environment; None for Ansible's default."""
-    config = lookup_loader.get("ansible.builtin.config")
-    value, origin = config.run([option], variables={}, show_origin=True, **plugin)[0]
+    if plugin:  # loading it defines its options
+        getattr(loader, f"{plugin['plugin_type']}_loader").get(plugin["plugin_name"], class_only=True)
+    # The lookup `config` shows the origin only since ansible-core 2.16.
+    value, origin = constants.config.get_config_value_and_origin(option, variables={}, **plugin)
     return None if origin == "default" else _plain(value)
 
 
@@ -51,6 +54,6 @@ def _plain(value: Any) -> Any:  # noqa: ANN401 - of any type
     """The value as JSON can hold it. Reading an item makes Ansible evaluate it; `str` makes it decrypt it."""
     if isinstance(value, Mapping):
         return {str(key): _plain(item) for key, item in value.items()}
-    if isinstance(value, list | tuple):
+    if isinstance(value, (list, tuple)):
         return [_plain(item) for item in value]
-    return value if value is None or isinstance(value, bool | int | float) else str(value)
+    return value if value is None or isinstance(value, (bool, int, float)) else str(value)

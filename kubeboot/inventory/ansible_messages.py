@@ -13,7 +13,10 @@ _SKIPPED = re.compile(
 _MAPPING_KEY = re.compile(r"^([A-Za-z]\w*):", re.MULTILINE)
 _MANIFEST = re.compile(rb"^apiVersion:", re.MULTILINE)
 _SOURCE_LINE = re.compile(r"^\s*(\d+\s.*|\^.*|\.\.\..*)$")
-_QUOTED_SOURCE = re.compile(r"(got: |String: |string: |in: ).*")
+_QUOTED_SOURCE = re.compile(r"(got: |String: |string: |\bin: |host definition ).*")
+_WRAPPED_WARNING = re.compile(r"^\[WARNING\]:.*(?:\n(?!\[[A-Z ]+\]:|ERROR!|Origin: ).+)*", re.MULTILINE)
+_EXCERPT = re.compile(r"The\s+offending\s+line\s+appears.*?(?=\n\[[A-Z ]+\]:|\nERROR!|\Z)", re.DOTALL)
+"""Until ansible-core 2.18, warnings are wrapped and messages end with an excerpt of the file."""
 _MAX_SIZE = 1 << 20
 
 
@@ -38,6 +41,7 @@ def is_incomplete(messages: str, path: Path, groups: Iterable[str]) -> bool:
 def without_source(messages: str) -> str:
     """The messages without lines of files: one of these may have a password."""
     messages = messages.partition("Traceback (most recent call last)")[0]
+    messages = _WRAPPED_WARNING.sub(lambda match: " ".join(match[0].split()), _EXCERPT.sub("", messages))
     lines = (line for line in messages.splitlines() if line.strip() and "usage:" not in line)
     return "\n".join(_QUOTED_SOURCE.sub(r"\1…", line) for line in lines if not _SOURCE_LINE.match(line))
 

@@ -18,6 +18,8 @@ from importlib import resources
 from pathlib import Path
 from typing import Any
 
+from kubeboot.inventory import ansible_programs
+
 _TEMPLATE = re.compile(r"\{\{|\{%|\{#")
 _MARKS = frozenset({"__ansible_vault", "__ansible_unsafe"})
 _SSH = {"plugin_type": "connection", "plugin_name": "ssh"}
@@ -104,7 +106,7 @@ def evaluate(
 ) -> dict[str, dict[str, Any]]:
     """The same variables with their values; ValueError names those that have none.
 
-    `tool` is the path of `ansible`.
+    `tool` is the path of `ansible-inventory`.
     """
     raw = {
         host: [name for name, value in values.items() if is_template(value)]
@@ -113,13 +115,11 @@ def evaluate(
     raw = {host: names for host, names in raw.items() if names}
     if not raw and not is_configured():
         return {host: dict(variables) for host, variables in variables_by_host.items()}
-    reply = _ask(tool, path, raw)
+    reply = _ask(ansible_programs.beside(tool, "ansible"), path, raw)
     failures = {host: dict(reply["failures"].get(host, {})) for host in raw}
     for host, name in ((host, name) for host, names in raw.items() for name in names):
         value = reply["values"].get(host, {}).get(name)
-        if (
-            value == variables_by_host[host][name]
-        ):  # ansible-core 2.18 returns an undefined variable's template
+        if _has_template_left(variables_by_host[host][name], value):
             failures[host][name] = ""
     if lines := tuple(_describe(failures, path)):
         raise ValueError("\n".join(lines))
@@ -128,6 +128,15 @@ def evaluate(
         host: {**settings, **variables, **_evaluated(reply["values"].get(host, {}))}
         for host, variables in variables_by_host.items()
     }
+
+
+def _has_template_left(written: object, value: object) -> bool:
+    """Until ansible-core 2.18, a template with an undefined variable is returned as it is written."""
+    if isinstance(written, Mapping) and isinstance(value, Mapping):
+        return any(_has_template_left(item, value.get(key)) for key, item in written.items())
+    if isinstance(written, list) and isinstance(value, list):
+        return any(map(_has_template_left, written, value))
+    return is_template(written) and written == value
 
 
 def _evaluated(value: Any) -> Any:  # noqa: ANN401 - of any type

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import importlib.util
 import json
 import os
 import stat
@@ -140,13 +139,6 @@ def test_what_cannot_be_read_or_used_is_a_clear_error(text: str, tmp_path: Path)
     with pytest.raises(errors.ConfigInvalid) as raised:
         ansible.read(path)
     assert raised.value.reason == "KB_INVENTORY" and str(path) in raised.value.message
-
-
-def test_without_ansible_core_the_finding_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
-    with pytest.raises(errors.ConfigInvalid) as raised:
-        ansible.read(SAMPLES / "ha-3")
-    assert raised.value.reason == "KB_ANSIBLE" and "kubeboot[ansible]" in str(raised.value.hint)
 
 
 @pytest.mark.parametrize(

@@ -144,6 +144,21 @@ def test_plain_inventories_need_one_call(tmp_path: Path, monkeypatch: pytest.Mon
     assert ansible_values.evaluate("", tmp_path, known) == known
 
 
+@pytest.mark.parametrize(
+    ("written", "value", "refused"),
+    [
+        ("{{ nobody }}", "{{ nobody }}", True),
+        ({"a": "{{ one }}", "b": ["x", "{{ nobody }}"]}, {"a": "1", "b": ["x", "{{ nobody }}"]}, True),
+        ({"a": "{{ one }}", "b": "plain"}, {"a": "1", "b": "plain"}, False),
+        ({"a": {"__ansible_unsafe": "{{ x }}"}}, {"a": "{{ x }}"}, False),
+    ],
+)
+def test_a_template_that_an_old_ansible_returns_unchanged_has_no_value(
+    written: object, value: object, refused: bool
+) -> None:
+    assert ansible_values._has_template_left(written, value) is refused
+
+
 KUBESPRAY = {
     "hosts": "[kube_control_plane]\nn1\n[kube_node]\nn2\n",
     "patches/kube-apiserver+merge.yaml": "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {a: []}\n",
@@ -184,6 +199,11 @@ def test_a_file_that_lacks_machines_for_a_typing_error_is_one(tmp_path: Path, mo
     [
         "[ERROR]: YAML parsing failed.\nOrigin: /x.yml:2:1\n\n1 a: b\n2 password: hunter2\n  ^ column 1\n",
         "[WARNING]: Failed to parse /x with ini plugin: Expected key=value host variable, got: hunter2\n",
+        "[WARNING]:  * Failed to parse /x with ini plugin:\n/x:4: Expected key=value, got: a\nb hunter2\n",
+        "Error parsing host definition 'n3 ansible_password=\"hunter2': No closing quotation\n",
+        "[WARNING]:  * Failed to parse /x: Error parsing host\ndefinition 'n3\npassword=\"hunter2': No\n",
+        "[WARNING]:  * Failed to parse /x: The offending\nline appears to be:  a:\nhunter2\n",
+        "ERROR! parsing failed\n\nThe offending line appears to be:\n\na: hunter2\n\nb: hunter2\n^ here\n",
     ],
 )
 def test_the_lines_of_files_that_ansible_shows_are_left_out(said: str) -> None:

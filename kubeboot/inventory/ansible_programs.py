@@ -1,0 +1,74 @@
+"""Ansible's programs on this workstation. They may belong to another Python than kubeboot's."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from kubeboot import errors
+
+INVENTORY = "ansible-inventory"
+_PACKAGE_MANAGERS = ("apt-get", "dnf", "zypper")
+
+
+def search_path() -> str:
+    """PATH with the directory of this Python, so that its environment need not be activated.
+
+    Only a virtual environment comes first: /usr/bin must not hide an Ansible that the user has installed.
+    """
+    own, path = str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)
+    return os.pathsep.join(filter(None, (own, path) if _in_virtual_environment() else (path, own)))
+
+
+def require_ansible(what: str, instead: str) -> str:
+    """The path of `ansible-inventory`; ConfigInvalid (KB_ANSIBLE) if there is none."""
+    program = shutil.which(INVENTORY, path=search_path())
+    if program is None:
+        path = "sudo's PATH" if "SUDO_USER" in os.environ else "the PATH"
+        raise _error(f"{what} needs ansible-core, but `{INVENTORY}` is not on {path}", f", or {instead}")
+    return program
+
+
+def beside(program: str, name: str) -> str:
+    """Another program of the same installation; ConfigInvalid (KB_ANSIBLE) if it is missing."""
+    directories = (Path(program).resolve().parent, Path(program).parent)
+    found = shutil.which(name, path=os.pathsep.join((*map(str, directories), search_path())))
+    if found is None:
+        raise _error(f"`{name}` is needed to evaluate variables, but is not beside {program} or on the PATH")
+    return found
+
+
+def require_working(program: str) -> None:
+    """After a failure: ConfigInvalid (KB_ANSIBLE) if the program also fails without any inventory."""
+    try:
+        result = subprocess.run(
+            (program, "--version"), stdin=subprocess.DEVNULL, capture_output=True, check=False
+        )
+    except OSError as error:
+        gone = isinstance(error, FileNotFoundError)
+        reason = (
+            "the interpreter in its first line does not exist" if gone else (error.strerror or "").lower()
+        )
+        raise _error(f"{program} cannot be started: {reason}") from None
+    if result.returncode != 0:
+        last = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise errors.ConfigInvalid(
+            f"{program} does not work",
+            hint=f"repair Ansible's installation until `{program} --version` succeeds",
+            reason="KB_ANSIBLE",
+            output=last,
+        )
+
+
+def _error(message: str, alternative: str = "") -> errors.ConfigInvalid:
+    manager = next(filter(shutil.which, _PACKAGE_MANAGERS), None)
+    command = f"sudo {manager} install ansible-core" if manager else "pipx install ansible-core"
+    extra = " (or install kubeboot[ansible] in this virtual environment)" if _in_virtual_environment() else ""
+    return errors.ConfigInvalid(message, hint=f"run `{command}`{extra}{alternative}", reason="KB_ANSIBLE")
+
+
+def _in_virtual_environment() -> bool:
+    return sys.prefix != sys.base_prefix
