@@ -24,11 +24,32 @@ class Variant:
     other_suites: tuple[str, ...] = ()
 
 
+_ANY_AGE = '--aptopt=Acquire::Check-Valid-Until "false"'
+"""The package list of testing expires after a week; a mirror's may be older. It must still be signed."""
+_SYSTEMD_OF_TRIXIE = r"""
+printf 'Package: src:systemd\nPin: release n=trixie\nPin-Priority: 1001\n' >"$1"/etc/apt/preferences.d/systemd
+"""
+"""Later versions of systemd do not boot on cgroup v1, which this computer may have."""
+_RUST_TOOLS = r"""
+cd "$1"
+for path in usr/lib/cargo/bin/coreutils/*; do
+    tool=${path##*/}
+    case $tool in cp | mv | rm) continue ;; esac
+    [ ! -e "usr/bin/$tool" ] || ln -sf "/$path" "usr/bin/$tool"
+done
+ln -sf /usr/lib/cargo/bin/sudo usr/bin/sudo
+"""
+"""As on Ubuntu 26.04, where cp, mv and rm are still GNU's."""
 SUITES: Mapping[str, Variant] = {
     "bookworm": Variant(("usr-is-merged",), ("--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr",)),
     "trixie": Variant(),
+    "testing": Variant(
+        ("rust-coreutils", "sudo-rs"),
+        (_ANY_AGE, f"--setup-hook={_SYSTEMD_OF_TRIXIE}", f"--customize-hook={_RUST_TOOLS}"),
+        ("trixie",),
+    ),
 }
-"""The releases that machines can run: Debian 12 and Debian 13."""
+"""The releases that machines can run: Debian 12, Debian 13, and testing with the tools of Ubuntu 26.04."""
 DEFAULT_SUITE = os.environ.get("KUBEBOOT_LAB_SUITE", "bookworm")
 PACKAGES = (
     "systemd",
