@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 
 from lablib import build, cache, lock, machine_state
@@ -14,6 +15,8 @@ from tests.e2e.harness import TOP, Lab, Machine
 OLDEST = "c72e09ad"
 WITH_ADDONS = "60451dfb"
 """It added the records of upgrades, rotations, addons and snapshots."""
+BEFORE_NEW_PINS = "ce20b4fd"
+"""It pinned Kubernetes 1.37.1, containerd 2.3.7, flannel 0.28.4, haproxy 2.6 and keepalived 2.0."""
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"
 PATIENT = ("--timeout-scale", "3")
@@ -23,11 +26,14 @@ apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
 artifacts: {{bundle: {machine_state.SHARE}/{_BUNDLE}}}
 """
+NEWEST = f"{HEAD}kubernetesVersion: {lock.load().kubernetes}\n"
+"""With the lab's Kubernetes version: the default of an earlier kubeboot is an earlier patch."""
 
 
-def share_bundle(lab: Lab, locked: lock.Lock) -> None:
+def share_bundle(lab: Lab, content: lock.Lock | Path) -> None:
     """The bundle that HEAD names: the oldest kubeboot reads none with several Kubernetes versions."""
-    os.link(build.build_of((locked,)), machine_state.directory(lab.name) / "share" / _BUNDLE)
+    bundle = content if isinstance(content, Path) else build.build_of((content,))
+    os.link(bundle, machine_state.directory(lab.name) / "share" / _BUNDLE)
 
 
 def install(machine: Machine, commit: str, config: str) -> None:
@@ -44,15 +50,29 @@ def make_cluster(cp: Machine, worker: Machine) -> None:
     worker.run(*KUBEBOOT, *command[command.index("join") :], "--config", CONFIG, *PATIENT)
 
 
+def own_bundle(commit: str) -> Path:
+    """The bundle that this commit's lab builds, with its own versions of everything."""
+    with tempfile.TemporaryDirectory() as directory:
+        command = (_check_out(commit, Path(directory)) / "vagrant/lab", "build")
+        environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+        built = subprocess.run(command, env=environment, check=True, stdout=subprocess.PIPE, text=True)
+    return Path(built.stdout.splitlines()[-2])
+
+
+def _check_out(commit: str, into: Path) -> Path:
+    packed = subprocess.run(("git", "archive", commit), cwd=TOP, capture_output=True, check=False)
+    assert packed.returncode == 0, f"commit {commit} is not in this clone: git fetch --unshallow"
+    tree = into / "tree"
+    tree.mkdir()
+    subprocess.run(("tar", "-x", "-C", str(tree)), input=packed.stdout, check=True)
+    return tree
+
+
 def _package(commit: str) -> Path:
     """Its kubeboot.pyz, which is built once for all checkouts."""
 
     def make(into: Path) -> None:
-        packed = subprocess.run(("git", "archive", commit), cwd=TOP, capture_output=True, check=False)
-        assert packed.returncode == 0, f"commit {commit} is not in this clone: git fetch --unshallow"
-        tree = into / "tree"
-        tree.mkdir()
-        subprocess.run(("tar", "-x", "-C", str(tree)), input=packed.stdout, check=True)
+        tree = _check_out(commit, into)
         subprocess.run((str(tree / ".ci/package"),), check=True, stdout=subprocess.DEVNULL)
         (tree / "dist/kubeboot.pyz").rename(into / "kubeboot.pyz")
         shutil.rmtree(tree)

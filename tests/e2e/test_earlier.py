@@ -9,7 +9,7 @@ import pytest
 from lablib import lock
 
 from tests.e2e import earlier
-from tests.e2e.earlier import HEAD, PATIENT
+from tests.e2e.earlier import NEWEST, PATIENT
 from tests.e2e.harness import Lab, Machine, difference, snapshot
 from tests.e2e.test_cluster import ADMIN, eventually
 from tests.e2e.test_up import kubeboot
@@ -17,14 +17,14 @@ from tests.e2e.test_up import kubeboot
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 
 MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
-OWN = f"""{HEAD}
+OWN = f"""{NEWEST}
 clusterName: prod
 networking: {{podSubnet: 10.50.0.0/16, serviceSubnet: 10.97.0.0/16}}
 single: true
 kubelet: {{maxPods: 60}}
 node: {{labels: {{disk: ssd}}}}
 """
-TAINTED = f"{HEAD}\nnode: {{taints: [{{key: gpu, value: 'yes', effect: NoSchedule}}]}}\n"
+TAINTED = f"{NEWEST}\nnode: {{taints: [{{key: gpu, value: 'yes', effect: NoSchedule}}]}}\n"
 
 
 @pytest.fixture(scope="module")

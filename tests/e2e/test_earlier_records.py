@@ -35,7 +35,7 @@ def commit(
     """The one that made a cluster with data, an addon if it has any, and snapshots of all that."""
     cp = lab["cp-1"]
     for machine in lab.machines:
-        earlier.install(machine, request.param, earlier.HEAD)
+        earlier.install(machine, request.param, earlier.NEWEST)
     earlier.make_cluster(cp, lab["worker-1"])
     kubectl(cp, "create", "configmap", "kept")
     kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
