@@ -139,9 +139,11 @@ class HttpClient:
         proxy_url = proxy_for(url, self._environ)
         with self._lock:
             if proxy_url not in self._clients:
+                is_tls_proxy = (proxy_url or "").startswith("https://")
+                proxy_tls = _tls_context(self._authority) if is_tls_proxy else None
                 transport = httpx2.HTTPTransport(
                     verify=_tls_context(self._authority),
-                    proxy=proxy_url,
+                    proxy=httpx2.Proxy(proxy_url, ssl_context=proxy_tls) if proxy_url else None,
                     trust_env=False,
                     limits=httpx2.Limits(max_connections=CONNECTIONS),
                 )

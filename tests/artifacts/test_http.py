@@ -128,3 +128,12 @@ def test_a_ca_without_key_usage_is_trusted_whatever_pythons_default(
     web = HttpClient(str(tmp_path / "ca.pem"), environ={})
     with server.running(), contextlib.closing(web), web.open(f"https://localhost:{server.port}/") as reply:
         assert reply.read(len(DATA) + 1) == DATA
+
+
+def test_the_ca_file_is_trusted_for_a_proxy_too(scene: Scene, authority: str) -> None:
+    proxy = fake.Site()
+    proxy.put("http://mirror.example/kubelet", DATA)
+    with fake.serving(proxy) as url:
+        web = HttpClient(authority, PATIENT, environ={"http_proxy": url})
+        with contextlib.closing(web), web.open("http://mirror.example/kubelet") as reply:
+            assert reply.read(len(DATA) + 1) == DATA
