@@ -1,101 +1,117 @@
-"""A cluster without a bundle and without a way out: from a mirror of upstream, and from a directory."""
+"""`init` and `join` without a bundle or a configuration, in a cluster of Debian 13 and Debian 12.
+
+The machines have no default route. They download from the stand-ins for upstream, and from a directory.
+"""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
+from lablib import lock
 
-from tests.e2e.harness import Lab, Machine
-from tests.fakes import tls
+from tests.e2e.harness import Lab, Machine, difference, snapshot
+from tests.e2e.sites.stand_ins import DOCKER_HUB, SECOND_SOURCE, StandIns
+from tests.e2e.test_ha import kubectl
 
-pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.machines(workers=1, balancers=1, debian=("trixie", "bookworm", "bookworm")),
+]
 
-PORT = 8765
-HOSTS = ("dl.k8s.io", "github.com", "registry.k8s.io", "ghcr.io", "docker.io")
-SITE = "/root/site"
-CONFIG = "/etc/kubeboot/cluster.yaml"
-
-
-@pytest.fixture(scope="module")
-def upstream(lab: Lab) -> Machine:
-    """The machine that answers for upstream, over TLS, and is no part of the cluster."""
-    machine = lab["worker-2"]
-    authority = tls.authority("site")
-    pair = tls.issued(authority, "upstream", machine.address)
-    script = Path(__file__).with_name("upstream.py").read_bytes()
-    for path, data in (("server.crt", pair.certificate), ("server.key", pair.key), ("upstream.py", script)):
-        put(machine, f"/root/{path}", data)
-    machine.run(
-        *("systemd-run", "--unit", "upstream", "python3", "/root/upstream.py"),
-        *("/var/lib/kubeboot-lab/bundle.tar", "/root/server.crt", "/root/server.key", str(PORT)),
-    )
-    machine.run("timeout", "60", "sh", "-c", f"until ss -Hltn | grep -q :{PORT}; do sleep 0.2; done")
-    return machine
+DIRECTORY = "/root/site"
+OF_THE_CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")
 
 
 @pytest.fixture(scope="module")
-def cut_off(lab: Lab, upstream: Machine) -> tuple[Machine, Machine]:
-    """A control plane and a worker to be, without a default route, that know the mirror."""
-    machines = lab["cp-1"], lab["worker-1"]
-    for machine in machines:
-        machine.run("ip", "route", "del", "default")
-        assert machine.run("ip", "route", "show", "default").out == ""
-        put(machine, "/root/site-ca.pem", tls.authority("site").certificate)
-        put(machine, CONFIG, mirrors(upstream.address).encode())
-    return machines
+def sites(lab: Lab) -> StandIns:
+    """They run on the machine that is no part of the cluster."""
+    sites = StandIns.start(lab, lab["lb-1"], lock.load())
+    for name in ("cp-1", "worker-1"):
+        sites.connect(lab[name])
+        lab[name].run("ip", "route", "del", "default")
+    return sites
 
 
-def put(machine: Machine, path: str, data: bytes) -> None:
-    machine.run("sh", "-c", f"umask 077; cat > {path}", stdin=data)
+@pytest.fixture(scope="module")
+def worker(lab: Lab) -> Machine:
+    return lab["worker-1"]
 
 
-def mirrors(address: str) -> str:
-    lines = "".join(f"    https://{host}: [https://{address}:{PORT}/{host}]\n" for host in HOSTS)
-    return (
-        "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
-        f"artifacts:\n  caFile: /root/site-ca.pem\n  mirrors:\n{lines}"
+def join_command(cp: Machine) -> list[str]:
+    return cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
+
+
+def ready_systems(cp: Machine) -> dict[str, str]:
+    """The Debian release of each Node that is Ready."""
+    columns = "N:.metadata.name,R:.status.conditions[?(@.type=='Ready')].status,O:.status.nodeInfo.osImage"
+    rows = map(
+        str.split, kubectl(cp, "get", "nodes", "--no-headers", f"-ocustom-columns={columns}").splitlines()
     )
+    return {row[0]: row[-1].strip("()") for row in rows if row[1] == "True"}
 
 
-def test_init_takes_everything_from_the_mirror(cut_off: tuple[Machine, Machine]) -> None:
-    cp, _ = cut_off
+def test_a_registry_that_answers_429_stops_init_before_any_change(cp: Machine, sites: StandIns) -> None:
+    before = snapshot(cp)
+    sites.limit(cp, "ghcr.io")
+    refused = cp.run("kubeboot", "init", check=False)
+    sites.limit(cp)
+    assert "KB_DOWNLOAD" in refused.err and "Traceback" not in refused.err, refused.err
+    assert "ghcr.io" in refused.err and "429 Too Many Requests" in refused.err
+    assert "artifacts.credentialsFile" in refused.err
+    remembered = ("/var/cache/kubeboot", "/etc/kubeboot/lock.yaml")
+    changes = difference(before, snapshot(cp))
+    assert [line for line in changes if not any(path in line for path in remembered)] == []
+
+
+def test_init_downloads_everything(cp: Machine, sites: StandIns) -> None:
     assert "the cluster is ready" in cp.run("kubeboot", "init").err
-    lock = cp.run("cat", "/etc/kubeboot/lock.yaml").out
-    assert "https://dl.k8s.io/release/" in lock
-    assert "registry.k8s.io/kube-apiserver" in lock
+    locked = cp.run("cat", "/etc/kubeboot/lock.yaml").out
+    assert "https://dl.k8s.io/release/" in locked and "registry.k8s.io/kube-apiserver" in locked
+    asked = {request.url.partition("/")[0] for request in sites.requests(cp)}
+    assert asked >= {"cdn.dl.k8s.io", "release-assets.githubusercontent.com", "auth.docker.io"}
+    print(f"a control plane downloads {sites.megabytes(cp):.0f} MB")
 
 
-def test_a_second_run_asks_the_mirror_nothing(cut_off: tuple[Machine, Machine], upstream: Machine) -> None:
-    cp, _ = cut_off
-    asked = requests(upstream)
+def test_a_second_run_downloads_nothing(cp: Machine, sites: StandIns) -> None:
+    asked = sites.requests(cp)
     assert "nothing changed" in cp.run("kubeboot", "init").err
-    assert requests(upstream) == asked
+    assert sites.requests(cp) == asked
 
 
-def test_a_worker_joins_from_a_directory_when_the_mirror_is_gone(
-    cut_off: tuple[Machine, Machine], upstream: Machine
+def test_a_worker_downloads_what_it_needs_although_docker_hub_is_at_its_limit(
+    cp: Machine, worker: Machine, sites: StandIns
 ) -> None:
-    cp, worker = cut_off
-    worker.run("kubeboot", "artifacts", "pull", "--to", SITE)
-    upstream.run("systemctl", "stop", "upstream")
-    worker.run("rm", "-r", "/var/cache/kubeboot", "/etc/kubeboot/cluster.yaml", "/etc/kubeboot/lock.yaml")
-    join = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
-    assert "Ready" in worker.run(*join, "--bundle", SITE).err
-    nodes = cp.run("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "get", "nodes", "--no-headers")
-    assert sorted(line.split()[:2] for line in nodes.out.splitlines()) == [
-        ["cp-1", "Ready"],
-        ["worker-1", "Ready"],
-    ]
+    sites.limit(worker, DOCKER_HUB)
+    assert "Ready" in worker.run(*join_command(cp)).err
+    assert ready_systems(cp) == {"cp-1": "trixie", "worker-1": "bookworm"}
+    urls = [request.url for request in sites.requests(worker)]
+    assert any(url.startswith(DOCKER_HUB) for url in urls), f"{SECOND_SOURCE} is only the second choice"
+    assert [url for url in urls for name in OF_THE_CONTROL_PLANE if f"/{name}/" in url] == []
+    print(f"a worker downloads {sites.megabytes(worker):.0f} MB")
+    assert sites.megabytes(worker) < sites.megabytes(cp) - 50
 
 
-def test_reset_takes_the_way_to_services_back(cut_off: tuple[Machine, Machine]) -> None:
-    for machine in reversed(cut_off):
+def test_a_pod_on_debian_13_answers_debian_12_through_its_service(worker: Machine, sites: StandIns) -> None:
+    metrics = worker.run(
+        "curl", "-fsS", "--retry", "10", "--retry-all-errors", "http://10.96.0.10:9153/metrics"
+    )
+    assert "coredns_build_info" in metrics.out
+
+
+def test_a_worker_joins_from_a_directory_when_upstream_is_gone(
+    cp: Machine, worker: Machine, sites: StandIns
+) -> None:
+    sites.limit(worker)
+    worker.run("kubeboot", "artifacts", "pull", "--to", DIRECTORY)
+    sites.stop()
+    worker.run("kubeboot", "reset", "--yes")
+    worker.run("rm", "-rf", "/var/cache/kubeboot", "/etc/kubeboot/lock.yaml")
+    kubectl(cp, "delete", "node", "worker-1", "--ignore-not-found")
+    assert "Ready" in worker.run(*join_command(cp), "--bundle", DIRECTORY).err
+    assert set(ready_systems(cp)) == {"cp-1", "worker-1"}
+
+
+def test_reset_removes_the_route_to_services(cp: Machine, worker: Machine, sites: StandIns) -> None:
+    for machine in (worker, cp):
         assert "10.96.0.0/12 dev eth1" in machine.run("ip", "route").out
         machine.run("kubeboot", "reset", "--yes")
         assert "10.96.0.0/12" not in machine.run("ip", "route").out
-
-
-def requests(upstream: Machine) -> int:
-    """How much was asked for so far, by its log."""
-    return len(upstream.run("journalctl", "--unit", "upstream", "--output", "cat").out.splitlines())

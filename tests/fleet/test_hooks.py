@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import subprocess
 from pathlib import Path
@@ -22,7 +21,7 @@ from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.hooks import AnsibleEvents, AnsibleLogin, PlaybookRun
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.host.model import Facts
-from kubeboot.inventory import ansible
+from kubeboot.inventory import ansible, ansible_programs
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.api import NoApi
 from kubeboot.steps import files
@@ -118,7 +117,7 @@ def test_a_clusters_hook_is_marked_in_the_cluster() -> None:
 def test_without_ansible_core_hooks_are_refused_before_anything(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
+    monkeypatch.setattr(ansible_programs, "search_path", lambda: "/nowhere")
     with pytest.raises(errors.ConfigInvalid) as raised:
         found(tmp_path, "before_host")
     assert raised.value.reason == "KB_ANSIBLE" and "kubeboot[ansible]" in str(raised.value.hint)
@@ -141,10 +140,9 @@ def test_down_wants_only_the_playbook_that_it_runs(monkeypatch: pytest.MonkeyPat
         spec = ClusterSpec.model_validate({"hooks": {place: "nowhere.yml"}}, by_alias=True)
         return remove.down(FleetOptions(spec, ALL), lambda event: None, nobody)
 
-    monkeypatch.setattr(importlib.util, "find_spec", lambda name: object())
     with pytest.raises(errors.ConfigInvalid, match="before_reset"):
         down("before_reset")
-    monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
+    monkeypatch.setattr(ansible_programs, "search_path", lambda: "/nowhere")
     assert [host.state for host in down("before_host").hosts] == ["unreachable", "unreachable"]
 
 

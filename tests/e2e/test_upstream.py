@@ -1,0 +1,87 @@
+"""Upstream's own files and images: `tests/run --upstream`, on a computer with internet access.
+
+This computer downloads, and `kubeboot up` sends everything to the lab's machines, which reach nothing. With
+KUBEBOOT_TEST_STAND_INS=1 the stand-ins take upstream's place. That tests this module and not upstream: what
+the lab has not built is a placeholder there, and Headlamp cannot run.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+
+import pytest
+from lablib import lock
+
+from kubeboot import render
+from kubeboot.artifacts import lock as lock_file
+from kubeboot.artifacts import releases, upstream
+from kubeboot.config import addons, versions
+from tests.e2e.harness import TOP, Lab
+from tests.e2e.sites.content import pinned_release
+from tests.e2e.sites.fleet import Workstation
+from tests.e2e.sites.stand_ins import StandIns
+from tests.e2e.test_ha import kubectl
+
+USES_STAND_INS = os.environ.get("KUBEBOOT_TEST_STAND_INS") == "1"
+KNOWN = TOP / "dist" / ("known-of-stand-ins.yaml" if USES_STAND_INS else "known.yaml")
+RUNNABLE = [name for name in addons.shipped() if not (USES_STAND_INS and name == "headlamp")]
+
+pytestmark = [
+    pytest.mark.upstream,
+    pytest.mark.machines(workers=1, balancers=int(USES_STAND_INS), debian=("trixie",), bundle=False),
+]
+
+
+@pytest.fixture(scope="module")
+def workstation(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Workstation:
+    directory = tmp_path_factory.mktemp("workstation")
+    if not USES_STAND_INS:
+        return Workstation(lab, directory, {})
+    return Workstation(
+        lab, directory, StandIns.start(lab, lab["lb-1"], lock.load(addons=True)).workstation(directory)
+    )
+
+
+def everything(lab: Lab, names: list[str]) -> Mapping[str, object]:
+    """The fields of a cluster with a virtual IP and these addons."""
+    network = lab["cp-1"].address.rpartition(".")[0]
+    options = {"metallb": {"addresses": [f"{network}.150-{network}.159"]}}
+    return {
+        "loadBalancer": {"virtualIP": {"address": f"{network}.100"}},
+        "addons": {name: options.get(name, {}) for name in names},
+    }
+
+
+def test_every_pin_is_published_for_both_architectures(lab: Lab, workstation: Workstation) -> None:
+    architectures = [f"--arch={arch}" for arch in releases.ARCHITECTURES]
+    for release in versions.RELEASES.values():
+        workstation.configure(kubernetesVersion=release.version, **everything(lab, list(addons.shipped())))
+        workstation.run("artifacts", "lock", *architectures, inventory=False)
+    known = releases.shipped_lock().merge(lock_file.UserLock(workstation.lock_file).read())
+    for release in versions.RELEASES.values():
+        for arch in releases.ARCHITECTURES:
+            assert upstream.missing_entries(pinned_release(release.version, arch), known) == ()
+    KNOWN.parent.mkdir(exist_ok=True)
+    KNOWN.write_text(render.dump({"known": lock_file.to_dict(known)}))
+    print(f"{KNOWN} has {len(known.files)} files and {len(known.images)} images for the shipped lock")
+
+
+def test_they_make_a_cluster_with_a_virtual_ip_and_all_addons(lab: Lab, workstation: Workstation) -> None:
+    workstation.manage("cp-1", "worker-1")
+    workstation.configure({"locked": True}, **everything(lab, RUNNABLE))
+    workstation.run("up", "--timeout-scale=3")
+    virtual = lab["cp-1"].address.rpartition(".")[0] + ".100"
+    assert virtual in lab["cp-1"].run("ip", "-brief", "address").out
+    lab["cp-1"].run("rm", "/etc/kubeboot/cluster.yaml")  # it names the lab's bundle
+
+
+@pytest.mark.parametrize("name", addons.shipped())
+def test_the_addon_answers_its_health_check(lab: Lab, name: str) -> None:
+    if name not in RUNNABLE:
+        pytest.skip("the stand-ins have a placeholder for its image")
+    state = json.loads(lab["cp-1"].run("kubeboot", "addon", "show", name, "-o", "json").out)
+    assert state["enabled"] and not state["problem"]
+    if page := addons.shipped()[name].description.page:
+        assert "<html" in kubectl(lab["cp-1"], "get", "--raw", page.partition("#")[0]).lower()
