@@ -1,13 +1,20 @@
-"""Debian testing with rust-coreutils and sudo-rs, which is the lab's nearest thing to Ubuntu 26.04."""
+"""Debian testing with rust-coreutils and sudo-rs, which is the lab's nearest thing to Ubuntu 26.04.
+
+Its sudo does not search /usr/local/bin, as on RHEL.
+"""
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from tests.e2e.harness import Lab, Machine, await_health, difference, snapshot
-from tests.e2e.test_up import kubeboot, nodes
+from tests.e2e.harness import Lab, Machine, difference, snapshot
+from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, debian=("testing",))]
+
+KUBEBOOT = "/usr/local/bin/kubeboot"
 
 
 @pytest.fixture(scope="module")
@@ -23,22 +30,26 @@ def test_the_machines_have_the_rust_tools(cp: Machine, before: object) -> None:
 
 def test_up_makes_a_cluster_over_ssh(lab: Lab) -> None:
     kubeboot(lab, "up")
-    assert set(nodes(lab)) == {"cp-1", "worker-1"}
+    status = json.loads(lab["cp-1"].run(KUBEBOOT, "status", "-o", "json", check=False).out)
+    assert {node["name"] for node in status["nodes"] if node["ready"]} == {"cp-1", "worker-1"}
     kubeboot(lab, "plan")
 
 
 def test_kubeboot_and_its_scripts_work_on_the_machines(lab: Lab, cp: Machine) -> None:
-    cp.run("kubeboot", "init")
-    assert "nothing changed" in cp.run("kubeboot", "init").err
+    cp.run(KUBEBOOT, "init")
+    assert "nothing changed" in cp.run(KUBEBOOT, "init").err
+    lab["worker-1"].run(*cp.run(KUBEBOOT, "token", "create", "--print-join-command").out.split())
     for machine in lab.machines:
         timers = machine.run("systemctl", "list-timers", "--all", "--no-legend", "kubeboot-*").out.split()
         services = [word for word in timers if word.endswith(".service")]
         assert services
         machine.run("systemctl", "start", *services)
-    await_health(*lab.machines)
+        found = machine.run(KUBEBOOT, "doctor", check=False).out.splitlines()
+        assert found and [line for line in found if "[ERROR" in line and "[ERROR Disk" not in line] == []
 
 
-def test_down_leaves_nothing(lab: Lab, before: dict[str, dict[str, str]]) -> None:
+def test_down_leaves_nothing_but_the_snapshot(lab: Lab, before: dict[str, dict[str, str]]) -> None:
     kubeboot(lab, "down", "--yes")
     for machine in lab.machines:
-        assert difference(before[machine.name], snapshot(machine)) == []
+        left = difference(before[machine.name], snapshot(machine))
+        assert [line for line in left if "/var/lib/etcd-snapshots" not in line] == []

@@ -88,6 +88,11 @@ def test_up_gives_it_the_new_pins_without_a_failed_request(
     lab: Lab, old_bundle: Path, tmp_path: Path
 ) -> None:
     bundle = with_new_pins(old_bundle, tmp_path)
+    web_image = Bundle(bundle).catalog().image("httpd")  # the earlier bundle has another one
+    for machine in lab.machines:
+        machine.run(
+            "ctr", "-n", "k8s.io", "images", "import", "-", stdin=b"".join(Bundle(bundle).image(web_image))
+        )
     with in_use(lab) as (web, api):
         kubeboot(lab, "up", "--bundle", str(bundle))
     pinned = {LOCKED.images[name].name for name in ("flannel", "haproxy", "keepalived")}
