@@ -1,8 +1,8 @@
-"""A kernel, swap, modules, a clock and reboots of its own: what the lab's containers share with others.
+"""What the lab's containers cannot have: a kernel, swap, a clock, AppArmor, logind and reboots of their own.
 
-One virtual machine, in this order: swap and what brings it back; the clock; then a cluster from nothing to
-nothing, with a reboot in between. Where QEMU has to translate, all this takes a quarter of an hour, and more
-on a busy computer. `tests/run --vm` runs it, and nothing else does.
+One virtual machine with Debian 13, in this order: swap and what brings it back; the clock; then a cluster
+from nothing to nothing, with privileged and confined pods, a NetworkPolicy, and two reboots. Where QEMU has
+to translate, all this takes half an hour, and more on a busy computer. Only `tests/run --vm` runs it.
 """
 
 from __future__ import annotations
@@ -11,33 +11,38 @@ import contextlib
 import json
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from kubeboot import errors
+from kubeboot.components import network_policies
 from kubeboot.engine.step import Target
 from kubeboot.kube import client
 from kubeboot.pki import tokens
 from tests.e2e import bare
 from tests.e2e import test_real_api as real
-from tests.e2e.harness import TOP, Machine, difference, snapshot
+from tests.e2e.harness import Machine, await_health, difference, snapshot
+from tests.e2e.virtual import (
+    PATIENCE,
+    SLOW,
+    container,
+    create,
+    dns,
+    eventually,
+    init,
+    inside,
+    kubectl,
+    pod,
+    start,
+)
 from tests.fakes.host import FakeHost
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
-SLOW = ("--timeout-scale", "10", "--ignore-preflight-errors", "EtcdDisk")
-"""Where QEMU translates, even a synced write takes the CPU a tenth of a second."""
-PATIENCE = 1800.0
 HOST = "10.0.2.2"
 """The computer's loopback, as a machine behind QEMU's NAT sees it."""
-ADMIN = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf")
 MODULES = ("br_netfilter", "overlay", "nf_conntrack")
-ASK = (
-    (TOP / "kubeboot/kube/dns.py").read_text()
-    + """
-server = socket.create_connection(("10.96.0.10", 53), 30)
-print(*query_dns(server, "kubernetes.default.svc.cluster.local"))
-"""
-)
 SWAP = r"""
 for file in /swap1 /swap2 /swap3; do
   dd if=/dev/zero of=$file bs=1M count=16 status=none
@@ -60,6 +65,51 @@ chmod 755 /etc/systemd/system-generators/partitions
 """At the next boot: swap by /etc/fstab, by a unit, by a generator (as systemd's for partitions), and zram."""
 BRING_IT_BACK = {f"SwapReturns-{name}" for name in ("fstab", "swap2.swap", "swap3.swap", "zram")}
 
+NAME_SERVER, NAME, ADDRESS = "192.0.2.53", "behind-the-stub.example", "192.0.2.80"
+BEHIND_THE_STUB = f"""
+cat >/usr/local/lib/name_server.py
+cat >/etc/systemd/system/name-server.service <<UNIT
+[Service]
+ExecStartPre=ip address replace {NAME_SERVER}/32 dev lo scope host
+ExecStart=python3 /usr/local/lib/name_server.py {NAME_SERVER} {NAME} {ADDRESS}
+[Install]
+WantedBy=multi-user.target
+UNIT
+mkdir -p /etc/systemd/resolved.conf.d
+printf '[Resolve]\\nDNS={NAME_SERVER}\\n' >/etc/systemd/resolved.conf.d/name-server.conf
+systemctl enable --quiet --now name-server.service
+systemctl restart systemd-resolved.service
+"""
+"""A name server, read from stdin, of which only systemd-resolved knows."""
+
+IDLE = "trap exit TERM WINCH; sleep 86400 & wait"
+MAY_MOUNT = {"capabilities": {"add": ["SYS_ADMIN"]}}
+PODS = (
+    pod("server", container("httpd")),
+    pod("privileged", container("shell", IDLE, securityContext={"privileged": True})),
+    pod(
+        "profiles",
+        container("default", IDLE, securityContext=MAY_MOUNT),
+        container("none", IDLE, securityContext={**MAY_MOUNT, "appArmorProfile": {"type": "Unconfined"}}),
+    ),
+)
+"""The containers of `profiles` differ in their AppArmor profile, and in nothing else."""
+POLICY = {
+    "apiVersion": "networking.k8s.io/v1",
+    "kind": "NetworkPolicy",
+    "metadata": {"name": "server"},
+    "spec": {
+        "podSelector": {"matchLabels": {"is": "server"}},
+        "ingress": [{"from": [{"podSelector": {"matchLabels": {"is": "profiles"}}}]}],
+    },
+}
+EVIDENCE = "/srv/evidence"
+GRACEFUL = b"""
+apiVersion: kubeboot.io/v1alpha1
+kind: Cluster
+kubelet: {shutdownGracePeriod: 120s, shutdownGracePeriodCriticalPods: 60s}
+"""
+
 UNTIL_THE_NEXT_BOOT = {"+ units: systemd-networkd-wait-online.service"}
 """The kubelet's unit asked for it, and it has done its work: docs/troubleshooting.md, "What reset leaves"."""
 
@@ -71,14 +121,22 @@ def vm(cp: Machine) -> Machine:
 
 @pytest.fixture(scope="module")
 def before(vm: Machine) -> dict[str, str]:
+    """The machine before kubeboot changes it, with a name server behind the stub of systemd-resolved."""
+    vm.run("sh", "-euc", BEHIND_THE_STUB, stdin=Path(__file__).with_name("name_server.py").read_bytes())
     return snapshot(vm)
 
 
 @pytest.fixture(scope="module")
 def cluster(before: dict[str, str], vm: Machine) -> Machine:
     """The machine once it is a cluster of its own."""
-    vm.run("kubeboot", "init", "--single", *SLOW)
+    init(vm)
     return vm
+
+
+@pytest.fixture(scope="module")
+def with_pods(cluster: Machine) -> Machine:
+    start(cluster, *PODS)
+    return cluster
 
 
 @pytest.fixture
@@ -120,17 +178,8 @@ def boot_id(vm: Machine) -> str:
     return ""
 
 
-def eventually(what: str, seconds: float, look: Callable[[], bool]) -> None:
-    end = time.monotonic() + seconds
-    while not look():
-        assert time.monotonic() < end, f"{what}: not within {seconds:.0f} s"
-        time.sleep(2)
-
-
-def dns(vm: Machine) -> str:
-    """What the cluster's name server says of the API's Service, asked without kubeboot."""
-    done = vm.run("python3", "-", stdin=ASK.encode(), check=False)
-    return done.out.strip() or done.err.strip().rpartition("\n")[2]
+def modules(vm: Machine) -> set[str]:
+    return {line.split()[0] for line in vm.run("cat", "/proc/modules").out.splitlines()}
 
 
 def swaps(vm: Machine) -> list[str]:
@@ -140,9 +189,12 @@ def swaps(vm: Machine) -> list[str]:
 def test_the_kernel_is_a_machine_s_own(vm: Machine) -> None:
     assert vm.run("stat", "-f", "-c", "%T", "/sys/fs/cgroup").out.strip() == "cgroup2fs"
     assert vm.run("systemctl", "is-system-running", "--wait").out.strip() == "running"
+    assert "VERSION_CODENAME=trixie" in vm.run("cat", "/etc/os-release").out
+    for unit in ("apparmor", "systemd-logind", "systemd-resolved"):
+        vm.run("systemctl", "is-active", unit)
     found = findings(vm)
     assert {name for name, one in found.items() if one["level"] == "error"} <= {"EtcdDisk"}
-    assert "CgroupV1" not in found
+    assert not found.keys() & {"CgroupV1", "AppArmor", "NetworkPolicies"}
 
 
 def test_swap_is_found_with_all_that_brings_it_back_and_the_fixes_outlast_a_reboot(vm: Machine) -> None:
@@ -211,20 +263,113 @@ def test_init_until_dns_answers(cluster: Machine) -> None:
 
 def in_its_place(vm: Machine) -> bool:
     """Modules are in the kernel, pods in systemd's slice of the one hierarchy, and nobody swaps."""
-    loaded = {line.split()[0] for line in vm.run("cat", "/proc/modules").out.splitlines()}
-    assert loaded.issuperset(MODULES)
+    assert modules(vm).issuperset(MODULES)
     vm.run("test", "-d", "/sys/fs/cgroup/kubepods.slice/kubepods-burstable.slice")
     assert vm.run("cat", "/proc/sys/net/bridge/bridge-nf-call-iptables").out.strip() == "1"
     return swaps(vm) == []
 
 
-def test_a_reboot_brings_all_of_it_back(cluster: Machine) -> None:
+def test_a_privileged_pod_has_the_machine_s_devices_and_every_capability(with_pods: Machine) -> None:
+    vm, capabilities = with_pods, "grep CapEff /proc/self/status"
+    assert inside(vm, "privileged", capabilities) == vm.run("sh", "-c", capabilities).out.strip()
+    read_the_disk = "dd if=/dev/nvme0n1 bs=512 count=1"
+    assert "1+0 records out" in inside(vm, "privileged", f"{read_the_disk} of=/dev/null")
+    assert "No such file" in inside(vm, "server", read_the_disk)
+    assert inside(vm, "privileged", "cat /proc/self/attr/current") == "unconfined"
+
+
+def test_containerd_s_apparmor_profile_denies_what_a_capability_allows(with_pods: Machine) -> None:
+    script = "cat /proc/self/attr/current; mkdir -p /mnt; mount -t tmpfs none /mnt && echo mounted"
+    assert inside(with_pods, "profiles", script, "-c", "none").splitlines() == ["unconfined", "mounted"]
+    profile, refusal = inside(with_pods, "profiles", script, "-c", "default").splitlines()
+    assert profile == "cri-containerd.apparmor.d (enforce)"
+    assert "permission denied" in refusal.lower()
+
+
+def test_the_cluster_s_own_pods_run_confined(cluster: Machine) -> None:
+    programs = "etcd,kube-apiserver,kube-proxy,flanneld,coredns"
+    labels = cluster.run("ps", "-C", programs, "-o", "comm:20=,label:60=").out.splitlines()
+    confined = {(name, "cri-containerd.apparmor.d (enforce)") for name in programs.split(",")}
+    assert {tuple(line.strip().split(maxsplit=1)) for line in labels} == confined
+
+
+def test_pods_resolve_names_through_the_servers_behind_the_stub(with_pods: Machine) -> None:
+    vm = with_pods
+    assert vm.run("grep", "^nameserver", "/etc/resolv.conf").out == "nameserver 127.0.0.53\n"
+    assert ADDRESS in vm.run("getent", "hosts", NAME).out
+    assert ADDRESS in inside(vm, "server", f"nslookup {NAME}.")
+
+
+def test_a_network_policy_is_enforced_through_the_queue_of_nftables(with_pods: Machine) -> None:
+    vm = with_pods
+    address = kubectl(vm, "get", "pod", "server", "-o", "jsonpath={.status.podIP}")
+
+    def admitted() -> set[str]:
+        fetch = f"timeout 20 wget -qO- http://{address}"
+        return {name for name in ("profiles", "privileged") if "It works" in inside(vm, name, fetch)}
+
+    assert admitted() == {"profiles", "privileged"}
+    create(vm, POLICY)
+    eventually("the policy", 600, lambda: admitted() == {"profiles"})
+    rules = vm.run("nft", "list", "table", *network_policies.TABLE).out
+    assert f"queue to {network_policies.QUEUE}" in rules
+    assert network_policies.MODULE in modules(vm) and "xt_NFQUEUE" not in modules(vm)
+    kubectl(vm, "delete", "networkpolicy", "server")
+    eventually("no policy", 600, lambda: admitted() == {"profiles", "privileged"})
+
+
+def witness(name: str) -> dict[str, Any]:
+    """A pod that notes on the machine's disk how it is stopped. Its signal handlers take five seconds.
+
+    systemd sends SIGTERM. The kubelet sends the image's stop signal, which for httpd is SIGWINCH.
+    """
+    note = f">>{EVIDENCE}/{name}"
+    finish = f"sleep 5; echo finished {note}; exit"
+    traps = "; ".join(f"trap 'echo SIG{signal} {note}; {finish}' {signal}" for signal in ("TERM", "WINCH"))
+    shell = container(
+        "shell",
+        f"{traps}; echo started {note}; sleep 86400 & wait",
+        lifecycle={"preStop": {"exec": {"command": ["sh", "-c", f"echo preStop {note}"]}}},
+        volumeMounts=[{"name": "evidence", "mountPath": EVIDENCE}],
+    )
+    volume = {"name": "evidence", "hostPath": {"path": EVIDENCE, "type": "DirectoryOrCreate"}}
+    return pod(name, shell, volumes=[volume], restartPolicy="Never", terminationGracePeriodSeconds=60)
+
+
+def noted(vm: Machine, name: str) -> list[str]:
+    return vm.run("cat", f"{EVIDENCE}/{name}", check=False).out.split()
+
+
+def start_witness(vm: Machine, name: str) -> None:
+    start(vm, witness(name))
+    eventually("its handler", 60, lambda: noted(vm, name) == ["started"])
+
+
+def await_cluster(vm: Machine) -> None:
+    eventually("DNS", PATIENCE, lambda: dns(vm) == "10.96.0.1")
+    kubectl(vm, "wait", "node/cp-1", "--for=condition=Ready", f"--timeout={PATIENCE:.0f}s")
+    assert in_its_place(vm)
+
+
+def test_at_a_reboot_systemd_stops_the_pods_and_all_of_it_comes_back(cluster: Machine) -> None:
+    kubectl(cluster, "delete", "pods", "--all")
+    start_witness(cluster, "by-systemd")
     begun = float(cluster.run("date", "+%s").out)
     reboot(cluster)
     assert last_word(cluster) - begun < 75, "an API server that waits for etcd must not hold up a shutdown"
-    eventually("DNS", PATIENCE, lambda: dns(cluster) == "10.96.0.1")
-    cluster.run(*ADMIN, "wait", "node/cp-1", "--for=condition=Ready", f"--timeout={PATIENCE:.0f}s")
-    assert in_its_place(cluster)
+    assert noted(cluster, "by-systemd") == ["started", "SIGTERM", "finished"]
+    await_cluster(cluster)
+
+
+def test_with_a_grace_period_the_kubelet_delays_a_reboot_and_stops_the_pods_itself(cluster: Machine) -> None:
+    cluster.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=GRACEFUL)
+    inhibitors = ("systemd-inhibit", "--list", "--mode=delay", "--no-legend")
+    eventually("the kubelet's inhibitor lock", 300, lambda: "kubelet" in cluster.run(*inhibitors).out)
+    start_witness(cluster, "by-the-kubelet")
+    reboot(cluster)
+    assert noted(cluster, "by-the-kubelet") == ["started", "preStop", "SIGWINCH", "finished"]
+    await_cluster(cluster)
+    await_health(cluster, seconds=PATIENCE)
 
 
 def last_word(vm: Machine) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import re
 import subprocess
@@ -17,7 +18,9 @@ from lablib import (
     machine_labs,
     machine_state,
     machine_vm,
+    machine_vm_arch,
     machine_vm_image,
+    tools,
 )
 from lablib.machine_state import Lab, Machine
 from lablib.machine_vm_image import Image
@@ -65,6 +68,27 @@ def test_the_machine_has_two_disks_two_nics_and_no_port_that_another_could_want(
     assert "disk.raw" not in line, "the image in the cache is for all, and never written"
 
 
+@pytest.mark.parametrize(
+    ("arch", "start", "console"),
+    [
+        ("", "qemu-system-x86_64 -machine q35", "ttyS0"),
+        ("arm64", "qemu-system-aarch64 -machine virt", "ttyAMA0"),
+    ],
+)
+def test_each_architecture_has_its_board_and_console(lab: Lab, arch: str, start: str, console: str) -> None:
+    line = " ".join(machine_vm.command(dataclasses.replace(lab, arch=arch), CP, Image(Path("/image")), "tcg"))
+    assert line.startswith(start)
+    assert re.findall(r"console=(\w+)", line) == [console]
+
+
+@pytest.mark.parametrize("arch", machine_vm_arch.ARCHITECTURES)
+def test_what_an_architecture_needs_has_a_package_and_only_a_foreign_one_is_emulated(arch: str) -> None:
+    assert set(machine_vm_arch.programs(arch)) <= tools.PACKAGES.keys()
+    prefix = machine_vm_arch.emulating(arch)
+    assert bool(prefix) == bool(arch)
+    assert not prefix or os.access(prefix[0], os.X_OK)
+
+
 def test_only_the_process_that_was_started_is_ended(lab: Lab, qemu: subprocess.Popen[bytes]) -> None:
     assert machine_vm.running(lab)
     machine_vm.stop(lab)
@@ -96,7 +120,7 @@ def test_without_a_device_for_it_there_is_no_kvm(monkeypatch: pytest.MonkeyPatch
 def test_kvm_counts_where_a_kernel_boots_with_it(
     said: str, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    qemu = tmp_path / machine_vm.QEMU
+    qemu = tmp_path / "qemu-system-x86_64"
     qemu.write_text(f"#!/bin/sh\necho '{said}'\n")
     qemu.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
@@ -110,7 +134,7 @@ def test_one_machine_is_all_that_it_can_be(lab: Lab) -> None:
 
 
 def test_the_disk_is_made_by_scripts_and_all_of_them_count_for_its_key() -> None:
-    assert {path.name for path in machine_vm_image.FILES.iterdir()} == {"disk"}
+    assert {path.name for path in machine_vm_image.FILES.iterdir()} == {"disk", "emulating"}
     text = (machine_vm_image.FILES / "disk").read_text()
     subprocess.run(["sh", "-n"], input=text.encode(), check=True)
     called = set(re.findall(r"^/lab/(\w+)", text, re.MULTILINE))

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from kubeboot import errors
-from lablib import build_debian, cache, debian_mirror, machine_host, tools
+from lablib import build_debian, cache, debian_mirror, machine_host, machine_vm_arch, tools
 from lablib.machine_host import as_root
 from lablib.progress import say
 
@@ -102,9 +102,9 @@ def base_root(suite: str, arch: str = "") -> Path:
     return made / "root.tar"
 
 
-def python_version(suite: str, arch: str = "") -> str:
+def python_version(suite: str) -> str:
     """The version of the machines' `python3`, such as "3.11"."""
-    return base_root(suite, arch).with_name(_PYTHON).read_text().strip().removeprefix("python")
+    return base_root(suite).with_name(_PYTHON).read_text().strip().removeprefix("python")
 
 
 def _bootstrap(suite: str, arch: str, into: Path) -> None:
@@ -115,7 +115,7 @@ def _bootstrap(suite: str, arch: str, into: Path) -> None:
     options = [
         "--variant=minbase",
         f"--keyring={build_debian.KEYRING}",
-        *([f"--architectures={arch}"] if arch else []),
+        *([f"--architectures={arch}", "--skip=check/qemu"] if arch else []),
         *variant.options,
         f"--include={','.join((*PACKAGES, *variant.packages))}",
         f"--customize-hook=rm -rf {left_out}",
@@ -123,7 +123,8 @@ def _bootstrap(suite: str, arch: str, into: Path) -> None:
     ]
     sources = [f"deb {mirror} {each} main" for each in (suite, *variant.other_suites)]
     try:
-        tools.run(as_root("mmdebstrap", *options, suite, str(into / "root.tar"), *sources))
+        bootstrap = (*machine_vm_arch.emulating(arch), "mmdebstrap", *options)
+        tools.run(as_root(*bootstrap, suite, str(into / "root.tar"), *sources))
     except errors.KubebootError as error:
         raise errors.KubebootError(
             f"no Debian from {mirror}: {error.message}", hint=f"{debian_mirror.OVERRIDE} names another mirror"

@@ -21,16 +21,17 @@ from lablib import (
     machine_state,
     machine_vagrant,
     machine_vm,
+    machine_vm_image,
+    machine_vm_share,
     requirements,
 )
 from lablib.machine_state import Lab, Machine
 from lablib.machine_vagrant import CHECKOUT, vagrant
 from lablib.progress import say
 
-_OWN_ROOTS = ("docker", "qemu")
-"""The providers whose machines boot a Debian that the lab has made. The others boot a box of Debian 12."""
 _PYTHON_OF_THE_BOX = "3.11"
-_SUITE_OF_PROVIDER = {"docker": machine_image.DEFAULT_SUITE, "qemu": "trixie"}
+"""Machines of libvirt and VirtualBox boot a box of Debian 12."""
+_SUITE_OF_PROVIDER = {"docker": machine_image.DEFAULT_SUITE, "qemu": machine_vm_image.SUITE}
 
 
 def up(
@@ -67,7 +68,7 @@ def up(
         if lab and ipv6 and not lab.ipv6:
             hint = f"vagrant/lab down --name {name}"
             raise errors.UsageProblem(f"the lab `{name}` exists and has no IPv6 addresses", hint=hint)
-        requirements.ensure(provider, builds=False)
+        requirements.ensure(provider, builds=False, arch=arch)
         if provider == "docker":
             machine_host.prepare_kernel()
         known = lab.machines if lab and lab.ssh_config.exists() else ()
@@ -128,17 +129,19 @@ def sync(name: str, bundle: Path | None) -> None:
 
 
 def _refresh(lab: Lab, bundle: Path | None) -> None:
+    if lab.provider == "qemu":
+        machine_vm_share.refresh(lab.directory / "share", CHECKOUT, bundle)
+        return
     pythons = dict.fromkeys(_python(lab, machine) for machine in lab.machines)
     machine_share.refresh(lab.directory / "share", CHECKOUT, tuple(pythons), bundle)
-    if lab.provider not in _OWN_ROOTS and lab.ssh_config.exists():
+    if lab.provider != "docker" and lab.ssh_config.exists():
         vagrant(lab, "rsync")
 
 
 def _python(lab: Lab, machine: Machine) -> machine_share.Python:
-    if lab.provider not in _OWN_ROOTS:
+    if lab.provider != "docker":
         return machine_share.Python(_PYTHON_OF_THE_BOX)
-    version = machine_image.python_version(machine.suite, lab.arch)
-    return machine_share.Python(version, machine.image, lab.arch)
+    return machine_share.Python(machine_image.python_version(machine.suite), machine.image)
 
 
 def _load_own(name: str) -> Lab | None:

@@ -34,14 +34,10 @@ run()
 
 @dataclasses.dataclass(frozen=True)
 class Python:
-    """The Python of some machines. `image`: their Docker image, if they are containers.
-
-    `arch`: their architecture in Debian's words, where it is not this computer's.
-    """
+    """The Python of some machines. `image`: their Docker image, if they are containers."""
 
     version: str
     image: str = ""
-    arch: str = ""
 
 
 def refresh(share: Path, checkout: Path, pythons: Sequence[Python], bundle: Path | None) -> None:
@@ -58,7 +54,7 @@ def refresh(share: Path, checkout: Path, pythons: Sequence[Python], bundle: Path
     _write_script(share / "bin" / "kubeboot", code.name, names)
     _drop_old(share, {code.name, *names.values()})
     if bundle is not None:
-        _link_file(bundle, share / BUNDLE)
+        link_file(bundle, share / BUNDLE)
 
 
 def packages(checkout: Path, python: Python) -> Path:
@@ -72,7 +68,7 @@ def packages(checkout: Path, python: Python) -> Path:
         shutil.rmtree(into / "bin", ignore_errors=True)
         _compile(into, python)
 
-    key = cache.key_of(python.version, python.arch or os.uname().machine, bool(python.image), lock)
+    key = cache.key_of(python.version, os.uname().machine, bool(python.image), lock)
     return cache.cached("packages", key, build)
 
 
@@ -146,7 +142,7 @@ def _link_tree(source: Path, target: Path) -> None:
     partial.rename(target)
 
 
-def _link_file(source: Path, target: Path) -> None:
+def link_file(source: Path, target: Path) -> None:
     if target.exists() and target.samefile(source):
         return
     partial = target.with_name(f".partial-{target.name}")

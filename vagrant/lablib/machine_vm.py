@@ -19,20 +19,20 @@ import time
 from kubeboot import errors
 from lablib import machine_host, machine_vagrant, machine_vm_image, tools
 from lablib.machine_state import Lab, Machine
+from lablib.machine_vm_arch import ARCHITECTURES
 from lablib.machine_vm_image import Image
 from lablib.progress import say
 
-QEMU = "qemu-system-x86_64"
 MEMORY, CPUS = "4096", "2"
 SERIAL = "serial.log"
 ANSWERS = 600.0
 """Seconds until SSH answers; 25 on an idle computer without KVM."""
 _PID, _MONITOR, _DISK, _SHARE = "qemu.pid", "monitor", "disk.qcow2", "share.raw"
-_KERNEL = "root=/dev/nvme0n1 rw console=ttyS0 net.ifnames=0"
-_ACCELERATED = {
-    "kvm": ("-accel", "kvm", "-cpu", "host"),
-    "tcg": ("-accel", "tcg,thread=multi,tb-size=512", "-cpu", "max"),
-}
+_KERNEL = "root=/dev/nvme0n1 rw net.ifnames=0 norandmaps"
+"""With randomized addresses QEMU would translate a program again each time it starts."""
+_KVM = ("-accel", "kvm", "-cpu", "host")
+_TCG = ("-accel", "tcg,thread=multi,tb-size=2048")
+"""When the cache of translated code is full, QEMU drops all of it; a cluster filled 512 MiB every minute."""
 _SSH_CONFIG = """\
 Host {name}
   HostName 127.0.0.1
@@ -51,8 +51,8 @@ def boot(lab: Lab) -> None:
     """Start the machine, unless it runs, and wait until SSH answers. Its disk outlives a stop."""
     if running(lab):
         return
-    started, image, [machine] = time.monotonic(), machine_vm_image.ensure(), lab.machines
-    kind = accelerator(image)
+    started, image, [machine] = time.monotonic(), machine_vm_image.ensure(lab.arch), lab.machines
+    kind = "tcg" if lab.arch else accelerator(image)
     _make_disks(lab, image)
     tools.run(command(lab, machine, image, kind))
     pid = (lab.directory / _PID).read_text().strip()
@@ -90,7 +90,7 @@ def accelerator(image: Image) -> str:
     """ "kvm" where a kernel gets as far as to miss its root file system with it, else "tcg"."""
     if not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return "tcg"
-    argv = [QEMU, *_ACCELERATED["kvm"], "-m", "512", "-display", "none", "-no-reboot", "-serial", "stdio"]
+    argv = [ARCHITECTURES[""].qemu, *_KVM, "-m", "512", "-display", "none", "-no-reboot", "-serial", "stdio"]
     argv += ["-monitor", "none", "-kernel", str(image.kernel), "-append", "console=ttyS0 panic=-1"]
     try:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=20, check=False)
@@ -101,12 +101,14 @@ def accelerator(image: Image) -> str:
 
 def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
     """QEMU's command line; it puts itself into the background once the machine has been set up."""
-    home = lab.directory
+    home, arch = lab.directory, ARCHITECTURES[lab.arch]
+    accelerated = _KVM if kind == "kvm" else (*_TCG, "-cpu", arch.cpu)
     return [
-        QEMU, "-machine", "q35", *_ACCELERATED[kind], "-smp", CPUS, "-m", MEMORY,
+        arch.qemu, "-machine", arch.board, *accelerated, "-smp", CPUS, "-m", MEMORY,
         "-nodefaults", "-no-user-config", "-display", "none", "-daemonize", "-pidfile", f"{home}/{_PID}",
         "-serial", f"file:{home}/{SERIAL}", "-qmp", f"unix:{home}/{_MONITOR},server=on,wait=off",
-        "-kernel", str(image.kernel), "-append", f"{_KERNEL} systemd.hostname={machine.name}",
+        "-kernel", str(image.kernel),
+        "-append", f"{_KERNEL} {arch.kernel} systemd.hostname={machine.name}",
         *_disk("disk", f"file={home}/{_DISK},format=qcow2,cache=unsafe"),
         *_disk("share", f"file={home}/{_SHARE},format=raw,readonly=on"),
         # QEMU takes a free port for 0, so that no two labs can choose the same
@@ -120,7 +122,9 @@ def _disk(name: str, options: str) -> list[str]:
 
 
 def _nic(name: str, options: str) -> list[str]:
-    return ["-netdev", f"user,id={name},ipv6=off,{options}", "-device", f"virtio-net-pci,netdev={name}"]
+    """Without a ROM for booting from the network, which is in a package of its own."""
+    device = f"virtio-net-pci,netdev={name},romfile="
+    return ["-netdev", f"user,id={name},ipv6=off,{options}", "-device", device]
 
 
 def _make_disks(lab: Lab, image: Image) -> None:

@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 
 from kubeboot import errors
-from lablib import cache, machine_image, tools
+from lablib import cache, machine_image, machine_vm_arch, tools
 from lablib.machine_host import as_root
 from lablib.progress import say
 
@@ -16,6 +16,7 @@ FILES = Path(__file__).parent.parent / "vm"
 SCRIPTS = (FILES / "disk", machine_image.FILES / "box", machine_image.FILES / "prepare")
 MKFS = "/sbin/mkfs.ext4"
 """Part of every Debian, and not on every user's PATH."""
+SUITE = "trixie"
 SIZE = "24G"
 """Of the file system; the file has holes, and takes 600 MB."""
 
@@ -39,22 +40,21 @@ class Image:
         return self.directory / "key"
 
 
-def ensure() -> Image:
+def ensure(arch: str = "") -> Image:
     """The image in the lab's cache; made now if it is not there."""
     if os.uname().machine != "x86_64":
         raise errors.KubebootError("the lab's virtual machine is for x86_64 computers only")
-    base = machine_image.base_root("trixie")
-    return Image(
-        cache.cached("vm", cache.key_of(base.parent.name, SIZE, *SCRIPTS), lambda to: _make(base, to))
-    )
+    base = machine_image.base_root(SUITE, arch)
+    key = cache.key_of(base.parent.name, SIZE, *SCRIPTS)
+    return Image(cache.cached("vm", key, lambda into: _make(base, arch, into)))
 
 
-def _make(base: Path, into: Path) -> None:
+def _make(base: Path, arch: str, into: Path) -> None:
     say("making the virtual machine's disk")
     tools.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(into / "key")])
     root = into / "root"
     try:
-        _dress(base, root, into / "key.pub")
+        _dress(base, arch, root, into / "key.pub")
         shutil.copyfile(next((root / "boot").glob("vmlinuz-*")), into / "vmlinuz")
         tools.run(as_root(MKFS, "-q", "-L", "root", "-d", str(root), str(into / "disk.raw"), SIZE))
         if os.geteuid() != 0:
@@ -63,7 +63,7 @@ def _make(base: Path, into: Path) -> None:
         tools.run(as_root("rm", "-rf", "--one-file-system", str(root)))
 
 
-def _dress(base: Path, root: Path, key: Path) -> None:
+def _dress(base: Path, arch: str, root: Path, key: Path) -> None:
     inside = root / "lab"
     root.mkdir()
     unpack = (
@@ -80,5 +80,6 @@ def _dress(base: Path, root: Path, key: Path) -> None:
     tools.run(as_root("mkdir", str(inside)))
     tools.run(as_root("cp", *map(str, (*SCRIPTS, key)), str(inside)))
     tools.run(as_root("cp", "/etc/resolv.conf", f"{root}/etc/resolv.conf"))
-    tools.run(as_root("chroot", str(root), "/lab/disk"), env={"DEBIAN_FRONTEND": "noninteractive"})
+    chroot = (*machine_vm_arch.emulating(arch), "chroot", str(root), "/lab/disk")
+    tools.run(as_root(*chroot), env={"DEBIAN_FRONTEND": "noninteractive"})
     tools.run(as_root("rm", "-rf", str(inside)))

@@ -20,6 +20,7 @@ from lablib import (
     machine_state,
     machine_vagrant,
     machine_vm,
+    machine_vm_share,
     requirements,
 )
 from lablib.machine_notes import NAME
@@ -66,10 +67,11 @@ def up(
     """Boot machines; those that run already are left alone, and get the newest kubeboot."""
     known = machine_state.load(machine_state.check_name(name))
     provider = known.provider if known else provider
+    arch = known.arch if known else arch or ""
     requirements.ensure(provider, builds=with_bundle, addons=addons)
-    bundle = _built_beside(provider, suites, addons=addons) if with_bundle else None
+    bundle = _built_beside(provider, suites, arch, addons=addons) if with_bundle else None
     machine_labs.up(
-        name, control_planes, workers, provider, bundle, lb, etcd, ipv6=ipv6, suites=suites, arch=arch or ""
+        name, control_planes, workers, provider, bundle, lb, etcd, ipv6=ipv6, suites=suites, arch=arch
     )
 
 
@@ -85,7 +87,10 @@ def prepare(provider: str) -> None:
 @_ADDONS
 def sync(name: str, addons: bool) -> None:
     """Give running machines the kubeboot and the bundle of this checkout."""
-    machine_labs.sync(name, _built(addons=addons))
+    lab = machine_state.require(name)
+    is_virtual = lab.provider == "qemu"
+    bundle = machine_vm_share.built_bundle(lab.arch, addons=addons) if is_virtual else _built(addons=addons)
+    machine_labs.sync(name, bundle)
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -172,8 +177,10 @@ def _running(lab: Lab, docker: bool) -> int | str:
     return len(machine_docker.running(lab.name)) if lab.provider == "docker" and docker else "?"
 
 
-def _built_beside(provider: str, suites: tuple[str, ...], *, addons: bool) -> Path:
-    """The bundle; what machines are made of is fetched at the same time."""
+def _built_beside(provider: str, suites: tuple[str, ...], arch: str, *, addons: bool) -> Path:
+    """The bundle; what containers are made of is fetched at the same time."""
+    if provider == "qemu":
+        return machine_vm_share.built_bundle(arch, addons=addons)
     with concurrent.futures.ThreadPoolExecutor(max_workers=1) as beside:
         fetched = beside.submit(machine_labs.fetch, suites) if provider == "docker" else None
         bundle = build.build(addons=addons)

@@ -19,11 +19,13 @@ PACKAGES = {
     "dockerd": "docker.io",
     "ip": "iproute2",
     "qemu-img": "qemu-utils",
+    "qemu-system-aarch64": "qemu-system-arm",
     "qemu-system-x86_64": "qemu-system-x86",
     "ssh": "openssh-client",
     "/etc/ssl/certs/ca-certificates.crt": "ca-certificates",
     "/usr/include/seccomp.h": "libseccomp-dev",
     "/usr/include/unistd.h": "libc6-dev",
+    "/usr/lib/binfmt.d/qemu-aarch64.conf": "qemu-user-static",
     "/usr/share/keyrings/debian-archive-keyring.gpg": "debian-archive-keyring",
 }
 """Debian's package with a program, where it is called otherwise, or with a file."""

@@ -1,0 +1,90 @@
+"""A cluster on the lab's virtual machine, where everything takes ten to fifty times as long."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from tests.e2e.harness import TOP, Machine
+
+SLOW = ("--timeout-scale", "10", "--ignore-preflight-errors", "EtcdDisk")
+"""Where QEMU translates, even a synced write takes the CPU a tenth of a second."""
+PATIENCE = 1800.0
+IMAGE = "httpd:2.4-alpine"
+"""A web server with busybox."""
+ASK = (
+    (TOP / "kubeboot/kube/dns.py").read_text()
+    + """
+server = socket.create_connection(("10.96.0.10", 53), 30)
+print(*query_dns(server, "kubernetes.default.svc.cluster.local"))
+"""
+)
+_KUBECTL = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf")
+_WITHOUT_ELECTIONS = b"""
+apiVersion: kubeboot.io/v1alpha1
+kind: Cluster
+controllerManager: {extraArgs: [{name: leader-elect, value: "false"}]}
+scheduler: {extraArgs: [{name: leader-elect, value: "false"}]}
+"""
+"""They exit if they cannot renew a lease within ten seconds, and each restart slows the machine further."""
+
+
+def init(vm: Machine) -> None:
+    """Make the machine a cluster of its own."""
+    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=_WITHOUT_ELECTIONS)
+
+
+def eventually(what: str, seconds: float, look: Callable[[], bool]) -> None:
+    end = time.monotonic() + seconds
+    while not look():
+        assert time.monotonic() < end, f"{what}: not within {seconds:.0f} s"
+        time.sleep(2)
+
+
+def dns(vm: Machine) -> str:
+    """What the cluster's name server says of the API's Service, asked without kubeboot."""
+    done = vm.run("python3", "-", stdin=ASK.encode(), check=False)
+    return done.out.strip() or done.err.strip().rpartition("\n")[2]
+
+
+def kubectl(vm: Machine, *argv: str) -> str:
+    return vm.run(*_KUBECTL, *argv).out
+
+
+def create(vm: Machine, *objects: Mapping[str, Any]) -> None:
+    """Without validation: kubectl gives up on the OpenAPI document before this API server has made it."""
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    vm.run(*_KUBECTL, "create", "--validate=false", "-f", "-", stdin=text.encode())
+
+
+def container(name: str, script: str = "", **fields: object) -> dict[str, Any]:
+    """A container that runs this shell script, or else the web server."""
+    command = {"command": ["sh", "-c", script]} if script else {}
+    return {"name": name, "image": IMAGE, "imagePullPolicy": "IfNotPresent", **command, **fields}
+
+
+def pod(name: str, *containers: Mapping[str, Any], **fields: object) -> dict[str, Any]:
+    """A pod with the label `is: NAME`."""
+    metadata = {"name": name, "labels": {"is": name}}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": metadata,
+        "spec": {"containers": containers, **fields},
+    }
+
+
+def start(vm: Machine, *pods: Mapping[str, Any]) -> None:
+    """Create these pods, and wait until they are ready."""
+    account = (*_KUBECTL, "get", "serviceaccount", "default")
+    eventually("the default ServiceAccount", PATIENCE, lambda: vm.run(*account, check=False).code == 0)
+    create(vm, *pods)
+    names = (f"pod/{each['metadata']['name']}" for each in pods)
+    kubectl(vm, "wait", *names, "--for=condition=Ready", f"--timeout={PATIENCE:.0f}s")
+
+
+def inside(vm: Machine, name: str, script: str, *options: str) -> str:
+    """What a shell script prints in a pod, errors included. A failure of kubectl itself fails the test."""
+    return kubectl(vm, "exec", name, *options, "--", "sh", "-c", f"({script}) 2>&1; true").strip()

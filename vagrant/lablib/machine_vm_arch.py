@@ -1,0 +1,45 @@
+"""The architectures of the virtual machine, and how this computer runs their programs."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from pathlib import Path
+
+_EMULATING = Path(__file__).parent.parent / "vm" / "emulating"
+
+
+@dataclasses.dataclass(frozen=True)
+class Architecture:
+    """QEMU's names for an architecture, its board and the CPU that it emulates; and kernel options."""
+
+    name: str
+    board: str
+    cpu: str
+    kernel: str
+
+    @property
+    def qemu(self) -> str:
+        return f"qemu-system-{self.name}"
+
+
+ARCHITECTURES: Mapping[str, Architecture] = {
+    "": Architecture("x86_64", "q35", "max", "console=ttyS0"),
+    # The CPU of Graviton2 and Ampere Altra. It has no pointer authentication, which is slow to emulate.
+    # So are the mitigations for speculative execution, which an emulated CPU does not need.
+    "arm64": Architecture(
+        "aarch64", "virt,gic-version=3", "neoverse-n1", "console=ttyAMA0 kpti=0 mitigations=off"
+    ),
+}
+"""By `Lab.arch`, which is empty for this computer's own."""
+
+
+def programs(arch: str) -> tuple[str, ...]:
+    """What this computer needs to make and run such a machine: programs, and files by their paths."""
+    found = ARCHITECTURES[arch]
+    return (found.qemu, *((f"/usr/lib/binfmt.d/qemu-{found.name}.conf",) if arch else ()))
+
+
+def emulating(arch: str) -> tuple[str, ...]:
+    """The prefix of a command that starts programs of this architecture, as `chroot` does."""
+    return (str(_EMULATING), ARCHITECTURES[arch].name) if arch else ()

@@ -1,0 +1,34 @@
+"""What the virtual machine sees read-only: kubeboot.pyz as users get it, and the bundle.
+
+The file has wheels for every architecture and keeps its compiled code on the machine's own disk, so this
+computer needs neither the machine's Python nor its CPU.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from pathlib import Path
+
+from lablib import build, lock, machine_share, tools
+from lablib.machine_state import BUNDLE
+from lablib.progress import say
+
+_NOT_PACKAGED = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__pycache__", "tests")
+
+
+def built_bundle(arch: str, *, addons: bool) -> Path:
+    """The bundle for this architecture, without the patches that only containers need; built if missing."""
+    return build.build_of((lock.load(arch=arch, addons=addons, own_kernel=True),))
+
+
+def refresh(share: Path, checkout: Path, bundle: Path | None) -> None:
+    """Fill the share from the checkout. It is packaged in a copy, so that the checkout's dist/ stays."""
+    say("building kubeboot.pyz")
+    (share / "bin").mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory() as tree:
+        shutil.copytree(checkout, tree, dirs_exist_ok=True, ignore=_NOT_PACKAGED, symlinks=True)
+        tools.run([f"{tree}/.ci/package"])
+        shutil.copy(f"{tree}/dist/kubeboot.pyz", share / "bin" / "kubeboot")
+    if bundle is not None:
+        machine_share.link_file(bundle, share / BUNDLE)
