@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components.kubelet import pull_records
+from kubeboot.components.kubelet import graceful_shutdown, pull_records
 from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config
 from kubeboot.config import command_line, containerd, derived, security
 from kubeboot.config.node import NodeSettings
@@ -181,7 +181,8 @@ def steps(
     `requires`: further steps without which it does not start (static pods).
     """
     text = patched_config(shared, user_patches.for_target(spec, user_patches.KUBELET))
-    gates = derived.kubelet_gates(render.load(text) or {}, node.kubelet_arguments)
+    config = render.load(text) or {}
+    gates = derived.kubelet_gates(config, node.kubelet_arguments)
     in_cloud = ("cloud-provider", "external") in node.kubelet_arguments
     node = dataclasses.replace(
         node,
@@ -192,7 +193,9 @@ def steps(
     reader = units.UnitReader(UNIT, input_digest(text, node, catalog))
     files = (*_unit_steps(node, catalog, reader), *_file_steps(text, node, catalog, reader))
     enabled = _enable_step(node, files)
+    shutdown = graceful_shutdown.steps(node, config)
     needed = {enabled.id, "kubelet/binary", "kubelet/client-certificate", "kubeconfig/kubelet"}
+    needed |= {step.id for step in shutdown}
     needed |= {"pki/"} if node.role == "control_plane" else set()
     return (
         dataclasses.replace(
@@ -201,6 +204,7 @@ def steps(
         artifacts.binary_step("kubelet/kubectl", node, catalog, source, "kubectl"),
         *files,
         enabled,
+        *shutdown,
         _service_step(
             node, reader, frozenset({*needed, "kernel/", "runtime/", *enabled.requires, *requires})
         ),

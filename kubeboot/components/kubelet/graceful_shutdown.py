@@ -1,0 +1,44 @@
+"""What the kubelet changes on the machine for a graceful node shutdown.
+
+With a grace period it raises systemd-logind's InhibitDelayMaxSec by a drop-in, which it never removes.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from kubeboot.config import syntax
+from kubeboot.config.node import NodeSettings
+from kubeboot.engine.step import Check, Ok, Step, View
+from kubeboot.engine.undo import RemovePath, Undo
+from kubeboot.engine.values import Values
+from kubeboot.steps import files
+
+LOGIND_DROP_IN = "/etc/systemd/logind.conf.d/99-kubelet.conf"
+_HEADER = b"# Kubelet logind override"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ClaimLogindDropIn(Step):
+    """The journal has the drop-in before the kubelet writes it, so that `reset` undoes it."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok()
+
+    def undo_without_change(self, view: View) -> Sequence[Undo]:
+        if (view.host.read(LOGIND_DROP_IN) or b"").startswith(_HEADER):
+            return (RemovePath(LOGIND_DROP_IN),)
+        return files.undo_path(view, LOGIND_DROP_IN)
+
+
+def steps(node: NodeSettings, config: Mapping[str, Any]) -> tuple[Step, ...]:
+    """One step if this KubeletConfiguration has a grace period, else none."""
+    period = syntax.parse_go_duration(config.get("shutdownGracePeriod") or "0s")
+    if not period and not config.get("shutdownGracePeriodByPodPriority"):
+        return ()
+    title = "Record the kubelet's drop-in for systemd-logind"
+    return (
+        ClaimLogindDropIn(id="kubelet/logind", title=title, on=node.name, requires=frozenset({"trees/"})),
+    )
