@@ -74,7 +74,7 @@ class DnsAnswersOnceItRuns(DnsAnswers):
     def _cannot_run(self, view: View) -> bool:
         try:
             nodes = view.api.list("v1", "Node", keep=without_images)
-            pods = view.api.list("v1", "Pod", "kube-system", "k8s-app=kube-dns")
+            pods = _live_pods(view.api)
         except errors.KubebootError:
             return False
         found = [{taint["key"] for taint in node.get("spec", {}).get("taints") or ()} for node in nodes]
@@ -193,10 +193,13 @@ def spread_step(*requires: str) -> Step:
     return SpreadDns(id="dns/spread", title="Spread CoreDNS", on=CLUSTER, requires=frozenset(requires))
 
 
+def _live_pods(api: ApiView) -> Sequence[Object]:
+    return [pod for pod in api.list("v1", "Pod", NAMESPACE, LABELS) if not step_waits.has_ended(pod)]
+
+
 def _pods_on_one_node(api: ApiView) -> Sequence[Object]:
     """CoreDNS's pods where several run on the same machine and nowhere else; none while one is pending."""
-    pods = api.list("v1", "Pod", NAMESPACE, LABELS)
-    active = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
+    active = [pod for pod in _live_pods(api) if "deletionTimestamp" not in pod["metadata"]]
     nodes = {pod["spec"].get("nodeName") for pod in active}
     return active if len(active) > 1 and len(nodes) == 1 and nodes != {None} else ()
 

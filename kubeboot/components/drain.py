@@ -19,7 +19,6 @@ from kubeboot.steps import waits
 OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
 """The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
 _MIRROR = "kubernetes.io/config.mirror"
-_ENDED = frozenset({"Succeeded", "Failed"})
 _INTERVAL = 2.0
 _GRACE = 30
 """Seconds that a pod has to end if it does not say how many."""
@@ -294,7 +293,7 @@ def _kept_volumes(api: ApiView, node: str) -> frozenset[str]:
     claims = (
         api.get("v1", "PersistentVolumeClaim", claim, pod["metadata"]["namespace"])
         for pod in pods_on_node(api, node)
-        if stays(pod) and not _has_ended(pod)
+        if stays(pod) and not waits.has_ended(pod)
         for claim in _claims(pod)
     )
     return frozenset(str(claim["spec"]["volumeName"]) for claim in claims if claim and _is_bound(claim))
@@ -319,11 +318,7 @@ def stays(pod: Object) -> bool:
     owners = meta.get("ownerReferences") or ()
     of_daemon = any(owner.get("kind") == "DaemonSet" and owner.get("controller") for owner in owners)
     mirror = _MIRROR in (meta.get("annotations") or {})
-    return mirror or of_daemon or _has_ended(pod)
-
-
-def _has_ended(pod: Object) -> bool:
-    return pod.get("status", {}).get("phase") in _ENDED
+    return mirror or of_daemon or waits.has_ended(pod)
 
 
 def _is_deleted(pod: Object) -> bool:

@@ -12,7 +12,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.names import full_name
 from kubeboot.pki import tokens
-from kubeboot.steps import restarts
+from kubeboot.steps import restarts, waits
 
 SECRET_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - no password
 _VOLUMES = "/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~projected/{volume}/{path}"
@@ -38,7 +38,7 @@ def _token_sources(pod: Object) -> Iterator[tuple[str, Object]]:
 
 def _living_pods(api: ApiView, node: str) -> Iterator[Object]:
     for pod in drain.pods_on_node(api, node):
-        ended = pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
+        ended = waits.has_ended(pod)
         if not ended and "deletionTimestamp" not in pod["metadata"]:
             yield pod
 

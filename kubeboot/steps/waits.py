@@ -230,6 +230,11 @@ def is_ready(obj: Object) -> bool:
     return condition_status(obj, "Ready") == "True"
 
 
+def has_ended(pod: Object) -> bool:
+    """Whether a Pod will never run again. A graceful node shutdown leaves such Pods, also of Deployments."""
+    return pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
+
+
 def lacks_network(node: Object) -> bool:
     """Whether a Node is not Ready because its machine has no pod network."""
     message = condition_message(node, "Ready") or ""

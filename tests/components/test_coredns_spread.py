@@ -47,6 +47,16 @@ def test_one_of_two_moves_once_there_is_another_machine() -> None:
     assert [change.subject for change in api.changes] == ["Pod kube-system/coredns-b"]
 
 
+@pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
+@pytest.mark.parametrize("place", ["cp-1", "cp-2"])
+def test_pods_that_a_graceful_node_shutdown_has_left_do_not_count(phase: str, place: str) -> None:
+    ended = {**pod("coredns-z", place), "status": {"phase": phase}}
+    nodes = (node("cp-1"), node("cp-2"))
+    moves = Drift("move coredns-b away from cp-1", "change")
+    assert found(*nodes, pod("coredns-a"), pod("coredns-b"), ended) == moves
+    assert found(*nodes, pod("coredns-a"), ended) == Ok()
+
+
 def test_machines_that_join_at_once_move_the_same_one() -> None:
     api = FakeApi(node("cp-1"), node("cp-2"), node("cp-3"), pod("coredns-a"), pod("coredns-b"))
     api.put(pod("coredns-b", deletionTimestamp="2026-11-20T00:00:00Z"))

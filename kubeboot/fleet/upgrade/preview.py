@@ -15,6 +15,7 @@ from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 from kubeboot.kube.api import ApiView, Object
 from kubeboot.kube.rbac import SYSTEM_NAMESPACES
 from kubeboot.preflight.model import Finding
+from kubeboot.steps import waits
 
 _NOTES = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-{}.md#urgent-upgrade-notes"
 
@@ -101,7 +102,9 @@ def _versions(api: ApiView, catalog: Catalog) -> Iterable[VersionChange]:
 
 
 def _read_images(pod: Object) -> tuple[tuple[str, str], ...]:
-    """The name and the tag of each image."""
+    """The name and the tag of each image; none for a pod that has ended."""
+    if waits.has_ended(pod):
+        return ()
     containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
     parts = (str(each["image"]).partition("@")[0].rpartition(":") for each in containers)
     return tuple((name, tag) for name, _, tag in parts)

@@ -11,6 +11,7 @@ from kubeboot.cli.commands import upgrade as command
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.staged_run import Stage
+from kubeboot.fleet.upgrade import preview
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.preview import UpgradePlan, VersionChange
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
@@ -23,6 +24,12 @@ def test_another_minor_has_notes_that_users_must_read(target: str, has_notes: bo
     page = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.37.md#urgent-upgrade-notes"
     assert command._plan_data(plan)["notes"] == (page if has_notes else "")
     assert (f"read before you upgrade: {page}" in command._plan_text(plan)) is has_notes
+
+
+@pytest.mark.parametrize(("phase", "counts"), [("Running", True), ("Succeeded", False), ("Failed", False)])
+def test_the_image_of_a_pod_that_has_ended_is_not_a_running_version(phase: str, counts: bool) -> None:
+    pod = {"spec": {"containers": [{"image": "coredns:v1"}]}, "status": {"phase": phase}}
+    assert preview._read_images(pod) == ((("coredns", "v1"),) if counts else ())
 
 
 def test_a_plan_over_two_minors_names_both_and_the_notes_of_both() -> None:
