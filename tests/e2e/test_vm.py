@@ -2,7 +2,7 @@
 
 One virtual machine with Debian 13, in this order: swap and what brings it back; the clock; then a cluster
 from nothing to nothing, with privileged and confined pods, a NetworkPolicy, and two reboots. Where QEMU has
-to translate, all this takes half an hour, and more on a busy computer. Only `tests/run --vm` runs it.
+to translate, it needs two idle cores. Only `tests/run --vm` runs it.
 """
 
 from __future__ import annotations

@@ -58,7 +58,8 @@ def qemu(lab: Lab) -> Iterator[subprocess.Popen[bytes]]:
 def test_the_machine_has_two_disks_two_nics_and_no_port_that_another_could_want(lab: Lab) -> None:
     argv = machine_vm.command(lab, CP, Image(Path("/image")), "tcg")
     line = " ".join(argv)
-    assert line.count("-device nvme,") == line.count("-device virtio-net-pci,") == 2
+    assert line.count("-device nvme,") == line.count("-device virtio-blk-pci,") == 1
+    assert line.count("-device virtio-net-pci,") == 2
     assert "hostfwd=tcp:127.0.0.1:0-:22" in line
     assert "net=192.168.56.0/24,dhcpstart=192.168.56.11" in line
     assert "systemd.hostname=cp-1" in line and "-kernel /image/vmlinuz" in line

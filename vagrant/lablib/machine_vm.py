@@ -109,16 +109,17 @@ def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
         "-serial", f"file:{home}/{SERIAL}", "-qmp", f"unix:{home}/{_MONITOR},server=on,wait=off",
         "-kernel", str(image.kernel),
         "-append", f"{_KERNEL} {arch.kernel} systemd.hostname={machine.name}",
-        *_disk("disk", f"file={home}/{_DISK},format=qcow2,cache=unsafe"),
-        *_disk("share", f"file={home}/{_SHARE},format=raw,readonly=on"),
+        # only one NVMe disk: the kernel probes them in parallel, so that their names can be swapped
+        *_disk("disk", "nvme", f"file={home}/{_DISK},format=qcow2,cache=unsafe"),
+        *_disk("share", "virtio-blk-pci", f"file={home}/{_SHARE},format=raw,readonly=on"),
         # QEMU takes a free port for 0, so that no two labs can choose the same
         *_nic("nat", "hostfwd=tcp:127.0.0.1:0-:22"),
         *_nic("cluster", f"net={lab.subnet},dhcpstart={machine.address},restrict=on"),
     ]  # fmt: skip
 
 
-def _disk(name: str, options: str) -> list[str]:
-    return ["-drive", f"if=none,id={name},{options}", "-device", f"nvme,drive={name},serial={name}"]
+def _disk(name: str, device: str, options: str) -> list[str]:
+    return ["-drive", f"if=none,id={name},{options}", "-device", f"{device},drive={name},serial={name}"]
 
 
 def _nic(name: str, options: str) -> list[str]:
