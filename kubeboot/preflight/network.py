@@ -212,6 +212,9 @@ MAX_SEARCH_DOMAINS, MAX_SEARCH_CHARACTERS = 32, 2048
 """What the kubelet passes to pods at most."""
 
 
+_RESOLVED_STUB = "127.0.0.53"
+
+
 def resolver(context: PreflightContext) -> Iterable[Finding]:
     yield from _check_usable(context)
     yield from _check_addresses(context.facts.nameservers)
@@ -232,7 +235,9 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
             "Resolver",
             f"/etc/resolv.conf has only {', '.join(servers)}, which pods cannot reach, so they can only "
             "resolve names of the cluster",
-            "add a name server that pods can reach to /etc/resolv.conf",
+            "set DNS= in /etc/systemd/resolved.conf, then: systemctl restart systemd-resolved"
+            if _RESOLVED_STUB in servers
+            else "add a name server that pods can reach to /etc/resolv.conf",
             "warning",
         )
 
