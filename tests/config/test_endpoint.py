@@ -199,7 +199,9 @@ def test_keepalived_takes_the_address_from_nobody_and_asks_haproxy() -> None:
 def test_what_asks_haproxy_wants_no_option_that_a_busybox_may_lack() -> None:
     """Debian's crashes on -T; keepalived itself ends a check that takes too long."""
     script = next(line for line in keepalived.config(VIRTUAL, CP).splitlines() if " script " in line)
-    assert {word for word in script.split() if word.startswith("-")} == {"-q", "-O"}
+    shell, _, options = script.partition("/usr/bin/wget")
+    assert shell.split()[1:3] == ['"/bin/sh', "-c"]
+    assert {word for word in options.split() if word.startswith("-")} == {"-q", "-O"}
 
 
 def test_a_virtual_address_that_nobody_takes_is_explained_by_keepalived() -> None:
