@@ -14,7 +14,7 @@ from kubeboot.pki import build, pem, profiles
 from tests.e2e.harness import Lab, Machine, await_health, ill
 from tests.e2e.test_cluster import eventually, join_command, kubectl
 
-pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
 CONFIG = b"""
 apiVersion: kubeboot.io/v1alpha1
