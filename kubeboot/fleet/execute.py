@@ -49,6 +49,11 @@ class Preview:
         """Nothing would change."""
         return all(step.state == "ok" for step in self.steps)
 
+    @property
+    def imports_images(self) -> bool:
+        """An image would be imported or replaced."""
+        return any(step.step.startswith("images/") and step.state == "drift" for step in self.steps)
+
 
 def preview(task: Task, answers: ReadCache) -> Preview:
     """Run all checks of a task, on views that cannot change anything."""

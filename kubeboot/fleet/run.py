@@ -331,7 +331,7 @@ class FleetRun:
         if task.former_addresses:
             moves.require_no_conflict(preview.steps)
         if not preview.clean:
-            return task
+            return dataclasses.replace(task, lacks_images=preview.imports_images)
         self.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
         return None
 

@@ -59,6 +59,8 @@ class Task:
     """An external etcd need not answer yet."""
     etcd_peers: tuple[tuple[str, int], ...] = ()
     """The etcd members that a new one must reach."""
+    lacks_images: bool = False
+    """The member's plan imports an image."""
 
     @property
     def name(self) -> str:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Container, Iterator, Mapping
+import dataclasses
+from collections.abc import Container, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
@@ -18,6 +19,7 @@ from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.tasks import Task
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.cached import ReadCache
+from kubeboot.plans import up as plans
 
 
 class ClusterUpdate:
@@ -112,7 +114,7 @@ class ClusterUpdate:
         waves = _waves(
             self._cluster, run.results.without_failed(self._changes), run.results.without_failed(new_members)
         )
-        problem: str | None = None
+        problem = self._import_images()
         moved = {task.on for task in self._changes.values() if task.former_addresses}
         for wave in waves:
             if problem is None and _is_vital(wave[0]):
@@ -122,8 +124,27 @@ class ClusterUpdate:
                 run.results.skip([task.name for task in wave], problem)
                 continue
             run.run_tasks({task.name: task for task in wave}, _stage)
-            failed = [task.name for task in wave if not run.results.is_good(task.name)]
-            problem = f"{', '.join(failed)} failed before" if failed else None
+            problem = _failure_of(run, wave)
+
+    def _import_images(self) -> str | None:
+        """If the lead gets new images, give the other machines theirs first; the problem if that fails.
+
+        The lead applies the cluster's DaemonSets, which then replace their pods on all Nodes, and a Node may
+        have no registry to pull from. Members of etcd take turns, because a busy disk slows them down.
+        """
+        run = self._run
+        lacking = {
+            name: task
+            for name, task in run.results.without_failed(self._changes).items()
+            if task.lacks_images
+        }
+        if lacking.pop(self._cluster.lead.name, None) is None:
+            return None
+        tasks = [dataclasses.replace(task, plan=plans.plan_images(task.plan)) for task in lacking.values()]
+        vital = [task for task in tasks if _is_vital(task)]
+        for batch in (*([task] for task in vital), [task for task in tasks if not _is_vital(task)]):
+            run.run_tasks({task.name: task for task in batch}, lambda task: "preparing", last=())
+        return _failure_of(run, tasks)
 
     def join_machines(self) -> None:
         """Join new control planes, and workers that had to wait for a load balancer."""
@@ -236,6 +257,11 @@ def _waves(
         workers[1:],
     )
     return (wave for wave in waves if wave)
+
+
+def _failure_of(run: FleetRun, tasks: Iterable[Task]) -> str | None:
+    failed = [task.name for task in tasks if not run.results.is_good(task.name)]
+    return f"{', '.join(failed)} failed before" if failed else None
 
 
 def _is_etcd(task: Task) -> bool:

@@ -76,6 +76,11 @@ def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> P
     return Plan("join", title, steps, {node.name: node.role}).without(_VERIFIED_ON_TRANSFER)
 
 
+def plan_images(plan: Plan) -> Plan:
+    """The steps of a member's plan that import its images, which disturbs nothing that runs."""
+    return plan.only(lambda step: step.id.startswith(("images/", "artifacts/")))
+
+
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
     """As `kubeboot join`; it also changes labels and taints, which a joining machine is not authorised to."""
     plan = join.plan_worker(spec, node, source, cluster)

@@ -116,6 +116,7 @@ class World:
     dead: set[str] = dataclasses.field(default_factory=set)
     members: set[str] = dataclasses.field(default_factory=set)
     dirty: set[str] = dataclasses.field(default_factory=set)
+    without_images: set[str] = dataclasses.field(default_factory=set)
     failing: set[str] = dataclasses.field(default_factory=set)
     occupied: set[str] = dataclasses.field(default_factory=set)
     reasons: dict[str, str] = dataclasses.field(default_factory=dict)
@@ -209,7 +210,8 @@ class World:
     def look(self, task: Task, answers: object) -> execute.Preview:
         self.looks.extend(self.worked[-1:])
         state = "drift" if task.name in self.dirty else "ok"
-        return execute.Preview(task, (StepFinished("a/b", task.name, "A", state, 0.0, 0.0),))  # type: ignore[arg-type]
+        step = "images/flannel" if task.name in self.without_images else "a/b"
+        return execute.Preview(task, (StepFinished(step, task.name, "A", state, 0.0, 0.0),))  # type: ignore[arg-type]
 
     def see(self, reached: ConnectedMachine) -> ControlPlaneState:
         return ControlPlaneState(reached, {}, reached.name in self.members, False)

@@ -165,6 +165,23 @@ def test_a_change_rolls_the_lead_first_then_control_planes_then_one_worker_then_
     assert done(world)[:4] == ["cp-2", "cp-1", "cp-3", "w-1"] and set(done(world)[4:]) == {"w-2", "w-3"}
 
 
+def test_all_machines_have_new_images_before_the_lead_applies_the_daemon_sets(world: World) -> None:
+    for machines in (world.members, world.dirty, world.without_images):
+        machines |= {*PLANES, *WORKERS}
+    world.up(*PLANES, *WORKERS)
+    before = world.worked[: world.worked.index(("cp-1", "changing"))]
+    assert before[:2] == [("cp-2", "preparing"), ("cp-3", "preparing")]
+    assert sorted(before[2:]) == [(name, "preparing") for name in WORKERS]
+
+
+def test_no_machine_changes_if_one_cannot_import_the_new_images(world: World) -> None:
+    for machines in (world.members, world.dirty, world.without_images):
+        machines |= {"cp-1", "w-1", "w-2"}
+    world.failing.add("w-2")
+    assert world.states(world.up("cp-1", "w-1", "w-2"))["cp-1"] == "skipped"
+    assert {stage for name, stage in world.worked if name != "kept"} == {"preparing"}
+
+
 def test_a_failure_ends_the_roll(world: World) -> None:
     world.members |= {*PLANES, *WORKERS}
     world.dirty |= {*PLANES, *WORKERS}
