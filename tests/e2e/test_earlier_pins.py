@@ -17,6 +17,7 @@ from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, in_use, versions
+from tests.e2e.test_vip import GAP
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
@@ -27,6 +28,10 @@ LOCKED = lock.load()
 @pytest.fixture(scope="module")
 def old_bundle() -> Path:
     return earlier.own_bundle(earlier.BEFORE_NEW_PINS)
+
+
+def virtual_ip(lab: Lab) -> str:
+    return lab["cp-1"].address.rpartition(".")[0] + ".100"
 
 
 def running(lab: Lab) -> set[str]:
@@ -69,8 +74,7 @@ def test_the_earlier_kubeboot_makes_it(lab: Lab, old_bundle: Path) -> None:
     for machine in lab.machines:
         earlier.install(machine, earlier.BEFORE_NEW_PINS, earlier.HEAD)
     own = ("--config", earlier.CONFIG, *earlier.PATIENT)
-    virtual = lab["cp-1"].address.rpartition(".")[0] + ".100"
-    done = lab["cp-1"].run(*earlier.KUBEBOOT, "init", "--upload-certs", "--virtual-ip", virtual, *own)
+    done = lab["cp-1"].run(*earlier.KUBEBOOT, "init", "--upload-certs", "--virtual-ip", virtual_ip(lab), *own)
     worker, control_plane = (line.split() for line in done.out.splitlines()[:2])
     for machine in lab.machines[1:]:
         command = worker if machine.role == "worker" else control_plane
@@ -93,13 +97,13 @@ def test_up_gives_it_the_new_pins_without_a_failed_request(
         machine.run(
             "ctr", "-n", "k8s.io", "images", "import", "-", stdin=b"".join(Bundle(bundle).image(web_image))
         )
-    with in_use(lab) as (web, api):
+    with in_use(lab, virtual_ip(lab), "8443") as (web, api):  # each machine's own haproxy is replaced
         kubeboot(lab, "up", "--bundle", str(bundle))
     pinned = {LOCKED.images[name].name for name in ("flannel", "haproxy", "keepalived")}
-    assert running(lab) >= {*pinned, f"containerd://{LOCKED.executables['containerd'].version}"}
+    assert running(lab) >= {*pinned, f"containerd://{LOCKED.executables['containerd'].version[1:]}"}
     assert set(versions(lab).values()) == {OLD}
     assert len(web.good) > 100 and web.failed == []
-    assert api.gap < 5
+    assert api.gap <= GAP
 
 
 def test_upgrade_gives_it_the_new_patch_without_a_failed_request(lab: Lab) -> None:
