@@ -21,6 +21,7 @@ RESET = ("kubeboot", "reset", "--yes")
 PLACES = "/tmp/kubeboot-places"
 SURVIVES = ("sh", "-c", '"$@"; exit $?', "sh")
 """sudo dies of the signal that its command dies of, and sshd then tells no exit code: a shell does not."""
+UNKNOWN_STEPS = re.compile(r"KUBEBOOT_FAIL: the plan has no step (.+)")
 TRIES = 3
 """Runs that may pass a place by: a wait whose condition holds already does nothing."""
 QUIET = 5.0
@@ -171,10 +172,16 @@ def _wrong(target: Callable[[], object]) -> str:
     return ""
 
 
-def killed(machine: Machine, places: Iterable[str], *command: str) -> str | None:
-    """Run a command that is to die at one of them: at which it did, None when it came to its end."""
+def killed(machine: Machine, places: Sequence[str], *command: str) -> str | None:
+    """Run a command that is to die at one of them: at which it did, None when it came to its end.
+
+    The plan of a rerun lacks the steps of a first start. Their places are left out.
+    """
     wanted = ",".join(f"{place}:kill" for place in places)
     done = machine.run(*SURVIVES, "env", f"KUBEBOOT_FAIL={wanted}", *command, check=False)
+    if unknown := UNKNOWN_STEPS.search(done.err):
+        steps = unknown[1].split(", ")
+        return killed(machine, [place for place in places if place.rpartition(":")[0] not in steps], *command)
     died = [
         line.removeprefix(MESSAGE_PREFIX) for line in done.err.splitlines() if line.startswith(MESSAGE_PREFIX)
     ]
