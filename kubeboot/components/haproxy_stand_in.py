@@ -1,8 +1,10 @@
-"""A haproxy outside of pods, for the seconds in which a joining machine's kubelet starts the real one.
+"""A haproxy outside of pods, for the seconds in which the kubelet starts or replaces the real one.
 
-That kubelet reaches the API through a pod that it has to start first. It repeats each refused request
-after a random delay of its own. That costs one to four seconds, and fifteen if it learns of its pods before
-it has read the Services. The stand-in has the pod's configuration and user, so both can listen on one port.
+A joining machine's kubelet reaches the API through a pod that it has to start first. It repeats each refused
+request after a random delay of its own. That costs one to four seconds, and fifteen if it learns of its pods
+before it has read the Services. A new image would close the machine's API endpoint for as long.
+
+The stand-in has the pod's configuration and user, so both can listen on one port.
 """
 
 from __future__ import annotations
@@ -11,11 +13,12 @@ import dataclasses
 from typing import ClassVar
 
 from kubeboot import errors
-from kubeboot.components import haproxy
+from kubeboot.components import haproxy, static_pod
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer, container_log
+from kubeboot.kube.api import ApiAccessDenied, ApiUnavailable
 from kubeboot.steps import containers, pod_logs, restarts, waits
 
 START = "load-balancer/stand-in"
@@ -40,6 +43,7 @@ def steps(node: str, image: str, requires: frozenset[StepRef]) -> tuple[Step, ..
             title="Start a stand-in for haproxy's pod",
             on=node,
             requires=requires | {"images/haproxy"},
+            after=frozenset({"runtime/"}),  # an upgrade has imported the image before it restarts containerd
             image=image,
             cost=0.3,
         ),
@@ -72,7 +76,7 @@ def container(image: str) -> StandaloneContainer:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StartStandIn(Step):
-    """The stand-in was started, or the machine has the pod's manifest.
+    """The stand-in was started, or the machine has a manifest whose image stays.
 
     A machine joins without it too: its image is missing where the kubelet is left to pull it.
     """
@@ -81,9 +85,12 @@ class StartStandIn(Step):
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
-        if view.host.stat(LOG) or view.host.stat(_MANIFEST):
+        if view.host.stat(LOG) or (view.host.stat(_MANIFEST) and not self._replaces_image(view.host)):
             return Ok()
         return Drift(f"start {CONTAINER_ID}")
+
+    def _replaces_image(self, host: HostView) -> bool:
+        return bool(static_pod.read_container(host.read(_MANIFEST)).get("image", self.image) != self.image)
 
     def apply(self, target: Target, values: Values) -> None:
         try:
@@ -104,6 +111,8 @@ class PodListens:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         if view.host.stat(LOG) is None or not _expects_pod(view.host):
             return None
+        if _runs_old_manifest(view, self.node):
+            return "it still runs with its old manifest"
         in_pod = [p for p in view.host.processes() if p.name == "haproxy" and haproxy.CONFIG in p.cmdline]
         return None if len(in_pod) > 1 else "it is starting"
 
@@ -117,3 +126,15 @@ class PodListens:
 def _expects_pod(host: HostView) -> bool:
     """Not after --skip-phases has left out its manifest or the kubelet."""
     return host.stat(_MANIFEST) is not None and host.unit(restarts.KUBELET_UNIT).active != "inactive"
+
+
+def _runs_old_manifest(view: View, node: str) -> bool:
+    """The kubelet replaces the mirror pod only after the old container has ended."""
+    try:
+        pod = view.api.get("v1", "Pod", f"haproxy-{node}", "kube-system")
+    except (ApiUnavailable, ApiAccessDenied):  # a kubelet may not ask for a pod that does not exist
+        return False
+    inputs = restarts.manifest_inputs(view.host.read(_MANIFEST) or b"")
+    return (
+        pod is not None and pod["metadata"].get("annotations", {}).get(restarts.INPUTS_ANNOTATION) != inputs
+    )

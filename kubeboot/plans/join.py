@@ -62,7 +62,7 @@ def _load_balancer_steps(
         if step.id == MANIFEST:
             before = step.requires | requires
             yield from haproxy_stand_in.steps(node.name, catalog.image("haproxy").name, before)
-            after = step.after | {haproxy_stand_in.START}  # which starts only where there is no manifest
+            after = step.after | {haproxy_stand_in.START}  # which reads the old manifest
             yield dataclasses.replace(step, requires=before, after=after)
         else:
             yield step

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 
 from kubeboot.components import haproxy, haproxy_stand_in
 from kubeboot.components.haproxy_stand_in import CONTAINER_ID, LOG, POD_LISTENS, START, STOP
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 from tests.fakes import commands
+from tests.fakes.api import FakeApi
 from tests.fakes.commands import FURTHER, JOIN, go
 from tests.fakes.world import HAPROXY_PIDS, World
 from tests.plans.test_init import above
 
 pytestmark = pytest.mark.sim
+MANIFEST = "/etc/kubernetes/manifests/haproxy.yaml"
 
 
 def container_changes(world: World) -> list[str]:
@@ -51,9 +56,36 @@ def test_a_machine_that_has_the_pod_gets_none() -> None:
     assert container_changes(world) == []
 
 
+def test_it_listens_while_the_pod_gets_a_new_image() -> None:
+    world = commands.after(JOIN)()
+    world.host.write(MANIFEST, world.host.read(MANIFEST).replace(b"/haproxy:", b"/older-haproxy:"), 0o600)
+    world.host.changes.clear()
+    assert go(JOIN.steps, world).failures == ()
+    changes = [change.op for change in world.host.changes if change.subject in (CONTAINER_ID, MANIFEST)]
+    assert changes == ["start_container", "write", "end_container"]
+    assert is_gone(world)
+
+
+def test_the_old_pod_does_not_count_as_listening() -> None:
+    world = commands.after(JOIN)()
+    name = world.host.name
+    world.host.start_container(haproxy_stand_in.container("haproxy:1"))
+    metadata = {
+        "name": f"haproxy-{name}",
+        "namespace": "kube-system",
+        "annotations": {INPUTS_ANNOTATION: "old"},
+    }
+    api = FakeApi({"apiVersion": "v1", "kind": "Pod", "metadata": metadata})
+    view = dataclasses.replace(world.target(name).view, api=api)
+    assert (
+        haproxy_stand_in.PodListens(name).unmet_reason(view, Values())
+        == "it still runs with its old manifest"
+    )
+
+
 def test_it_is_stopped_when_the_kubelet_does_not_start() -> None:
     world = JOIN.make()
-    world.host.fail_at("/etc/kubernetes/manifests/haproxy.yaml")
+    world.host.fail_at(MANIFEST)
     assert [failure.step for failure in go(JOIN.steps, world).failures] == [haproxy.MANIFEST]
     assert "start_container" in container_changes(world)
     assert is_gone(world)

@@ -17,7 +17,6 @@ from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, in_use, versions
-from tests.e2e.test_vip import GAP
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
@@ -97,13 +96,13 @@ def test_up_gives_it_the_new_pins_without_a_failed_request(
         machine.run(
             "ctr", "-n", "k8s.io", "images", "import", "-", stdin=b"".join(Bundle(bundle).image(web_image))
         )
-    with in_use(lab, virtual_ip(lab), "8443") as (web, api):  # each machine's own haproxy is replaced
+    with in_use(lab) as (web, api):
         kubeboot(lab, "up", "--bundle", str(bundle))
     pinned = {LOCKED.images[name].name for name in ("flannel", "haproxy", "keepalived")}
     assert running(lab) >= {*pinned, f"containerd://{LOCKED.executables['containerd'].version[1:]}"}
     assert set(versions(lab).values()) == {OLD}
     assert len(web.good) > 100 and web.failed == []
-    assert api.gap <= GAP
+    assert api.gap < 5
 
 
 def test_upgrade_gives_it_the_new_patch_without_a_failed_request(lab: Lab) -> None:
