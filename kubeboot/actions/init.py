@@ -33,10 +33,9 @@ from kubeboot.engine.step import Step
 from kubeboot.engine.values import Secret
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
-from kubeboot.kube import bootstrap_tokens, cluster, ipv6_record
+from kubeboot.kube import bootstrap_tokens, cluster, unfinished_changes
 from kubeboot.kube.api import Api
 from kubeboot.kube.cluster import NodeInfo
-from kubeboot.kube.ipv6_record import Ipv6Addition
 from kubeboot.pki import addresses, sealed, tokens
 from kubeboot.plans import first_start, node_settings
 from kubeboot.plans import init as init_plan
@@ -109,7 +108,7 @@ def _merge_existing_settings(
     spec = options.spec
     if existing:
         for api in _ready(apis):
-            ipv6_record.require_none(Ipv6Addition.read(api))
+            unfinished_changes.require_allowed("init", unfinished_changes.read(api))
         nodes = _nodes(apis)
         former = existing_settings.former_addresses(host, facts, nodes)
         if member is not None and member.node:

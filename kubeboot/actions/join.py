@@ -32,15 +32,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts, machine_addresses
-from kubeboot.kube import (
-    adoption_record,
-    client,
-    discovery,
-    environment,
-    ipv6_record,
-    rotation_record,
-    upgrade_record,
-)
+from kubeboot.kube import client, discovery, environment, unfinished_changes
 from kubeboot.kube import cluster as kube_cluster
 from kubeboot.kube.api import Api
 from kubeboot.pki import addresses, tokens
@@ -144,12 +136,8 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, em
     member = membership.find(host) if facts.uid == 0 else None
     membership.require_joinable(member, options.role, authority)
     cluster = kube_cluster.read_facts(api, authority)
-    adoption_record.require_none(cluster.adoption)
-    ipv6_record.require_none(cluster.ipv6)
-    if options.role == "control_plane":
-        upgrade_record.require_none(cluster.upgrade)
-    if options.role == "control_plane" or (cluster.rotation and cluster.rotation.subject == "ca"):
-        rotation_record.require_none(cluster.rotation)
+    command = "join --control-plane" if options.role == "control_plane" else "join"
+    unfinished_changes.require_allowed(command, cluster.changes)
     existing_cluster.apply_changes(cluster.spec, options.spec)  # raises if the options contradict the cluster
     spec = join_plan.cluster_spec(options.spec, cluster)
     existing_cluster.require_no_new_problems(cluster.spec, spec)

@@ -17,19 +17,9 @@ from kubeboot.components.etcd import data
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.config import versions
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.kube import (
-    adoption_record,
-    configmaps,
-    ipv6_record,
-    rotation_record,
-    serving_requests,
-    upgrade_record,
-)
-from kubeboot.kube.adoption_record import Adoption
+from kubeboot.kube import configmaps, serving_requests, unfinished_changes
 from kubeboot.kube.api import ApiAccessDenied, ApiView, Object
-from kubeboot.kube.ipv6_record import Ipv6Addition
 from kubeboot.kube.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
-from kubeboot.kube.rotation_record import Rotation
 from kubeboot.kube.serving_requests import ServingRequest
 from kubeboot.kube.upgrade_record import Upgrade
 from kubeboot.pki import inspect
@@ -248,14 +238,8 @@ def _compare_versions(nodes: Iterable[NodeStatus], settings: Object | None) -> t
 
 
 def _read_change(settings: Object | None) -> UnfinishedChange | None:
-    try:
-        adoption_record.require_none(Adoption.decode(settings))
-        upgrade_record.require_none(Upgrade.decode(settings))
-        rotation_record.require_none(Rotation.decode(settings))
-        ipv6_record.require_none(Ipv6Addition.decode(settings))
-    except errors.Occupied as found:
-        return UnfinishedChange(found.message.removesuffix(": nothing was changed"), found.hint or "")
-    return None
+    records = unfinished_changes.decode(settings)
+    return UnfinishedChange(records[0].progress, records[0].hint) if records else None
 
 
 def read_requests(api: ApiView) -> tuple[ServingRequest, ...]:

@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.host.local import LocalHost, LocalView
-from kubeboot.kube import client
+from kubeboot.kube import client, unfinished_changes
 from kubeboot.kube import cluster as kube_cluster
 from kubeboot.kube.client import Client
 from kubeboot.kube.cluster import ClusterFacts
@@ -56,6 +56,7 @@ def upgrade_worker(
     """All phases, in order, with the kubelet's own credentials. `drain_seconds` None: its pods stay."""
     host = LocalView(timeout_scale=timeout_scale)
     api, cluster = _read_cluster(host)
+    unfinished_changes.require_allowed("upgrade node", cluster.changes)
     version = _require_version(host, cluster)
     node, plan = _plan(spec, host, cluster, version, emit, timeout_scale)
     target, drained = LocalHost(node.name, timeout_scale), False

@@ -18,6 +18,7 @@ from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.packages import RequireIp
+from kubeboot.fleet.purpose import PLAN
 from kubeboot.fleet.results import run_finished, run_started
 from kubeboot.fleet.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.tasks import Task
@@ -39,7 +40,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
         runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
-        run = discover_cluster(request, connector, runner, dry_run=True)
+        run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
         run.discover_etcd()
         removed = update.removed_machines(run, run.cluster) if run.cluster else ()
         demoted = remove.find_demoted(run.cluster, run.pending, connector) if run.cluster else ()

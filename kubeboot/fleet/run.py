@@ -22,12 +22,13 @@ from kubeboot.fleet.etcd import EtcdMachines
 from kubeboot.fleet.execute import TaskRunner
 from kubeboot.fleet.hooks import Hooks
 from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.purpose import UP, Purpose
 from kubeboot.fleet.results import MachineResults
 from kubeboot.fleet.tasks import Task, TaskFactory
 from kubeboot.host import batch_reads
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
-from kubeboot.kube import adoption_record, ipv6_record, rotation_record, upgrade_record
+from kubeboot.kube import unfinished_changes
 from kubeboot.kube.cached import ReadCache
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.preflight import checks
@@ -65,33 +66,24 @@ def discover_cluster(
     request: Request,
     connector: Connector,
     runner: TaskRunner,
+    purpose: Purpose = UP,
     *,
     dry_run: bool = False,
-    upgrading: bool = False,
-    rotating: bool = False,
-    read_foreign: discover.ReadForeign | None = None,
     corrected: bool = False,
 ) -> FleetRun:
     """Connect to control planes and etcd machines, and read from them which cluster exists.
 
-    `dry_run`: no artifact server is contacted. `upgrading` and `rotating`: an upgrade, or the
-    change of an authority, may be under way. `read_foreign`: the cluster may be one that is being adopted.
-    `corrected`: as of `discover.discover`.
+    `dry_run`: no artifact server is contacted. `corrected`: as of `discover.discover`.
     """
     options = request.options
-    reached, found = discover.discover(options.inventory, connector, read_foreign, corrected=corrected)
-    if found.cluster is not None and read_foreign is None:
-        adoption_record.require_none(found.cluster.facts.adoption)
-    if found.cluster is not None and not upgrading:
-        upgrade_record.require_none(found.cluster.facts.upgrade)
-    if found.cluster is not None and not rotating:
-        rotation_record.require_none(found.cluster.facts.rotation)
+    reached, found = discover.discover(
+        options.inventory, connector, purpose.read_foreign, corrected=corrected
+    )
+    if found.cluster is not None:
+        unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
     remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
-    changes_settings = not (upgrading or rotating or read_foreign)
-    if found.cluster is not None and not changes_settings:
-        ipv6_record.require_none(found.cluster.facts.ipv6)
-    options = _merge_settings(request, found, adds_ipv6=changes_settings)
-    if found.cluster is not None and changes_settings:
+    options = _merge_settings(request, found, adds_ipv6=purpose.changes_settings)
+    if found.cluster is not None and purpose.changes_settings:
         options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
     artifacts = ArtifactSources(options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs)
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
@@ -106,6 +98,7 @@ def discover_cluster(
         found.cluster,
         found.lead,
         moved=found.moved,
+        purpose=purpose,
     )
 
 
@@ -183,6 +176,7 @@ class FleetRun:
     """The outcome of each machine that left the inventory."""
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The current address of each control plane that has got another one, by its former address."""
+    purpose: Purpose = UP
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)

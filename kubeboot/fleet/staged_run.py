@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import TracebackType
-from typing import Literal, Self
+from typing import Self
 
 from kubeboot import errors
 from kubeboot.actions.run_plan import ClusterAccess, interruptible
@@ -27,10 +27,11 @@ from kubeboot.engine.plan import Plan
 from kubeboot.fleet import edited_manifests, health, login
 from kubeboot.fleet.connect import Connector
 from kubeboot.fleet.delivery import ArtifactSources
-from kubeboot.fleet.discover import Cluster, ReadForeign, existing_cluster_error
+from kubeboot.fleet.discover import Cluster, existing_cluster_error
 from kubeboot.fleet.execute import TaskRunner
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.purpose import Purpose
 from kubeboot.fleet.results import run_finished, run_started
 from kubeboot.fleet.run import FleetRun, Request, check_request, discover_cluster
 from kubeboot.fleet.tasks import Task
@@ -38,29 +39,24 @@ from kubeboot.kube.etcd import Etcd
 from kubeboot.kube.machine_identity import MachineIdentity
 from kubeboot.plans import etcd_plans
 
-Command = Literal["upgrade", "rotate-ca", "adopt"]
 KEPT = ("node", "hosts", "hooks", "artifacts")
 """Fields that such a run takes from the command line and the configuration. All others stay as they are."""
 
 
 def change_cluster(
-    command: Command,
+    purpose: Purpose,
     options: FleetOptions,
     emit: Emit,
     opener: login.OpenHost,
     change: Callable[[FleetRun, Locks], None],
-    read_foreign: ReadForeign | None = None,
 ) -> FleetResult:
-    """Connect to the machines, find the cluster, and change it; Unreachable if there is none.
-
-    `read_foreign`: the cluster may be one of another installer.
-    """
+    """Connect to the machines, find the cluster, and change it; Unreachable if there is none."""
     request, start = _check_options(options, emit), time.monotonic()
-    emit(run_started(command, request.options, request.machines))
+    emit(run_started(purpose.name, request.options, request.machines))
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
         runner = TaskRunner(emit, stop, options.timeout_scale)
-        run = _discover(command, request, connector, runner, read_foreign)
-        with Locks(run.lead, command) as locks:
+        run = _discover(purpose, request, connector, runner)
+        with Locks(run.lead, purpose.name) as locks:
             change(run, locks)
         result = FleetResult(run.final_results(), time.monotonic() - start)
         emit(run_finished(result, interrupted=stop.is_set()))
@@ -69,17 +65,16 @@ def change_cluster(
 
 @contextlib.contextmanager
 def preview_cluster(
-    command: Command,
+    purpose: Purpose,
     options: FleetOptions,
     emit: Emit,
     opener: login.OpenHost,
-    read_foreign: ReadForeign | None = None,
 ) -> Iterator[FleetRun]:
     """The same run, of which nothing is changed."""
     request = _check_options(options, emit)
     with Connector(emit, opener) as connector:
         runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
-        yield _discover(command, request, connector, runner, read_foreign, dry_run=True)
+        yield _discover(purpose, request, connector, runner, dry_run=True)
 
 
 def _check_options(options: FleetOptions, emit: Emit) -> Request:
@@ -89,25 +84,16 @@ def _check_options(options: FleetOptions, emit: Emit) -> Request:
 
 
 def _discover(
-    command: Command,
+    purpose: Purpose,
     request: Request,
     connector: Connector,
     runner: TaskRunner,
-    read_foreign: ReadForeign | None,
     *,
     dry_run: bool = False,
 ) -> FleetRun:
     if not dry_run:
-        health.resume_api_servers(request, connector, runner, command, read_foreign)
-    run = discover_cluster(
-        request,
-        connector,
-        runner,
-        dry_run=dry_run,
-        upgrading=command == "upgrade",
-        rotating=command == "rotate-ca",
-        read_foreign=read_foreign,
-    )
+        health.resume_api_servers(request, connector, runner, purpose.name, purpose.read_foreign)
+    run = discover_cluster(request, connector, runner, purpose, dry_run=dry_run)
     require_cluster(run)
     run.discover_etcd()
     return run
@@ -132,7 +118,6 @@ def use_version(
     stored: Mapping[str, Catalog] | None = None,
     *,
     dry_run: bool = False,
-    upgrading: bool = True,
 ) -> None:
     """Make the run's tasks install this version. `stored`: its catalogs, if the cluster has them.
 
@@ -149,7 +134,7 @@ def use_version(
         stored_catalogs=stored or run.options.catalogs,
         prefers_stored=bool(stored),
     )
-    run.factory = dataclasses.replace(run.factory, sources=sources, upgrading=upgrading)
+    run.factory = dataclasses.replace(run.factory, sources=sources, upgrading=run.purpose.changes_version)
     use_spec(run, spec)
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import errors
-from kubeboot.kube.change_record import ChangeRecord, describe_start
+from kubeboot.kube.change_record import ChangeKind, ChangeRecord, describe_start
 
 
 @dataclasses.dataclass(frozen=True)
@@ -17,11 +16,11 @@ class Adoption(ChangeRecord):
     """
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/adoption"
+    REASON: ClassVar[str] = "KB_ADOPTION"
 
     started_by: str = ""
     started_at: str = ""
     undone: bool = False
-    finished: bool = False
 
     @property
     def is_under_way(self) -> bool:
@@ -34,15 +33,14 @@ class Adoption(ChangeRecord):
         what = "the return of this cluster to kubeadm" if self.undone else "the adoption of this cluster"
         return what + describe_start(self.started_by, self.started_at)
 
+    @property
+    def kind(self) -> ChangeKind:
+        return "adoption"
 
-def require_none(adoption: Adoption | None) -> None:
-    """Occupied (KB_ADOPTION) while an adoption is under way: some machines are still kubeadm's."""
-    if adoption is None or adoption.finished:
-        return
-    go_on = "kubeboot adopt --undo" if adoption.undone else "kubeboot adopt"
-    or_back = "" if adoption.undone else "; `kubeboot adopt --undo` goes back"
-    raise errors.Occupied(
-        f"{adoption.sentence}, has not ended: nothing was changed",
-        hint=f"`{go_on}` with the same inventory continues it, from any workstation{or_back}",
-        reason="KB_ADOPTION",
-    )
+    @property
+    def resume_command(self) -> str:
+        return "kubeboot adopt --undo" if self.undone else "kubeboot adopt"
+
+    @property
+    def rollback_command(self) -> str | None:
+        return None if self.undone else "kubeboot adopt --undo"

@@ -7,24 +7,62 @@ import datetime
 import getpass
 import json
 import platform
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Literal, Self
 
+from kubeboot import errors
 from kubeboot.kube import configmaps
 from kubeboot.kube.api import ApiView, Object
 from kubeboot.kube.rbac import KUBE_SYSTEM
 
+ChangeKind = Literal["upgrade", "upgrade rollback", "CA rotation", "key rotation", "adoption", "IPv6"]
+"""`CA rotation` replaces the Kubernetes CA, which every machine has. `key rotation` is any other rotation."""
+
 
 @dataclasses.dataclass(frozen=True)
 class ChangeRecord:
-    """What an upgrade and the change of an authority have in common."""
+    """The record of a change. It stays in the cluster when the change is `finished`."""
 
     ANNOTATION: ClassVar[str]
     """On ConfigMap kubeboot-config: even a bootstrap token may read that one."""
+    REASON: ClassVar[str]
+    """The reason id of commands that are refused because of the change."""
+
+    finished: bool = dataclasses.field(default=False, kw_only=True)
+
+    @property
+    def kind(self) -> ChangeKind:
+        """The kind of change, which decides what other commands may run meanwhile."""
+        raise NotImplementedError
 
     @property
     def sentence(self) -> str:
         """Which change it is, who started it, and when."""
         raise NotImplementedError
+
+    @property
+    def resume_command(self) -> str:
+        """The command that continues the change."""
+        raise NotImplementedError
+
+    @property
+    def rollback_command(self) -> str | None:
+        """The command that rolls the change back; None if that is impossible, or has begun."""
+        return None
+
+    @property
+    def progress(self) -> str:
+        """The statement that the change is unfinished."""
+        return f"{self.sentence}{',' if ',' in self.sentence else ''} is still in progress"
+
+    @property
+    def hint(self) -> str:
+        """How to end the change."""
+        rollback = f"; `{self.rollback_command}` rolls it back" if self.rollback_command else ""
+        return f"`{self.resume_command}` with the same inventory continues it, from any workstation{rollback}"
+
+    def refusal(self) -> errors.Occupied:
+        """The error of a command that has to wait for the end of the change."""
+        return errors.Occupied(f"{self.progress}: nothing was changed", hint=self.hint, reason=self.REASON)
 
     def encode(self) -> str:
         """The annotation's value."""

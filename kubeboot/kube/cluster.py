@@ -16,6 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube import addon_records, configmaps, environment, rbac
 from kubeboot.kube.adoption_record import Adoption
 from kubeboot.kube.api import ApiAccessDenied, ApiUnavailable, ApiView, Object
+from kubeboot.kube.change_record import ChangeRecord
 from kubeboot.kube.ipv6_record import Ipv6Addition
 from kubeboot.kube.rotation_record import Rotation
 from kubeboot.kube.upgrade_record import Upgrade
@@ -49,6 +50,11 @@ class ClusterFacts:
     """How kubeboot got the cluster from kubeadm; it may have ended."""
     ipv6: Ipv6Addition | None = None
     """How IPv6 is added to an IPv4 cluster; that may have ended."""
+
+    @property
+    def changes(self) -> tuple[ChangeRecord, ...]:
+        """The records of all these changes, finished or not."""
+        return tuple(filter(None, (self.adoption, self.upgrade, self.rotation, self.ipv6)))
 
 
 class ApiWithVersion(ApiView, Protocol):

@@ -5,8 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import errors
-from kubeboot.kube.change_record import ChangeRecord, describe_start
+from kubeboot.kube.change_record import ChangeKind, ChangeRecord, describe_start
 
 
 @dataclasses.dataclass(frozen=True)
@@ -15,29 +14,26 @@ class Ipv6Addition(ChangeRecord):
     `finished`."""
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/ipv6"
+    REASON: ClassVar[str] = "KB_IPV6"
 
     pods: str
     services: str
     started_by: str = ""
     started_at: str = ""
-    finished: bool = False
 
     @property
     def sentence(self) -> str:
         """`the addition of IPv6 to this cluster, which alice@ws1 started at …`."""
         return f"the addition of IPv6 to this cluster{describe_start(self.started_by, self.started_at)}"
 
+    @property
+    def kind(self) -> ChangeKind:
+        return "IPv6"
+
+    @property
+    def resume_command(self) -> str:
+        return "kubeboot up"
+
     def ended(self) -> Ipv6Addition:
         """The same, at its end."""
         return dataclasses.replace(self, finished=True)
-
-
-def require_none(addition: Ipv6Addition | None) -> None:
-    """Occupied (KB_IPV6) while IPv6 is being added: some machines and Nodes have IPv4 alone."""
-    if addition is None or addition.finished:
-        return
-    raise errors.Occupied(
-        f"{addition.sentence}, has not ended: nothing was changed",
-        hint="`kubeboot up` with the same inventory continues it, from any workstation",
-        reason="KB_IPV6",
-    )

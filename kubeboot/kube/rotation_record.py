@@ -5,8 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar, Literal
 
-from kubeboot import errors
-from kubeboot.kube.change_record import ChangeRecord, describe_start
+from kubeboot.kube.change_record import ChangeKind, ChangeRecord, describe_start
 
 Stage = Literal["create", "trust", "sign", "distrust", "clean"]
 STAGES: tuple[Stage, ...] = ("create", "trust", "sign", "distrust", "clean")
@@ -22,6 +21,7 @@ class Rotation(ChangeRecord):
     """
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/rotation"
+    REASON: ClassVar[str] = "KB_ROTATION"
 
     subject: str
     old: str
@@ -31,7 +31,6 @@ class Rotation(ChangeRecord):
     started_at: str = ""
     signed_at: str = ""
     undone: bool = False
-    finished: bool = False
 
     def __post_init__(self) -> None:
         if self.stage not in STAGES:
@@ -45,22 +44,17 @@ class Rotation(ChangeRecord):
         return f"{what} of {self.subject}{started}, stage {self.stage}"
 
     @property
-    def command(self) -> str:
-        """The command that continues it."""
+    def kind(self) -> ChangeKind:
+        return "CA rotation" if self.subject == "ca" else "key rotation"
+
+    @property
+    def resume_command(self) -> str:
         return f"kubeboot certs rotate-ca {self.subject}{' --undo' if self.undone else ''}"
+
+    @property
+    def rollback_command(self) -> str | None:
+        return None if self.undone or self.has_begun("distrust") else f"{self.resume_command} --undo"
 
     def has_begun(self, stage: Stage) -> bool:
         """Whether this stage has begun, and so all before it are complete."""
         return STAGES.index(self.stage) >= STAGES.index(stage)
-
-
-def require_none(rotation: Rotation | None) -> None:
-    """Occupied (KB_ROTATION) while a change is under way: another command would undo part of it."""
-    if rotation is None or rotation.finished:
-        return
-    back = "" if rotation.undone or rotation.has_begun("distrust") else "; with --undo it goes back"
-    raise errors.Occupied(
-        f"{rotation.sentence}, has not ended: nothing was changed",
-        hint=f"`{rotation.command}` continues it, from any workstation{back}",
-        reason="KB_ROTATION",
-    )

@@ -5,9 +5,8 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import errors
 from kubeboot.kube.api import Object
-from kubeboot.kube.change_record import ChangeRecord, describe_start
+from kubeboot.kube.change_record import ChangeKind, ChangeRecord, describe_start
 
 
 @dataclasses.dataclass(frozen=True)
@@ -15,13 +14,13 @@ class Upgrade(ChangeRecord):
     """From `source` to `target`, or back if `aborted`. It stays after its end, when it is `finished`."""
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/upgrade"
+    REASON: ClassVar[str] = "KB_UPGRADE"
 
     source: str
     target: str
     started_by: str = ""
     started_at: str = ""
     aborted: bool = False
-    finished: bool = False
 
     @property
     def destination(self) -> str:
@@ -35,18 +34,17 @@ class Upgrade(ChangeRecord):
         what = f"the way back from the upgrade {way}" if self.aborted else f"the upgrade {way}"
         return what + describe_start(self.started_by, self.started_at)
 
+    @property
+    def kind(self) -> ChangeKind:
+        return "upgrade rollback" if self.aborted else "upgrade"
 
-def require_none(upgrade: Upgrade | None) -> None:
-    """Occupied (KB_UPGRADE) while an upgrade is under way: another command would undo part of it."""
-    if upgrade is None or upgrade.finished:
-        return
-    go_on = "kubeboot upgrade abort" if upgrade.aborted else f"kubeboot upgrade apply {upgrade.target}"
-    or_back = "" if upgrade.aborted else "; `kubeboot upgrade abort` goes back"
-    raise errors.Occupied(
-        f"{upgrade.sentence}, has not ended: nothing was changed",
-        hint=f"`{go_on}` continues it, from any workstation{or_back}",
-        reason="KB_UPGRADE",
-    )
+    @property
+    def resume_command(self) -> str:
+        return "kubeboot upgrade abort" if self.aborted else f"kubeboot upgrade apply {self.target}"
+
+    @property
+    def rollback_command(self) -> str | None:
+        return None if self.aborted else "kubeboot upgrade abort"
 
 
 CORDONED = "kubeboot.io/cordoned-by-upgrade"

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.artifacts.api import Binary
 from kubeboot.components import api_server_pause, drain, upgrade_steps
 from kubeboot.components.api_server_pause import MANIFEST, PARKED, EndApiServer, EndStaticPods, Replaced
@@ -74,22 +73,6 @@ def test_the_record_is_read_by_everybody_who_reads_the_configuration() -> None:
 def test_what_another_program_wrote_there_is_no_upgrade(text: str) -> None:
     meta = {**CONFIG_MAP["metadata"], "annotations": {Upgrade.ANNOTATION: text}}  # type: ignore[dict-item]
     assert Upgrade.decode({**CONFIG_MAP, "metadata": meta}) is None
-
-
-@pytest.mark.parametrize(
-    ("record", "command"),
-    [
-        (RECORD, "kubeboot upgrade apply v1.37.3"),
-        (dataclasses.replace(RECORD, aborted=True), "kubeboot upgrade abort"),
-    ],
-)
-def test_while_it_is_under_way_other_commands_are_refused_and_told_how_to_continue(
-    record: Upgrade, command: str
-) -> None:
-    with pytest.raises(errors.Occupied, match="alice@ws1") as raised:
-        records.require_none(record)
-    assert raised.value.reason == "KB_UPGRADE" and (raised.value.hint or "").startswith(f"`{command}`")
-    records.require_none(dataclasses.replace(record, finished=True))
 
 
 # Executables and images.

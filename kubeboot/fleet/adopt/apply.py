@@ -6,7 +6,7 @@ import dataclasses
 
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet import login, staged_run
-from kubeboot.fleet.adopt import begin, checks, settings
+from kubeboot.fleet.adopt import begin, checks
 from kubeboot.fleet.adopt.stages import ClusterAdoption
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetOptions, FleetResult
@@ -39,4 +39,4 @@ def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open
             for stage in adoption.stages():
                 stage.run()
 
-    return staged_run.change_cluster("adopt", options, emit, opener, change, settings.read_facts)
+    return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)

@@ -17,6 +17,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet import connect, staged_run
 from kubeboot.fleet.adopt import network_addons, settings
 from kubeboot.fleet.connect import ConnectedMachine
+from kubeboot.fleet.purpose import Purpose
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import node_of
 from kubeboot.fleet.tasks import Task
@@ -26,6 +27,7 @@ from kubeboot.pki import inspect, pem, profiles
 from kubeboot.preflight.model import read_each
 from kubeboot.steps.files import EnsureFile
 
+ADOPTION = Purpose("adopt", "adopt", read_foreign=settings.read_facts)
 _WRITTEN_BY_KUBEBOOT = b"# Written by kubeboot"
 _NAMED = {
     "apiserver": ("api_server", "cert_sans"),

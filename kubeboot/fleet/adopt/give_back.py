@@ -12,7 +12,7 @@ from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.engine.undo import Undo
 from kubeboot.fleet import connect, login, staged_run
-from kubeboot.fleet.adopt import begin, settings
+from kubeboot.fleet.adopt import begin
 from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetOptions, FleetResult
@@ -41,7 +41,7 @@ def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
             back.lock_machines(locks)
             back.run()
 
-    return staged_run.change_cluster("adopt", options, emit, opener, change, settings.read_facts)
+    return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)
 
 
 def _require_way_back(run: FleetRun) -> Adoption:

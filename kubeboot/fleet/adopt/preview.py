@@ -9,7 +9,7 @@ from typing import Any
 from kubeboot.config.spec import API_VERSION, ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet import login, staged_run
-from kubeboot.fleet.adopt import begin, checks, settings
+from kubeboot.fleet.adopt import begin, checks
 from kubeboot.fleet.adopt.stages import ClusterAdoption
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.kube.adoption_record import Adoption
@@ -31,7 +31,7 @@ class AdoptionPlan:
 
 def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> AdoptionPlan:
     """Examine a cluster that kubeadm made; nothing is changed."""
-    with staged_run.preview_cluster("adopt", options, emit, opener, settings.read_facts) as run:
+    with staged_run.preview_cluster(begin.ADOPTION, options, emit, opener) as run:
         run.connect_pending()
         record = begin.require_foreign(run)
         found = begin.read_cluster(run, record)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kubeboot.components import rotation_steps
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, staged_run
+from kubeboot.fleet import login, purpose, staged_run
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetResult, RotateOptions
 from kubeboot.fleet.rotate import begin
@@ -32,4 +32,4 @@ def rotate(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.op
                 rotation.go_on(options.until)
             rotation.report()
 
-    return staged_run.change_cluster("rotate-ca", options.fleet, emit, opener, change)
+    return staged_run.change_cluster(purpose.ROTATION, options.fleet, emit, opener, change)

@@ -11,7 +11,6 @@ from kubeboot.fleet.discover import Cluster
 from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import require_cluster, use_version
-from kubeboot.kube import rotation_record
 from kubeboot.kube.change_record import started_now
 from kubeboot.kube.rotation_record import Rotation
 from kubeboot.pki import build
@@ -23,7 +22,7 @@ def connect(run: FleetRun, subject: str, *, dry_run: bool = False) -> None:
     if subject in (rotation_steps.SA, rotation_steps.CA):
         run.connect_pending()
     version = require_cluster(run).facts.spec.kubernetes_version
-    use_version(run, version, dry_run=dry_run, upgrading=False)
+    use_version(run, version, dry_run=dry_run)
 
 
 def begin(run: FleetRun, options: RotateOptions) -> tuple[Rotation, Pairs | None]:
@@ -59,7 +58,7 @@ def _record_and_pairs(run: FleetRun, options: RotateOptions) -> tuple[Rotation, 
             )
         return _new(cluster, options.subject)
     if current.subject != options.subject or (current.undone and not options.undo):
-        rotation_record.require_none(current)
+        raise current.refusal()
     if options.undo and not current.undone:
         _require_way_back(current)
         current = dataclasses.replace(current, undone=True)
@@ -92,7 +91,7 @@ def _require_way_back(current: Rotation) -> None:
     if current.has_begun("distrust"):
         raise errors.Occupied(
             f"{current.sentence}, cannot be undone any more: servers refuse the old one already",
-            hint=f"`{current.command}` finishes it; after that another change is possible",
+            hint=f"`{current.resume_command}` finishes it; after that another change is possible",
             reason="KB_ROTATION",
         )
 

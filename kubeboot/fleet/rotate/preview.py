@@ -6,7 +6,7 @@ import dataclasses
 
 from kubeboot.components import rotation_steps
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, staged_run
+from kubeboot.fleet import login, purpose, staged_run
 from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.stages import stages_left
@@ -44,7 +44,7 @@ class RotationPlan:
 
 def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> RotationPlan:
     """The stages that are left; the same errors as without --dry-run, and no change."""
-    with staged_run.preview_cluster("rotate-ca", options.fleet, emit, opener) as run:
+    with staged_run.preview_cluster(purpose.ROTATION, options.fleet, emit, opener) as run:
         begin.connect(run, options.subject, dry_run=True)
         record, _ = begin.begin(run, options)
         api = staged_run.require_cluster(run).api

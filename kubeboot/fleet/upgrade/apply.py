@@ -9,6 +9,7 @@ from kubeboot.engine.events import Emit
 from kubeboot.fleet import login, staged_run
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetResult, UpgradeOptions
+from kubeboot.fleet.purpose import UPGRADE, UPGRADE_ROLLBACK, Purpose
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.upgrade import begin
 from kubeboot.fleet.upgrade.begin import NextUpgrade
@@ -24,17 +25,21 @@ def apply(
     """
     goes_on = True
     while goes_on:
-        result, goes_on = _run_stages(options, emit, opener, lambda run: begin.begin(run, version))
+        result, goes_on = _run_stages(UPGRADE, options, emit, opener, lambda run: begin.begin(run, version))
     return result
 
 
 def abort(options: UpgradeOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
     """Give the cluster back the version that it came from."""
-    return _run_stages(options, emit, opener, begin.begin_return)[0]
+    return _run_stages(UPGRADE_ROLLBACK, options, emit, opener, begin.begin_return)[0]
 
 
 def _run_stages(
-    options: UpgradeOptions, emit: Emit, opener: login.OpenHost, start: Callable[[FleetRun], NextUpgrade]
+    purpose: Purpose,
+    options: UpgradeOptions,
+    emit: Emit,
+    opener: login.OpenHost,
+    start: Callable[[FleetRun], NextUpgrade],
 ) -> tuple[FleetResult, bool]:
     """The result of one upgrade, and whether the next one can begin."""
     goes_on = False
@@ -56,4 +61,4 @@ def _run_stages(
                 hint="the same command continues",
             )
 
-    return staged_run.change_cluster("upgrade", options.fleet, emit, opener, change), goes_on
+    return staged_run.change_cluster(purpose, options.fleet, emit, opener, change), goes_on

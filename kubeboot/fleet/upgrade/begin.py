@@ -151,16 +151,8 @@ def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str
 
 
 def _require_same_way(current: Upgrade, target: Version) -> None:
-    """Occupied (KB_UPGRADE) if another upgrade is under way, or a way back.
-
-    One to an earlier minor is a part of the way.
-    """
+    """Occupied (KB_UPGRADE) unless the upgrade in progress leads to the target or to an earlier minor."""
     running = versions.parse(current.target)
     is_part = running is not None and running.minor < target.minor
-    if current.aborted or not (is_part or str(target) == current.target):
-        command = "abort" if current.aborted else f"apply {current.target}"
-        raise errors.Occupied(
-            f"{current.sentence}, has not ended: nothing was changed",
-            hint=f"`kubeboot upgrade {command}` continues it",
-            reason="KB_UPGRADE",
-        )
+    if not (is_part or str(target) == current.target):
+        raise current.refusal()

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config import versions
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, staged_run
+from kubeboot.fleet import login, purpose, staged_run
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.upgrade import begin, checks, later_minors
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
@@ -59,7 +59,7 @@ def plan(
     options: UpgradeOptions, version: str | None, emit: Emit, opener: login.OpenHost = login.open_host
 ) -> UpgradePlan:
     """Examine the cluster for a version, by default the newest that it can have in one step."""
-    with staged_run.preview_cluster("upgrade", options.fleet, emit, opener) as run:
+    with staged_run.preview_cluster(purpose.UPGRADE_PLAN, options.fleet, emit, opener) as run:
         run.connect_pending()
         version = version or str(begin.newest_step(run))
         upgrade = begin.begin(run, version, dry_run=True)

@@ -164,7 +164,7 @@ def test_a_cluster_of_kubeboot_is_not_adopted(fleet: World, monkeypatch: pytest.
 
 def test_up_names_the_command_that_continues(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, BEGUN)
-    with pytest.raises(errors.Occupied, match=r"alice@ws1 started .* has not ended") as told:
+    with pytest.raises(errors.Occupied, match=r"alice@ws1 started .* is still in progress") as told:
         run(fleet, up.up)
     assert "`kubeboot adopt`" in str(told.value.hint) and fleet.worked == []
 

@@ -115,13 +115,3 @@ def test_the_ranges_of_an_unfinished_run_stay(
     be(monkeypatch, fleet, BEGUN)
     with pytest.raises(errors.ConfigInvalid, match="podSubnet of an existing cluster cannot be changed"):
         run(fleet, networking=Networking(pod_subnet=pods))
-
-
-def test_other_commands_wait_for_its_end() -> None:
-    from kubeboot.kube import ipv6_record
-
-    ipv6_record.require_none(None)
-    ipv6_record.require_none(BEGUN.ended())
-    with pytest.raises(errors.Occupied, match="which alice@ws1 started") as refused:
-        ipv6_record.require_none(BEGUN)
-    assert refused.value.reason == "KB_IPV6" and "kubeboot up" in str(refused.value.hint)

@@ -329,7 +329,7 @@ def test_an_upgrade_to_a_minor_on_the_way_is_continued(
         upgrade.apply(made, asked, fleet.told.append, fleet._open)
         assert fleet.described.kubernetes_version == "v1.37.3"
     else:
-        with pytest.raises(errors.Occupied, match="has not ended"):
+        with pytest.raises(errors.Occupied, match="is still in progress"):
             upgrade.apply(made, asked, fleet.told.append, fleet._open)
 
 
