@@ -25,7 +25,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as graph
 from kubeboot.engine.events import Event, HostFinished, Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Target
+from kubeboot.engine.step import Target
 from kubeboot.engine.undo import RemovePath
 from kubeboot.engine.values import Values
 from kubeboot.fleet import connect, etcd, execute, health, up
@@ -291,25 +291,3 @@ class Scenario:
 def _address(name: str) -> str:
     kind, _, number = name.partition("-")
     return f"192.0.2.{_NUMBERS[kind] + int(number)}"
-
-
-def describe_plan(plan: Plan) -> list[str]:
-    """Each step, with the steps that must succeed before it and those that only must have ended.
-
-    Edges that follow from the others are left out.
-    """
-    required, order = graph.required_steps(plan), graph.predecessors(plan)
-    implied: dict[graph.StepKey, set[graph.StepKey]] = {}
-    for key in graph.topological_order(order):
-        implied[key] = {far for near in required[key] for far in (*required[near], *implied[near])}
-
-    def names(keys: frozenset[graph.StepKey]) -> str:
-        return " ".join(sorted(f"{'@' * (on == CLUSTER)}{step}" for on, step in keys))
-
-    lines = []
-    for key in order:
-        needs, after = names(required[key] - implied[key]), names(order[key] - required[key])
-        lines.append(
-            names(frozenset({key})) + f" <- {needs}" * bool(needs) + f" (after {after})" * bool(after)
-        )
-    return sorted(lines)
