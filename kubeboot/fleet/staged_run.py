@@ -1,4 +1,4 @@
-"""A run that changes a cluster stage by stage: an upgrade, or the change of an authority.
+"""A run that changes a cluster stage by stage: an upgrade, a rotation, an adoption or the addition of IPv6.
 
 Before a stage everything of the one before it has been seen to work. A failure ends the run; the next one
 continues there, because each stage is compared with what the machines have.
@@ -11,8 +11,6 @@ import dataclasses
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from types import TracebackType
-from typing import Self
 
 from kubeboot import errors
 from kubeboot.actions.run_plan import ClusterAccess, interruptible
@@ -22,7 +20,7 @@ from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet import edited_manifests, health, login
 from kubeboot.fleet.connect import Connector
@@ -152,6 +150,8 @@ class Stage:
     run: Callable[[], None]
     title: str = ""
     machines: tuple[str, ...] = ()
+    notice: str = ""
+    """What the run announces when the stage begins."""
 
 
 class RunStopped(Exception):
@@ -159,41 +159,51 @@ class RunStopped(Exception):
 
 
 class StagedRun:
-    """What the stages of such a run share. After a failure the remaining machines are reported as skipped.
+    """The driver of such a run, and what its stages share.
 
-    `tasks`: the whole plan of each machine, of which each stage runs a part.
+    `tasks`: the whole plan of each machine, of which each stage runs a part. `label` begins its notices.
     """
 
-    def __init__(self, run: FleetRun, tasks: Mapping[str, Task]) -> None:
-        self._run, self._cluster, self._tasks = run, require_cluster(run), tasks
+    def __init__(self, run: FleetRun, tasks: Mapping[str, Task], label: str) -> None:
+        self._run, self._cluster, self._tasks, self._label = run, require_cluster(run), tasks, label
 
-    def __enter__(self) -> Self:
-        return self
+    def run(self, stages: Iterable[Stage], locks: Locks) -> bool:
+        """Lock all machines and run the stages in order; whether all of them have succeeded.
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool:
-        if not isinstance(error, RunStopped):
+        After a failure the remaining machines are reported as skipped. Occupied if another run changes the
+        same cluster.
+        """
+        try:
+            self._run.results.fail(locks.lock_all(task.machine for task in self._tasks.values()))
+            self._stop_at_failure()
+            for stage in stages:
+                if stage.notice:
+                    self._announce(stage.notice)
+                stage.run()
+        except RunStopped as stopped:
+            self._run.results.skip(self._tasks, str(stopped))
             return False
-        self._run.results.skip(self._tasks, str(error))
         return True
 
-    def lock_machines(self, locks: Locks) -> None:
-        """Lock all machines against other runs; Occupied if another one changes the same cluster."""
-        self._run.results.fail(locks.lock_all(task.machine for task in self._tasks.values()))
-        self._stop_at_failure()
+    def report_finished(self) -> None:
+        """Report every machine as finished for this run."""
+        for name in self._tasks:
+            self._run.results.add(HostFinished(name, "ok"))
 
     def warn_of_edits(self) -> None:
         """Name what somebody has changed by hand in manifests that this run writes anew."""
         edited_manifests.warn(self._run, self._tasks.values())
 
-    def _replace(self, task: Task, plan: Plan, stage: str) -> None:
+    def _announce(self, text: str) -> None:
+        self._run.runner.emit(Notice("info", f"{self._label}: {text}"))
+
+    def _run_when_healthy(self, task: Task, plan: Plan, stage: str) -> None:
         """Run a part of a machine's plan, if the cluster is healthy; RunStopped if it fails."""
         self._require_healthy()
-        self._work(task, plan, stage)
+        self._run_plan(task, plan, stage)
         self._stop_at_failure()
 
-    def _work(self, task: Task, plan: Plan, stage: str) -> None:
+    def _run_plan(self, task: Task, plan: Plan, stage: str) -> None:
         result = self._run.runner.run(dataclasses.replace(task, plan=plan), stage)
         self._run.results.add(result, last=False)
 
@@ -211,7 +221,7 @@ class StagedRun:
         Control planes and etcd's machines take turns: a busy disk makes a member of etcd slow, and a majority
         of them must not be.
         """
-        in_turn = [task for task in self._tasks.values() if task.machine.role in ("control_plane", "etcd")]
+        in_turn = self._with_role("control_plane", "etcd")
         others = [task for task in self._tasks.values() if task not in in_turn]
         for batch in ([*in_turn[:1], *others], *([task] for task in in_turn[1:])):
             self._run_all(batch, "preparing", make)
@@ -246,10 +256,13 @@ class StagedRun:
         planes = [task for task in self._tasks.values() if task.is_control_plane]
         return tuple(sorted(planes, key=lambda task: task.name != self._lead))
 
+    def _with_role(self, *roles: Role) -> list[Task]:
+        """The machines with one of these roles, in the order of their tasks."""
+        return [task for task in self._tasks.values() if task.machine.role in roles]
+
     def _names(self, *roles: Role) -> tuple[str, ...]:
         """The machines with these roles, one role after the other."""
-        tasks = self._tasks.values()
-        return tuple(task.name for role in roles for task in tasks if task.machine.role == role)
+        return tuple(task.name for role in roles for task in self._with_role(role))
 
     def _etcd(self) -> Etcd | None:
         return health.find_etcd(self._run, self._cluster)

@@ -11,6 +11,7 @@ from kubeboot import errors
 from kubeboot.actions import moved_machine
 from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet import connect, discover, health, remove, workers
+from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.connect import DISCOVERY_ROLES, ConnectedMachine
 from kubeboot.fleet.discover import Cluster
 from kubeboot.fleet.locks import Locks
@@ -253,8 +254,7 @@ def _waves(
         *([task] for task in tasks if _is_etcd(task)),
         list(new_members.values()),
         *([task] for task in (*planes, *balancers)),
-        workers[:1],
-        workers[1:],
+        *worker_batches(workers),
     )
     return (wave for wave in waves if wave)
 

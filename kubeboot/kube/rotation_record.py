@@ -7,8 +7,8 @@ from typing import ClassVar, Literal
 
 from kubeboot.kube.change_record import ChangeKind, ChangeRecord, describe_start
 
-Stage = Literal["create", "trust", "sign", "distrust", "clean"]
-STAGES: tuple[Stage, ...] = ("create", "trust", "sign", "distrust", "clean")
+StageName = Literal["create", "trust", "sign", "distrust", "clean"]
+STAGES: tuple[StageName, ...] = ("create", "trust", "sign", "distrust", "clean")
 """In the last one nothing is left to do but to remove the copies of both pairs."""
 
 
@@ -26,7 +26,7 @@ class Rotation(ChangeRecord):
     subject: str
     old: str
     new: str
-    stage: Stage = "create"
+    stage: StageName = "create"
     started_by: str = ""
     started_at: str = ""
     signed_at: str = ""
@@ -55,6 +55,6 @@ class Rotation(ChangeRecord):
     def rollback_command(self) -> str | None:
         return None if self.undone or self.has_begun("distrust") else f"{self.resume_command} --undo"
 
-    def has_begun(self, stage: Stage) -> bool:
+    def has_begun(self, stage: StageName) -> bool:
         """Whether this stage has begun, and so all before it are complete."""
         return STAGES.index(self.stage) >= STAGES.index(stage)

@@ -34,9 +34,7 @@ def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open
         if not record.is_under_way:
             checks.require_ready(run, found)
             record = Adoption(*started_now())
-        with ClusterAdoption(run, found, dataclasses.replace(record, undone=False)) as adoption:
-            adoption.lock_machines(locks)
-            for stage in adoption.stages():
-                stage.run()
+        adoption = ClusterAdoption(run, found, dataclasses.replace(record, undone=False))
+        adoption.run(adoption.stages(), locks)
 
     return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)

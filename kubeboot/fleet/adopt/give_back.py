@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.components import adopted_objects
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.engine import journal
-from kubeboot.engine.events import Emit, HostFinished, Notice
+from kubeboot.engine.events import Emit
 from kubeboot.engine.undo import Undo
 from kubeboot.fleet import connect, login, staged_run
 from kubeboot.fleet.adopt import begin
@@ -17,7 +17,7 @@ from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
 from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import node_of
+from kubeboot.fleet.staged_run import Stage, node_of
 from kubeboot.fleet.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.adoption_record import Adoption
@@ -37,9 +37,8 @@ def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         journals, failed = connect.map_parallel(tasks, _read_journal)
         run.results.fail(failed)
         _require_all_adopted(run, tasks, journals, record)
-        with ClusterReturn(run, tasks, journals, record) as back:
-            back.lock_machines(locks)
-            back.run()
+        rollback = ClusterReturn(run, tasks, journals, record)
+        rollback.run(rollback.stages(), locks)
 
     return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)
 
@@ -112,11 +111,20 @@ class ClusterReturn(KubeletRestarts):
         journals: Mapping[str, MachineJournal],
         record: Adoption,
     ) -> None:
-        super().__init__(run, tasks)
+        super().__init__(run, tasks, "back to kubeadm")
         self._journals, self._record = journals, record
 
-    def run(self) -> None:
-        """The cluster's objects first: its pods must not need haproxy when that ends."""
+    def stages(self) -> tuple[Stage, ...]:
+        """The cluster's objects come first: its pods must not need haproxy when that ends."""
+        machines = "kubelets and control planes as they were, one machine after the other"
+        return (
+            Stage(self.restore_objects),
+            Stage(self.restore_machines, notice=machines),
+            Stage(self.finish),
+        )
+
+    def restore_objects(self) -> None:
+        """Record the rollback, and restore the cluster's objects."""
         lead = self._tasks[self._lead]
         if self._record.started_at:
             self._run_on_lead(plans.plan_record(lead.on, lead.plan, self._record), "recording")
@@ -124,7 +132,9 @@ class ClusterReturn(KubeletRestarts):
         if former is not None:
             self._announce("kube-proxy, flannel, CoreDNS and the settings as they were")
             self._run_on_lead(plans.plan_former_objects(lead.on, former), "restoring the cluster's objects")
-        self._announce("kubelets and control planes as they were, one machine after the other")
+
+    def restore_machines(self) -> None:
+        """Restore the machines, first those whose kubelet an interrupted run has left stopped."""
         planes = self._control_planes()
         stopped = self._find_stopped()
         for task in stopped:
@@ -133,18 +143,17 @@ class ClusterReturn(KubeletRestarts):
             if task not in stopped:
                 self._require_healthy()
                 self._give_back(task)
-        nodes = [node_of(task).name for task in self._tasks.values()]
+
+    def finish(self) -> None:
+        """Remove what only kubeboot reads."""
+        lead, nodes = self._tasks[self._lead], [node_of(task).name for task in self._tasks.values()]
         self._run_on_lead(plans.plan_end_of_return(lead.on, nodes), "removing kubeboot's records")
-        for name in self._tasks:
-            self._run.results.add(HostFinished(name, "ok"))
+        self.report_finished()
 
     def _give_back(self, task: Task) -> None:
         found, port = self._journals[task.name], self._cluster.facts.spec.api_server.bind_port
         if found.exists:
             with self._keeping_endpoints([task] if plans.has_own_kubelet(found.changes) else []):
                 plan = plans.plan_return(task.on, node_of(task), port, found.changes)
-                self._work(task, plan, "giving it back to kubeadm")
+                self._run_plan(task, plan, "giving it back to kubeadm")
                 self._stop_at_failure()
-
-    def _announce(self, stage: str) -> None:
-        self._run.runner.emit(Notice("info", f"back to kubeadm: {stage}"))

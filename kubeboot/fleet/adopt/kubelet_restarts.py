@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from kubeboot import errors
 from kubeboot.components import held_endpoints
 from kubeboot.fleet import connect
+from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.health import CHECK_INTERVAL, HEALTH_TIMEOUT
 from kubeboot.fleet.staged_run import RunStopped, StagedRun, node_of
 from kubeboot.fleet.tasks import Task
@@ -23,11 +24,9 @@ FIRST_REPORT = 20.0
 """Seconds within which a kubelet reports a pod as not ready, unless its first probe comes before that."""
 
 
-def in_batches(workers: Sequence[Task]) -> Iterator[Sequence[Task]]:
+def in_batches(workers: Sequence[Task]) -> list[list[Task]]:
     """One worker alone, then a tenth of them at a time."""
-    size = math.ceil(len(workers) * SHARE)
-    yield from filter(None, (workers[:1],))
-    yield from (workers[start : start + size] for start in range(1, len(workers), size or 1))
+    return worker_batches(workers, math.ceil(len(workers) * SHARE))
 
 
 class KubeletRestarts(StagedRun):

@@ -13,7 +13,7 @@ from kubeboot.components import adopted_machine
 from kubeboot.components.etcd import local_member, upgrade_snapshot
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.events import HostFinished, Notice
+from kubeboot.engine.events import Notice
 from kubeboot.engine.step import Step
 from kubeboot.fleet import discover, staged_run
 from kubeboot.fleet.adopt.begin import FoundCluster
@@ -34,7 +34,7 @@ class ClusterAdoption(KubeletRestarts):
     """An adoption. After a failure the remaining machines are reported as skipped."""
 
     def __init__(self, run: FleetRun, found: FoundCluster, record: Adoption) -> None:
-        super().__init__(run, found.tasks)
+        super().__init__(run, found.tasks, "adopting")
         self._record, self._found = record, found
         self._use_tasks(found.tasks)
 
@@ -70,7 +70,7 @@ class ClusterAdoption(KubeletRestarts):
         finds another one. Static pods are last: API servers verify kubelets as soon as all have certificates.
         """
         planes = tuple(task.name for task in self._control_planes())
-        workers = tuple(task.name for task in self._workers())
+        workers = self._names("worker")
         lead = (self._lead,)
         return (
             Stage(self.finish_kubelets),
@@ -110,7 +110,9 @@ class ClusterAdoption(KubeletRestarts):
         catalog = self._run.factory.sources.source_for(lead.machine).catalog()
         member = dataclasses.replace(member, image=catalog.image("etcd").name)  # kubeadm's may lack etcdutl
         directory = self._spec.etcd.snapshots.directory
-        self._replace(lead, plan_snapshot(lead.on, member, directory, plans.PHASE), "saving etcd's data")
+        self._run_when_healthy(
+            lead, plan_snapshot(lead.on, member, directory, plans.PHASE), "saving etcd's data"
+        )
         path = upgrade_snapshot.path(directory, plans.PHASE)
         self._run.runner.emit(Notice("info", f"etcd's data are saved in {path}", lead.name))
 
@@ -118,12 +120,14 @@ class ClusterAdoption(KubeletRestarts):
         """Apply the RBAC objects that adopted machines need, and approve kubelets' certificates."""
         self._run_on_lead(plans.plan_rights(self._tasks[self._lead].plan), "granting rights")
         for task in self._control_planes():
-            self._replace(task, self._machines[task.name].approve_kubelets(), "approving certificates")
+            self._run_when_healthy(
+                task, self._machines[task.name].approve_kubelets(), "approving certificates"
+            )
 
     def replace_kubelets(self) -> None:
         """Replace the kubelets of one worker, of the others, then of each control plane."""
         self._announce("kubelets, under running pods")
-        for batch in (*in_batches(self._workers()), *([task] for task in self._control_planes())):
+        for batch in (*in_batches(self._with_role("worker")), *([task] for task in self._control_planes())):
             self._require_healthy()
             self._replace_kubelets(batch)
 
@@ -156,9 +160,9 @@ class ClusterAdoption(KubeletRestarts):
         self._announce("control planes' pods, one machine after the other")
         for task in sorted(self._control_planes(), key=self._leads_etcd):
             machine = self._machines[task.name]
-            self._replace(task, machine.replace_pods(), "replacing the API server")
+            self._run_when_healthy(task, machine.replace_pods(), "replacing the API server")
             if self._etcd() is not None:
-                self._replace(task, machine.replace_etcd(), "replacing etcd")
+                self._run_when_healthy(task, machine.replace_etcd(), "replacing etcd")
 
     def _verify_kubelets(self) -> None:
         """Let API servers accept only kubelets with a certificate of the cluster, if all have one by now."""
@@ -180,15 +184,8 @@ class ClusterAdoption(KubeletRestarts):
             self._run.save_inventory(self._cluster)
         lead, ended = self._tasks[self._lead], dataclasses.replace(self._record, finished=True)
         self._run_on_lead(plans.plan_record(lead.on, lead.plan, ended), "recording")
-        for name in self._tasks:
-            self._run.results.add(HostFinished(name, "ok"))
+        self.report_finished()
 
     def _apply_objects(self) -> None:
         lead = self._tasks[self._lead]
-        self._replace(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
-
-    def _workers(self) -> list[Task]:
-        return [task for task in self._tasks.values() if task.machine.role == "worker"]
-
-    def _announce(self, stage: str) -> None:
-        self._run.runner.emit(Notice("info", f"adopting: {stage}"))
+        self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")

@@ -32,13 +32,9 @@ def add(run: FleetRun) -> bool:
                 "IPv6 cannot be removed from a cluster again: nothing was changed",
                 hint="give --yes to add it, or leave the IPv6 ranges out; `kubeboot plan` shows the stages",
             )
-    with Locks(run.lead, "up") as locks, ClusterIpv6(run, tasks, record) as addition:
-        addition.lock_machines(locks)
-        for stage in addition.stages():
-            run.runner.emit(Notice("info", f"adding IPv6: {stage.title}"))
-            stage.run()
-        return True
-    return False
+    addition = ClusterIpv6(run, tasks, record)
+    with Locks(run.lead, run.purpose.name) as locks:
+        return addition.run(addition.stages(), locks)
 
 
 def preview(run: FleetRun) -> dict[str, Task]:

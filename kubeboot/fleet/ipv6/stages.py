@@ -5,11 +5,13 @@ A failure ends the run; the next `up` continues there, because each stage is com
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping
 
 from kubeboot.components import node_ranges
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
+from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.ipv6 import checks
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
@@ -24,7 +26,7 @@ class ClusterIpv6(StagedRun):
     """IPv6 for all machines of a cluster. After a failure the remaining machines are reported as skipped."""
 
     def __init__(self, run: FleetRun, tasks: Mapping[str, Task], record: Ipv6Addition) -> None:
-        super().__init__(run, tasks)
+        super().__init__(run, tasks, "adding IPv6")
         self._record = record
 
     def stages(self) -> tuple[Stage, ...]:
@@ -36,7 +38,7 @@ class ClusterIpv6(StagedRun):
         planes, nodes = self._names("control_plane"), self._names("control_plane", "worker")
         others = self._names("etcd", "load_balancer", "worker")
         lead = (self._lead,)
-        return (
+        stages = (
             Stage(self.record, "record that IPv6 is being added; no machine joins until the end", lead),
             Stage(self.change_control_planes, "control planes with both addresses, one by one", planes),
             Stage(self.change_others, "kubelets with both addresses, under running pods", others),
@@ -47,6 +49,7 @@ class ClusterIpv6(StagedRun):
             Stage(self.learn_ranges, "routes to all ranges", nodes),
             Stage(self.finish, "record the end", lead),
         )
+        return tuple(dataclasses.replace(stage, notice=stage.title) for stage in stages)
 
     def record(self) -> None:
         """Record it, so that every workstation can continue it and no other run interferes."""
@@ -55,16 +58,14 @@ class ClusterIpv6(StagedRun):
     def change_control_planes(self) -> None:
         """Give API servers, controller managers and kubelets both ranges and addresses."""
         for task in self._control_planes():
-            self._replace(task, plans.plan_machine(task.plan), "adding IPv6")
+            self._run_when_healthy(task, plans.plan_machine(task.plan), "adding IPv6")
 
     def change_others(self) -> None:
         """Give the other machines both addresses: one worker first, then all."""
-        workers = [task for task in self._tasks.values() if task.machine.role == "worker"]
-        others = [task for task in self._tasks.values() if task.machine.role in ("etcd", "load_balancer")]
-        for batch in (*([task] for task in (*others, *workers[:1])), workers[1:]):
-            if batch:
-                self._require_healthy()
-                self._run_all(batch, "adding IPv6", lambda task: plans.plan_machine(task.plan))
+        others = ([task] for task in self._with_role("etcd", "load_balancer"))
+        for batch in (*others, *worker_batches(self._with_role("worker"))):
+            self._require_healthy()
+            self._run_all(batch, "adding IPv6", lambda task: plans.plan_machine(task.plan))
 
     def add_ranges(self) -> None:
         """Replace each Node's object by one with both ranges, if all machines reach each other over IPv6."""
@@ -88,7 +89,7 @@ class ClusterIpv6(StagedRun):
             names = shortened(str(node["metadata"]["name"]) for node in without)
             raise RunStopped(f"{names} joined meanwhile without IPv6: put them into the inventory")
         lead = self._tasks[self._lead]
-        self._replace(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
+        self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
 
     def learn_ranges(self) -> None:
         """Start flannel again where it has started before others had IPv6."""
@@ -99,7 +100,7 @@ class ClusterIpv6(StagedRun):
         )
 
     def _nodes(self) -> list[Task]:
-        return [task for task in self._tasks.values() if task.machine.role in ("control_plane", "worker")]
+        return self._with_role("control_plane", "worker")
 
     def finish(self) -> None:
         """Record the end."""

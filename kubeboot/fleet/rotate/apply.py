@@ -23,13 +23,7 @@ def rotate(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.op
         begin.connect(run, options.subject)
         record, pairs = begin.begin(run, options)
         tasks = staged_run.plan_tasks(run, "KB_ROTATION")
-        with _KINDS.get(options.subject, ClusterRotation)(run, tasks, record, pairs) as rotation:
-            rotation.lock_machines(locks)
-            rotation.warn_of_edits()
-            if options.undo:
-                rotation.go_back()
-            else:
-                rotation.go_on(options.until)
-            rotation.report()
+        rotation = _KINDS.get(options.subject, ClusterRotation)(run, tasks, record, pairs)
+        rotation.run(rotation.stages(options.until), locks)
 
     return staged_run.change_cluster(purpose.ROTATION, options.fleet, emit, opener, change)

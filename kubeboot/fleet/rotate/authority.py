@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
 from functools import partial
 
 from kubeboot.actions import cluster_access
 from kubeboot.components.rotation_steps import Use
 from kubeboot.engine.plan import Plan
+from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.stages import ClusterRotation
-from kubeboot.fleet.staged_run import RunStopped, node_of, plan_tasks
+from kubeboot.fleet.staged_run import RunStopped, Stage, node_of, plan_tasks
 from kubeboot.fleet.tasks import Task
 from kubeboot.kube.rbac import KUBE_SYSTEM
 from kubeboot.pki import build
@@ -20,9 +22,9 @@ from kubeboot.plans import rotation_ca as plans
 class AuthorityRotation(ClusterRotation):
     """A change of `ca`. It concerns every machine, so none may be left out."""
 
-    def go_on(self, until: str) -> None:
-        self._require_renewed_elsewhere()
-        super().go_on(until)
+    def _forward_stages(self, until: str) -> Iterator[Stage]:
+        yield Stage(self._require_renewed_elsewhere)
+        yield from super()._forward_stages(until)
 
     def _use(self, use: Use, stage: str) -> None:
         spec, known = self._run.factory.spec, self._known(use)
@@ -30,13 +32,13 @@ class AuthorityRotation(ClusterRotation):
             (*self._control_planes(), *self._others()), stage, lambda task: plans.plan_kubelet(node_of(task))
         )
         for task in self._control_planes():
-            self._replace(task, plans.plan_accept(task.plan, node_of(task), spec, use, known), stage)
+            self._run_when_healthy(task, plans.plan_accept(task.plan, node_of(task), spec, use, known), stage)
         self._run_all(self._others(), stage, lambda task: plans.plan_trust(node_of(task), use))
         self._await_servers(use)
         if not use.accepted:
             patch = checks.publish_only(use, checks.CLIENT_CA)
             self._cluster.api.patch_merge("v1", "ConfigMap", checks.TRUST_MAP, patch, KUBE_SYSTEM)
-        for task in self._nodes():
+        for task in self._with_role("control_plane", "worker"):
             dial, address = task.machine.host.dial, node_of(task).address
             self._await(partial(checks.kubelet_problem, dial, address, self._pairs, use))
 
@@ -49,9 +51,8 @@ class AuthorityRotation(ClusterRotation):
             return plans.plan_credentials(task.plan, node_of(task), use.signer, spec)
 
         for task in self._control_planes():
-            self._replace(task, plan(task), stage)
-        others = self._others()
-        for batch in (others[:1], others[1:]):
+            self._run_when_healthy(task, plan(task), stage)
+        for batch in worker_batches(self._others()):
             self._run_all(batch, stage, plan)
         if use.signer == self._pairs.new:
             self._run_on_lead(
@@ -78,11 +79,7 @@ class AuthorityRotation(ClusterRotation):
         self._tasks = plan_tasks(self._run, "KB_ROTATION")
 
     def _others(self) -> list[Task]:
-        tasks = self._tasks.values()
-        return [task for task in tasks if not task.is_control_plane and task.machine.role != "etcd"]
-
-    def _nodes(self) -> list[Task]:
-        return [task for task in self._tasks.values() if task.machine.role in ("control_plane", "worker")]
+        return self._with_role("load_balancer", "worker")
 
     def _require_renewed_elsewhere(self) -> None:
         """A machine that is left out would not be let in any more."""

@@ -29,7 +29,7 @@ class EtcdRotation(ClusterRotation):
                 if accepts_both
                 else plans.plan_accept(task.plan, node, spec, use)
             )
-            self._replace(task, plan, stage)
+            self._run_when_healthy(task, plan, stage)
         for task in self._control_planes():
             address = node_of(task).address
             self._await(partial(checks.member_problem, self._cluster, address, self._pairs, use))

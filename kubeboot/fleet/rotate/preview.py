@@ -86,8 +86,7 @@ def describe(
         "distrust": (restart, seconds),
     }
     stages = tuple(
-        StagePlan(each.name, titles.get(each.name, each.title), *costs[each.name])
-        for each in stages_left(record)
+        StagePlan(name, titles.get(name, title), *costs[name]) for name, title in stages_left(record).items()
     )
     description = rotation_steps.SUBJECTS[record.subject]
     return RotationPlan(record.subject, description, planes, stages, _NOTES[record.subject])

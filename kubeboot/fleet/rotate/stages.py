@@ -5,21 +5,21 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 
 from kubeboot.components import rotation_steps
 from kubeboot.components import service_account_tokens as tokens
 from kubeboot.components.rotation_steps import Pairs, Use
-from kubeboot.engine.events import HostFinished, Notice
+from kubeboot.engine.events import Notice
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.checks import Problem
 from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import RunStopped, StagedRun, node_of
+from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.tasks import Task
 from kubeboot.kube.names import full_name
 from kubeboot.kube.rbac import KUBE_SYSTEM
-from kubeboot.kube.rotation_record import STAGES, Rotation, Stage
+from kubeboot.kube.rotation_record import STAGES, Rotation, StageName
 from kubeboot.pki import build
 from kubeboot.plans import rotation as plans
 
@@ -35,30 +35,32 @@ class ClusterRotation(StagedRun):
     def __init__(
         self, run: FleetRun, tasks: Mapping[str, Task], record: Rotation, pairs: Pairs | None
     ) -> None:
-        super().__init__(run, tasks)
+        super().__init__(run, tasks, record.subject)
         self._record, self._given = record, pairs
 
-    def go_on(self, until: str) -> None:
-        """The stages that are left, up to this one; after the last one the change is finished."""
-        for stage in stages_left(self._record):
-            number = STAGES.index(stage.name)
+    def stages(self, until: str) -> tuple[Stage, ...]:
+        """The stages that are left, up to the one with this name; in a rollback all that are left."""
+        left = self._rollback_stages() if self._record.undone else self._forward_stages(until)
+        return (Stage(self.warn_of_edits), *left, Stage(self.report_finished))
+
+    def _forward_stages(self, until: str) -> Iterator[Stage]:
+        methods = {"create": self.create, "trust": self.trust, "sign": self.sign, "distrust": self.distrust}
+        for name, title in stages_left(self._record).items():
+            number = STAGES.index(name)
             if number > STAGES.index(until):
                 return
-            if stage.name == "distrust":
-                self._require_renewed_elsewhere()
-            self._announce(f"{number + 1} of 4, {stage.name}: {stage.title}")
-            stage.run(self)
+            if name == "distrust":
+                yield Stage(self._require_renewed_elsewhere)
+            yield Stage(methods[name], notice=f"{number + 1} of 4, {name}: {title}")
         if until == "distrust":
-            self.finish()
+            yield Stage(self.finish)
 
-    def go_back(self) -> None:
-        """The stages of the way back that are left."""
+    def _rollback_stages(self) -> Iterator[Stage]:
+        methods = {"sign": self.sign_with_old, "trust": self.distrust_new}
         if not self._record.has_begun("clean"):
-            self._write(self._record)
-        for stage in stages_left(self._record):
-            self._announce(stage.title)
-            stage.run(self)
-        self.finish()
+            yield Stage(partial(self._write, self._record))
+        yield from (Stage(methods[name], notice=title) for name, title in stages_left(self._record).items())
+        yield Stage(self.finish)
 
     def create(self) -> None:
         """Give every control plane both pairs, then record them."""
@@ -111,11 +113,6 @@ class ClusterRotation(StagedRun):
         if kept:
             self._tell(f"snapshots from before need the old key, which stays in {kept}")
 
-    def report(self) -> None:
-        """Every machine is finished for this run."""
-        for name in self._tasks:
-            self._run.results.add(HostFinished(name, "ok"))
-
     # What a stage does.
 
     @property
@@ -129,7 +126,7 @@ class ClusterRotation(StagedRun):
         subject, spec = self._record.subject, self._run.factory.spec
         for task in self._control_planes():
             plan = plans.plan_use(task.plan, node_of(task), spec, subject, use)
-            self._replace(task, plan, stage)
+            self._run_when_healthy(task, plan, stage)
         self._await_servers(use)
         if subject == rotation_steps.FRONT_PROXY:
             self._tell_aggregated_servers(use)
@@ -164,7 +161,9 @@ class ClusterRotation(StagedRun):
         machines = [task for task in self._tasks.values() if task.machine.role != "etcd"]
         workers = [task for task in machines if not task.is_control_plane]
         for task in (*self._control_planes(), *workers[:1]):
-            self._replace(task, plans.plan_tokens(node_of(task), spec, key_id), "renewing pods' tokens")
+            self._run_when_healthy(
+                task, plans.plan_tokens(node_of(task), spec, key_id), "renewing pods' tokens"
+            )
         self._run_all(
             workers[1:], "renewing pods' tokens", lambda task: plans.plan_tokens(node_of(task), spec, key_id)
         )
@@ -200,7 +199,7 @@ class ClusterRotation(StagedRun):
 
     # The record, waits and messages.
 
-    def _begin(self, stage: Stage) -> None:
+    def _begin(self, stage: StageName) -> None:
         self._write(dataclasses.replace(self._record, stage=stage))
 
     def _write(self, record: Rotation) -> None:
@@ -221,41 +220,28 @@ class ClusterRotation(StagedRun):
         if self._run.runner.stop.wait(REREAD):
             raise RunStopped("the run was interrupted")
 
-    def _announce(self, text: str) -> None:
-        self._tell(f"{self._record.subject}: {text}")
-
     def _tell(self, text: str) -> None:
         self._run.runner.emit(Notice("info", text))
 
 
-@dataclasses.dataclass(frozen=True)
-class RotationStage:
-    """A stage, as a run and its preview call it."""
-
-    name: Stage
-    title: str
-    run: Callable[[ClusterRotation], None]
-
-
-_FORWARD = (
-    RotationStage(
-        "create", "every control plane gets the new one; nothing uses it yet", ClusterRotation.create
-    ),
-    RotationStage("trust", "every server accepts both", ClusterRotation.trust),
-    RotationStage("sign", "the new one signs, and what the old one signed is renewed", ClusterRotation.sign),
-    RotationStage("distrust", "no server accepts the old one any more", ClusterRotation.distrust),
-)
-_BACK = (
-    RotationStage("sign", "the old one signs again", ClusterRotation.sign_with_old),
-    RotationStage("trust", "no server accepts the new one any more", ClusterRotation.distrust_new),
-)
+_FORWARD: Mapping[StageName, str] = {
+    "create": "every control plane gets the new one; nothing uses it yet",
+    "trust": "every server accepts both",
+    "sign": "the new one signs, and what the old one signed is renewed",
+    "distrust": "no server accepts the old one any more",
+}
+_ROLLBACK: Mapping[StageName, str] = {
+    "sign": "the old one signs again",
+    "trust": "no server accepts the new one any more",
+}
 
 
-def stages_left(record: Rotation) -> tuple[RotationStage, ...]:
-    """Those that this change still needs; on the way back those that take back what has begun."""
+def stages_left(record: Rotation) -> Mapping[StageName, str]:
+    """Name and title of each stage that is left. A rollback takes back the stages that have begun."""
     if record.undone:
-        return tuple(each for each in _BACK if record.has_begun(each.name) and not record.has_begun("clean"))
-    return tuple(each for each in _FORWARD if STAGES.index(each.name) >= STAGES.index(record.stage))
+        begun = () if record.has_begun("clean") else filter(record.has_begun, _ROLLBACK)
+        return {name: _ROLLBACK[name] for name in begun}
+    return {name: _FORWARD[name] for name in STAGES[STAGES.index(record.stage) :] if name in _FORWARD}
 
 
 def _now() -> datetime.datetime:

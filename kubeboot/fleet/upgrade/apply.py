@@ -48,13 +48,9 @@ def _run_stages(
         nonlocal goes_on
         run.connect_pending()
         made = start(run)
-        with ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), made, options) as upgrade:
-            upgrade.check()
-            upgrade.lock_machines(locks)
-            for stage in upgrade.stages():
-                stage.run()
-            upgrade.finish()
-            goes_on = bool(made.later)
+        upgrade = ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), made, options)
+        upgrade.check()
+        goes_on = upgrade.run(upgrade.stages(), locks) and bool(made.later)
         if goes_on and run.runner.stop.is_set():
             raise errors.Interrupted(
                 f"interrupted: the cluster has {made.record.target}, on its way to {made.later[-1]}",

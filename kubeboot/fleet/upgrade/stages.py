@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components import drain, upgrade_steps
@@ -16,6 +16,7 @@ from kubeboot.config import endpoint, versions
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet import connect, execute
+from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.run import FleetRun
@@ -40,7 +41,7 @@ class ClusterUpgrade(StagedRun):
     def __init__(
         self, run: FleetRun, tasks: Mapping[str, Task], upgrade: NextUpgrade, options: UpgradeOptions
     ) -> None:
-        super().__init__(run, tasks)
+        super().__init__(run, tasks, upgrade.record.destination)
         self._upgrade, self._record, self._options = upgrade, upgrade.record, options
 
     def stages(self, place: SnapshotPlace | None = None) -> tuple[Stage, ...]:
@@ -74,8 +75,8 @@ class ClusterUpgrade(StagedRun):
         api_servers = Stage(self.replace_api_servers, f"{first}: one machine at a time", planes)
         if self._record.aborted:
             data = (Stage(self.prepare_etcd), *data, Stage(self.replace_clients))
-            return (prepare, Stage(self.record), *data, *nodes, objects, api_servers)
-        return (prepare, Stage(self.record), api_servers, objects, *nodes, *data)
+            return (prepare, Stage(self.record), *data, *nodes, objects, api_servers, Stage(self.finish))
+        return (prepare, Stage(self.record), api_servers, objects, *nodes, *data, Stage(self.finish))
 
     def check(self) -> None:
         """Raise PreflightFailed for everything that would stop the upgrade half-way."""
@@ -118,7 +119,7 @@ class ClusterUpgrade(StagedRun):
             plan = plans.plan_control_plane(
                 task.plan, node_of(task), self._port, has_clients=not self._restarts_pods
             )
-            self._replace(task, plan, "replacing the API server")
+            self._run_when_healthy(task, plan, "replacing the API server")
         self._require_api_servers()
 
     def replace_clients(self) -> None:
@@ -127,14 +128,14 @@ class ClusterUpgrade(StagedRun):
             return
         self._announce("controller managers and schedulers")
         for task in self._control_planes():
-            self._replace(task, plans.plan_clients(task.plan), "replacing the controller manager")
+            self._run_when_healthy(task, plans.plan_clients(task.plan), "replacing the controller manager")
 
     def update_cluster_objects(self) -> None:
         """Replace CoreDNS, kube-proxy and flannel, and the settings that joining machines read."""
         self._announce(f"{', '.join(('CoreDNS', *self._network_addons))} and the cluster's settings")
         self._require_images()
         lead = next(task for task in self._control_planes() if task.name == self._cluster.lead.name)
-        self._replace(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
+        self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
         self._report_other_daemon_sets()
 
     def replace_kubelets(self) -> None:
@@ -143,10 +144,9 @@ class ClusterUpgrade(StagedRun):
         Control planes follow one by one, unless they are replaced as a whole.
         """
         self._announce("kubelets and containerd, after the pods have moved")
-        tasks = self._tasks.values()
-        workers = [task for task in tasks if task.machine.role == "worker"]
-        balancers = [task for task in tasks if task.machine.role == "load_balancer"]
-        for batch in (*([task] for task in (*balancers, *workers[:1])), *self._batches(workers[1:])):
+        workers = self._with_role("worker")
+        balancers = ([task] for task in self._with_role("load_balancer"))
+        for batch in (*balancers, *worker_batches(workers, self._options.batch_size(len(workers)))):
             self._replace_together(batch)
         if not self._restarts_pods:
             self.replace_control_planes()
@@ -164,7 +164,7 @@ class ClusterUpgrade(StagedRun):
     def replace_etcd(self) -> None:
         """Replace etcd's members one after the other, the leader last."""
         version = self._run.factory.spec.kubernetes_version
-        dedicated = [task for task in self._tasks.values() if task.machine.role == "etcd"]
+        dedicated = self._with_role("etcd")
         planes = () if dedicated or self._etcd() is None else self._control_planes()
         if members := sorted((*dedicated, *planes), key=self._leads_etcd):
             self._announce("etcd, one member at a time")
@@ -174,7 +174,7 @@ class ClusterUpgrade(StagedRun):
                 if dedicated
                 else plans.plan_etcd(task.plan, node_of(task), self._port)
             )
-            self._replace(task, plan, f"replacing etcd for {version}")
+            self._run_when_healthy(task, plan, f"replacing etcd for {version}")
 
     def finish(self) -> None:
         """Unpin the old images, store the inventory, and record that the upgrade has ended."""
@@ -199,7 +199,7 @@ class ClusterUpgrade(StagedRun):
         if place is None:
             return
         version = self._record.destination
-        self._replace(place.task, place.plan(version), "saving etcd's data")
+        self._run_when_healthy(place.task, place.plan(version), "saving etcd's data")
         message = f"etcd's data are saved in {place.path(version)}, until the next upgrade saves them again"
         self._run.runner.emit(Notice("info", message, place.task.name))
 
@@ -221,9 +221,9 @@ class ClusterUpgrade(StagedRun):
         name, drains = node_of(task).name, task.name in draining
         if drains:
             self._report_slow_pods(task)
-            self._work(task, plans.plan_drain(task.on, name, self._options.drain_seconds), "draining")
+            self._run_plan(task, plans.plan_drain(task.on, name, self._options.drain_seconds), "draining")
         if (drains or _has_changes(task, plan)) and self._run.results.is_good(task.name):
-            self._work(task, plan, "replacing the kubelet")
+            self._run_plan(task, plan, "replacing the kubelet")
             if not self._run.results.is_good(task.name):
                 return  # a Node whose kubelet failed keeps its cordon, and gets no pods
         if task.machine.role in ("control_plane", "worker"):
@@ -266,10 +266,6 @@ class ClusterUpgrade(StagedRun):
     def _restarts_pods(self) -> bool:
         """Whether the new kubelets start static pods again, so that all of them are replaced together."""
         return versions.is_other_minor(self._record.source, self._record.target)
-
-    def _batches(self, workers: list[Task]) -> Iterator[list[Task]]:
-        size = self._options.batch_size(len(workers) + 1)
-        yield from (workers[start : start + size] for start in range(0, len(workers), size))
 
     def _image(self, component: str) -> str:
         return self._catalog(self._cluster.lead).image(component).name
@@ -330,9 +326,6 @@ class ClusterUpgrade(StagedRun):
                 f"not on {version} yet: {shortened(others)}; `sudo kubeboot upgrade node` there upgrades them"
             )
             self._run.runner.emit(Notice("warning", message))
-
-    def _announce(self, stage: str) -> None:
-        self._run.runner.emit(Notice("info", f"{self._record.destination}: {stage}"))
 
 
 def _images(node: Object) -> set[str]:
