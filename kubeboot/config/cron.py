@@ -27,6 +27,9 @@ _FIELDS = (
     ("weekday", 0, 7),
 )
 _PART = re.compile(r"(?:(\*|\?)|(\w+)(?:-(\w+))?)(?:/(\d{1,4}))?", re.ASCII)
+_UNRESTRICTED = re.compile(r"[*?](?:/0*1)?")
+_SATURDAY = 6
+"""A range of weekdays without an end stops here, as in a CronJob, although 7 is accepted for Sunday."""
 _YEARS = 9
 """A leap day comes within so many years, whatever the century."""
 
@@ -58,7 +61,7 @@ def parse(text: str) -> Schedule:
     values = [_field(word, *field) for word, field in zip(words, _FIELDS, strict=True)]
     minutes, hours, days, months, weekdays = values
     weekdays = tuple(sorted({number % 7 for number in weekdays}))
-    restricted = [word not in ("*", "?", "*/1") for word in words]
+    restricted = [not any(map(_UNRESTRICTED.fullmatch, word.split(","))) for word in words]
     schedule = Schedule(minutes, hours, days, months, weekdays, restricted[2], restricted[4])
     if next(_dates(schedule), None) is None:
         raise ValueError("names a day that never comes")
@@ -73,7 +76,8 @@ def _field(text: str, name: str, low: int, high: int) -> tuple[int, ...]:
             raise ValueError(f"has `{part}` as {name}")
         anything, first, last, step = match.groups()
         begin = low if anything else _number(first, name)
-        end = high if anything or (step and not last) else _number(last or first, name)
+        open_end = max(begin, _SATURDAY) if name == "weekday" else high
+        end = open_end if anything or (step and not last) else _number(last or first, name)
         if not low <= begin <= end <= high or step == "0" * len(step or "-"):
             raise ValueError(f"has `{part}` as {name}, which is from {low} to {high}")
         numbers.update(range(begin, end + 1, int(step or 1)))
@@ -83,7 +87,7 @@ def _field(text: str, name: str, low: int, high: int) -> tuple[int, ...]:
 def _number(text: str, name: str) -> int:
     names = {"month": ("", *_MONTHS), "weekday": _WEEKDAYS}.get(name, ())
     if text.isdigit():
-        return int(text[:4])
+        return int(text.lstrip("0")[:4] or 0)
     if text and text.lower() in names:
         return names.index(text.lower())
     raise ValueError(f"has `{text}` as {name}")

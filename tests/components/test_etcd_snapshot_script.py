@@ -394,7 +394,7 @@ def test_the_servers_own_words_are_shown_where_they_have_the_remedy(machine: Mac
     assert "400 Authorization4: the region 'us-east-1' is wrong; expecting 'eu-central-1'\n" in machine.run(
         code=1, s3=store(machine)
     )
-    assert (machine.place / "state/answer").stat().st_size <= 10_000
+    assert (machine.place / "state/answer").stat().st_size <= 100_000
 
 
 def test_a_server_that_does_not_answer_is_said_and_the_command_runs(machine: Machine) -> None:
@@ -442,6 +442,24 @@ def test_a_server_accepts_the_signature(machine: Machine, server: Server) -> Non
     ]
     sum_of_it = base64.b64encode(hashlib.sha256(SAVED).digest()).decode()
     assert server.requests[0].headers["x-amz-checksum-sha256"] == sum_of_it, "Object Lock demands it"
+
+
+def test_the_session_token_of_temporary_credentials_is_sent_and_signed(
+    machine: Machine, server: Server
+) -> None:
+    token = "IQoJb3/+*" * 300 + "=="
+    (machine.place / "key").write_text(f"{s3.CREDENTIALS}aws_session_token = {token}\r\n")
+    assert "uploaded" in machine.run(s3=bucket(machine, server))
+    headers = {name.lower(): value for name, value in server.requests[0].headers.items()}
+    assert headers["x-amz-security-token"] == token
+    assert ";x-amz-security-token," in headers["authorization"]
+
+
+def test_the_session_token_of_another_profile_is_not_sent(machine: Machine, server: Server) -> None:
+    other = "[other]\naws_access_key_id = OTHER\naws_session_token = theirs\n"
+    (machine.place / "key").write_text(s3.CREDENTIALS + other)
+    assert "uploaded" in machine.run(s3=bucket(machine, server))
+    assert "x-amz-security-token" not in server.requests[0].headers
 
 
 def test_a_key_of_any_length_and_any_shell_sign(

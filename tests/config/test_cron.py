@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import itertools
 
 import pytest
 
@@ -20,6 +21,12 @@ from kubeboot.config import cron
         ("* * * * *", 6, ["*-*-* *:*:00 UTC"]),
         ("30 2 * * mon-FRI", 0, ["Mon,Tue,Wed,Thu,Fri *-*-* 02:30:00 UTC"]),
         ("0 0 * * 7", 0, ["Sun *-*-* 00:00:00 UTC"]),
+        ("0 3 * * 1/2", 0, ["Mon,Wed,Fri *-*-* 03:00:00 UTC"]),
+        ("0 3 * * 7/2", 0, ["Sun *-*-* 03:00:00 UTC"]),
+        ("0 3 * * 5-7", 0, ["Sun,Fri,Sat *-*-* 03:00:00 UTC"]),
+        ("0 3 1 * ?/1", 0, ["*-*-01 03:00:00 UTC"]),
+        ("0 3 5,* * mon", 0, ["Mon *-*-* 03:00:00 UTC"]),
+        ("00005 3 * * *", 0, ["*-*-* 03:05:00 UTC"]),
         ("0 0 1,15 jan-mar/2 ?", 0, ["*-01,03-01,15 00:00:00 UTC"]),
         ("0 0 1 * 1", 0, ["*-*-01 00:00:00 UTC", "Mon *-*-* 00:00:00 UTC"]),
     ],
@@ -62,3 +69,8 @@ def test_the_longest_pause_is_known(text: str, pause: datetime.timedelta) -> Non
 def test_what_is_no_schedule_is_said(text: str, wrong: str) -> None:
     with pytest.raises(ValueError, match=wrong):
         cron.parse(text)
+
+
+def test_a_step_from_any_weekday_ends_on_saturday_as_in_a_cronjob() -> None:
+    for first, step in itertools.product(range(7), range(1, 9)):
+        assert cron.parse(f"0 3 * * {first}/{step}") == cron.parse(f"0 3 * * {first}-6/{step}")
