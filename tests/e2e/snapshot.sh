@@ -39,7 +39,7 @@ done
 section processes
 # the kernel's own threads have no memory
 ps -eo vsz=,comm= | awk '$1 > 0 { $1 = ""; print substr($0, 2) }' |
-  grep -v -x -E 'systemd-timedat|systemd-hostnam|sshd(-session|-auth)?|sudo|bash|sh|ps|sort|grep|uniq|systemd|\(sd-pam\)|systemd-tmpfile|kubectl|awk|mawk|sed|cat|find|mktemp|cmp|flock|backends|kubeboot-backen' | sort -u
+  grep -v -x -E 'systemd-timedat|systemd-hostnam|sshd(-session|-auth)?|sudo|bash|sh|ps|sort|grep|uniq|systemd|\(sd-pam\)|\(udev-worker\)|systemd-tmpfile|kubectl|awk|mawk|sed|cat|find|mktemp|cmp|flock|backends|kubeboot-backen' | sort -u
 
 section cgroups
 find /sys/fs/cgroup -maxdepth 3 -type d -name 'kubepods*' | sort
