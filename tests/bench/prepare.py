@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import runpy
 import sys
-from pathlib import Path
 
-exec(  # noqa: S102 - the lab's launcher knows where kubeboot lies
-    next(line for line in Path("/usr/local/bin/kubeboot").read_text().splitlines() if "sys.path" in line)
-)
+runpy.run_path("/usr/local/bin/kubeboot")  # the lab's launcher puts kubeboot on the module search path
 
 from kubeboot.actions import artifact_source  # noqa: E402
 from kubeboot.actions.run_plan import run_plan  # noqa: E402

@@ -28,7 +28,8 @@ packages = {packages!r}
 sys.path[1:1] = [{code!r}, packages["%d.%d" % sys.version_info[:2]]]
 from kubeboot.cli.main import run
 
-run()
+if __name__ == "__main__":
+    run()
 """
 
 
