@@ -134,7 +134,4 @@ def _runs_old_manifest(view: View, node: str) -> bool:
         pod = view.api.get("v1", "Pod", f"haproxy-{node}", "kube-system")
     except (ApiUnavailable, ApiAccessDenied):  # a kubelet may not ask for a pod that does not exist
         return False
-    inputs = restarts.manifest_inputs(view.host.read(_MANIFEST) or b"")
-    return (
-        pod is not None and pod["metadata"].get("annotations", {}).get(restarts.INPUTS_ANNOTATION) != inputs
-    )
+    return pod is not None and restarts.is_outdated(pod, view.host.read(_MANIFEST) or b"")

@@ -140,6 +140,12 @@ def manifest_inputs(manifest: bytes) -> str | None:
     return None if inputs is None else str(inputs)
 
 
+def is_outdated(mirror_pod: Object, manifest: bytes) -> bool:
+    """Whether the mirror pod comes from another manifest than this one."""
+    inputs: str | None = mirror_pod["metadata"].get("annotations", {}).get(INPUTS_ANNOTATION)
+    return inputs != manifest_inputs(manifest)
+
+
 @dataclasses.dataclass(frozen=True)
 class StaticPodReady:
     """A static pod is ready, with its current manifest."""
@@ -162,7 +168,7 @@ class StaticPodReady:
             return error.message
         if pod is None:
             return "the kubelet has not reported it yet"
-        if pod["metadata"].get("annotations", {}).get(INPUTS_ANNOTATION) != manifest_inputs(manifest):
+        if is_outdated(pod, manifest):
             return "it still runs with its old manifest"
         containers = pod.get("status", {}).get("containerStatuses") or ()
         is_ready = containers and all(container.get("ready") for container in containers)
