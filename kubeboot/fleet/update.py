@@ -128,20 +128,21 @@ class ClusterUpdate:
             problem = _failure_of(run, wave)
 
     def _import_images(self) -> str | None:
-        """If the lead gets new images, give the other machines theirs first; the problem if that fails.
+        """Import new images on the other machines if the primary control plane gets any.
 
-        The lead applies the cluster's DaemonSets, which then replace their pods on all Nodes, and a Node may
-        have no registry to pull from. Members of etcd take turns, because a busy disk slows them down.
+        That control plane applies the DaemonSets, which then replace their pods on all Nodes, and a Node may
+        have no registry to pull from. etcd members import one at a time, because a busy disk slows them down.
+        Returns the reason to skip the rollout if an import fails.
         """
-        run = self._run
-        lacking = {
-            name: task
-            for name, task in run.results.without_failed(self._changes).items()
-            if task.lacks_images
-        }
-        if lacking.pop(self._cluster.lead.name, None) is None:
+        run, primary = self._run, self._cluster.lead.name
+        changes = run.results.without_failed(self._changes)
+        if primary not in changes or not changes[primary].lacks_images:
             return None
-        tasks = [dataclasses.replace(task, plan=plans.plan_images(task.plan)) for task in lacking.values()]
+        tasks = [
+            dataclasses.replace(task, plan=plans.plan_images(task.plan))
+            for name, task in changes.items()
+            if task.lacks_images and name != primary
+        ]
         vital = [task for task in tasks if _is_vital(task)]
         for batch in (*([task] for task in vital), [task for task in tasks if not _is_vital(task)]):
             run.run_tasks({task.name: task for task in batch}, lambda task: "preparing", last=())
