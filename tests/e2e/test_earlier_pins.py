@@ -29,10 +29,6 @@ def old_bundle() -> Path:
     return earlier.own_bundle(earlier.BEFORE_NEW_PINS)
 
 
-def virtual_ip(lab: Lab) -> str:
-    return lab["cp-1"].address.rpartition(".")[0] + ".100"
-
-
 def running(lab: Lab) -> set[str]:
     """The images of all pods, and the Nodes' container runtimes."""
     found = json.loads(kubectl(lab["cp-1"], "get", "pods,nodes", "-A", "-o", "json"))["items"]
@@ -73,7 +69,8 @@ def test_the_earlier_kubeboot_makes_it(lab: Lab, old_bundle: Path) -> None:
     for machine in lab.machines:
         earlier.install(machine, earlier.BEFORE_NEW_PINS, earlier.HEAD)
     own = ("--config", earlier.CONFIG, *earlier.PATIENT)
-    done = lab["cp-1"].run(*earlier.KUBEBOOT, "init", "--upload-certs", "--virtual-ip", virtual_ip(lab), *own)
+    virtual = lab["cp-1"].address.rpartition(".")[0] + ".100"
+    done = lab["cp-1"].run(*earlier.KUBEBOOT, "init", "--upload-certs", "--virtual-ip", virtual, *own)
     worker, control_plane = (line.split() for line in done.out.splitlines()[:2])
     for machine in lab.machines[1:]:
         command = worker if machine.role == "worker" else control_plane
