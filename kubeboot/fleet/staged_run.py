@@ -48,7 +48,7 @@ def change_cluster(
     opener: login.OpenHost,
     change: Callable[[FleetRun, Locks], None],
 ) -> FleetResult:
-    """Connect to the machines, find the cluster, and change it; Unreachable if there is none."""
+    """Connect to the machines, find the cluster, and change it. Raises Unreachable if no cluster exists."""
     request, start = _check_options(options, emit), time.monotonic()
     emit(run_started(purpose.name, request.options, request.machines))
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
