@@ -19,7 +19,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import urljoin, urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, tls
 from kubeboot.answer_limits import AnswerLimits
 
 if TYPE_CHECKING:
@@ -170,10 +170,8 @@ def _redirected_headers(headers: Mapping[str, str], old_url: str, new_url: str) 
 
 
 def _tls_context(authority: str | None) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Strict since Python 3.13, which refuses the CA that `openssl req -x509` makes: it has no keyUsage.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = tls.client_context()
+    context.load_default_certs()
     try:
         if authority is not None:
             context.load_verify_locations(cafile=authority)

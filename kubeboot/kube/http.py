@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
 from kubeboot.kube.api import AnswerTooLarge, ApiConnectionError, ApiUnavailable
 from kubeboot.pki import addresses
@@ -316,9 +316,7 @@ class Endpoint:
 
 def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     """Trust the endpoint's authority alone; ConfigInvalid when a certificate or key cannot be read."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # it may be a company's, without the root
+    context = tls.client_context()
     if endpoint.insecure:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     unreadable = "the certificate authority"
