@@ -64,6 +64,8 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
             log = "; the log of this run has the difference" if result.diff else ""
             message = f"{result.replaces}, is written anew{log}"
             run.emit(Notice("warning", message, "" if step.on == CLUSTER else step.on))
+        if result.warning:
+            run.emit(Notice("warning", result.warning, "" if step.on == CLUSTER else step.on))
         changes = tuple(step.undo(view))
         journal.record_undo(step.id, changes)
         run.last_working.save(step, view, changes)

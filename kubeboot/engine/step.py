@@ -58,6 +58,8 @@ class Drift:
     """What somebody has set by hand, and is lost by the change."""
     if_persistent: Blocked | None = None
     """The error if this difference is still there after `apply`, where the step knows what that means."""
+    warning: str = ""
+    """A consequence of the change that a run warns of before it makes the change."""
 
 
 @dataclasses.dataclass(frozen=True)
