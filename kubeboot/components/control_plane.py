@@ -68,6 +68,7 @@ def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: Ste
         impact=impact,
         pod=pod,
         timeout_scale=node.timeout_scale,
+        keeps_timeouts=node.keeps_timeouts,
         configures=static_pod.RUNS,
     )
 

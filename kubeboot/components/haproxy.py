@@ -58,7 +58,8 @@ def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) 
     The longer times of an earlier --timeout-scale stay, as the `current` file has them.
     """
     local = node.role == "control_plane"
-    scale = round(max(1.0, node.timeout_scale, _read_scale(current or b"")), 3)
+    is_kept = node.keeps_timeouts and _CHECK_TIMEOUT.search(current or b"")
+    scale = round(max(1.0, 1.0 if is_kept else node.timeout_scale, _read_scale(current or b"")), 3)
     return render.template(
         "haproxy/haproxy.cfg.j2",
         maxconn=MAX_CONNECTIONS,

@@ -128,14 +128,14 @@ def read_container(manifest: bytes | None) -> Mapping[str, Any]:
         return {}
 
 
-_FIRST_START = ("--initial-cluster=", "--initial-cluster-state=")
+FIRST_START = ("--initial-cluster=", "--initial-cluster-state=")
 """etcd's flags that differ between its members, and stay as they are."""
 
 
 def read_flags(container: Mapping[str, Any]) -> list[str]:
     """The flags in a container's command, without those of etcd's first start."""
     words = (str(word) for word in container["command"][1:])
-    return [unescape(word) for word in words if not word.startswith(_FIRST_START)]
+    return [unescape(word) for word in words if not word.startswith(FIRST_START)]
 
 
 def with_patches(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
@@ -204,6 +204,8 @@ class EnsureStaticPod(Step):
 
     pod: StaticPod
     timeout_scale: float = 1.0
+    keeps_timeouts: bool = False
+    """`timeout_scale` applies only if there is no manifest yet."""
     impact: Impact = Impact.RESTART
 
     def check(self, view: View, values: Values) -> Check:
@@ -233,9 +235,9 @@ class EnsureStaticPod(Step):
         return self.pod
 
     def _manifest(self, host: HostView, current: bytes | None) -> bytes:
-        pod = self.pod_on(host).enduring(
-            max(math.ceil(STARTUP * self.timeout_scale), _startup_seconds(current or b""))
-        )
+        written = _startup_seconds(current or b"")
+        scale = 1.0 if written and self.keeps_timeouts else self.timeout_scale
+        pod = self.pod_on(host).enduring(max(math.ceil(STARTUP * scale), written))
         present = tuple(v.path for v in pod.volumes if v.optional and host.stat(v.path))
         digests = tuple(host.sha256(path) for path in pod.inputs)
         repairs = _repair_count((current or b"").decode(errors="replace"))

@@ -47,6 +47,8 @@ class NodeSettings:
     """SELinux is enforcing or permissive."""
     can_lower_oom_score: bool = True
     labels: tuple[tuple[str, str], ...] = ()
+    former_labels: tuple[str, ...] = ()
+    """The names of labels that the configuration removes from an existing Node."""
     taints: tuple[tuple[str, str, str], ...] = ()
     """(key, value, effect)."""
     keeps_taints: bool = False
@@ -69,3 +71,5 @@ class NodeSettings:
     """Environment variables of containerd."""
     timeout_scale: float = 1.0
     """By this factor its static pods have longer to start."""
+    keeps_timeouts: bool = False
+    """The machine is already part of a running cluster, so `timeout_scale` changes no existing file."""

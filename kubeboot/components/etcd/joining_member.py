@@ -23,7 +23,7 @@ from kubeboot.components.etcd.learner import (
     PromoteLearner,
 )
 from kubeboot.components.etcd.prefill import CONTAINER_ID, COPIED, COPY, CopyData, DataCopied
-from kubeboot.components.static_pod import StaticPod
+from kubeboot.components.static_pod import FIRST_START, StaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Impact, Later, Step, StepRef, Target, View
@@ -38,7 +38,6 @@ PROMOTED, SERVES = "etcd/promoted", "etcd/serves"
 JOINING = frozenset({TURN, LEARNER, COPY, COPIED, STARTED, PROMOTED, SERVES})
 """The steps that make a machine a member."""
 _INITIAL_CLUSTER = "--initial-cluster="
-_INITIAL_FLAGS = ("--initial-cluster=", "--initial-cluster-state=")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -74,6 +73,7 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
             pod=pod,
             data_dir=self.data_dir,
             timeout_scale=self.timeout_scale,
+            keeps_timeouts=self.keeps_timeouts,
         )
 
     def _pod(self, host: HostView, values: Values) -> StaticPod | None:
@@ -83,10 +83,10 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
             if members is None:
                 return None
             initial_flags = (_INITIAL_CLUSTER + self._cluster(members), "--initial-cluster-state=existing")
-        other_flags = [flag for flag in self.pod.command[1:] if not flag.startswith(_INITIAL_FLAGS)]
-        return dataclasses.replace(
-            self.pod, command=(self.pod.command[0], *sorted([*other_flags, *initial_flags]))
-        )
+        command = self.pod.command
+        place = next(number for number, word in enumerate(command) if word.startswith(FIRST_START))
+        rest = (word for word in command[place:] if not word.startswith(FIRST_START))
+        return dataclasses.replace(self.pod, command=(*command[:place], *sorted({*initial_flags}), *rest))
 
     def _kept(self, host: HostView) -> tuple[str, ...] | None:
         """The flags of etcd's first start, once it has data."""
@@ -94,7 +94,7 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
         if manifest is None or host.stat(f"{self.data_dir}/member") is None:
             return None
         command = render.load(manifest)["spec"]["containers"][0]["command"]
-        return tuple(str(word) for word in command if str(word).startswith(_INITIAL_FLAGS))
+        return tuple(str(word) for word in command if str(word).startswith(FIRST_START))
 
     def _cluster(self, members: Iterable[Member]) -> str:
         """The value of --initial-cluster. This member has no name in the list until it has started."""
@@ -165,6 +165,7 @@ def _manifest(spec: ClusterSpec, node: NodeSettings, pod: StaticPod) -> Step:
         impact=Impact.API_GAP,
         pod=pod,
         timeout_scale=node.timeout_scale,
+        keeps_timeouts=node.keeps_timeouts,
         data_dir=spec.etcd.data_dir,
         name=node.name,
         peer=addresses.url(node.address, PEER_PORT),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
+from kubeboot import render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components import static_pod
 from kubeboot.components.etcd import data
@@ -20,6 +21,7 @@ from kubeboot.kube.etcd import CLIENT_PORT, PEER_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
 METRICS_PORT = 2381
 MANIFEST = "etcd/manifest"
@@ -91,6 +93,17 @@ class EnsureEtcd(EnsureStaticPod):
     def is_current(self, host: HostView) -> bool:
         return super().is_current(host) or self._lacks_marker(host)
 
+    def _manifest(self, host: HostView, current: bytes | None) -> bytes:
+        """The current manifest if kubeboot wrote it and etcd would behave the same with a new one."""
+        wanted = super()._manifest(host, current)
+        if current is None or current == wanted:
+            return wanted
+        digests = [host.sha256(path) for path in self.pod.inputs]
+        if not static_pod.is_as_written(current.decode(errors="replace"), digests):
+            return wanted
+        ignored = static_pod.FIRST_START if host.stat(f"{self.data_dir}/member") else ()
+        return current if _normalized(current, ignored) == _normalized(wanted, ignored) else wanted
+
     def _lacks_marker(self, host: HostView) -> bool:
         """Whether the manifest is as an earlier kubeboot writes it, and else current."""
         volumes = tuple(volume for volume in self.pod.volumes if volume.path != data.LINK)
@@ -99,6 +112,22 @@ class EnsureEtcd(EnsureStaticPod):
         return current is not None and current == dataclasses.replace(self, pod=earlier)._manifest(
             host, current
         )
+
+
+def _normalized(manifest: bytes, ignored_flags: tuple[str, ...]) -> object:
+    """The pod without its digest, and with its flags sorted by name.
+
+    Earlier versions ordered the flags differently in `init` and `up`. The values of a repeated flag keep
+    their order, because the last one wins.
+    """
+    pod = render.load_untrusted(manifest)
+    pod["metadata"]["annotations"].pop(INPUTS_ANNOTATION, None)
+    container = pod["spec"]["containers"][0]
+    words = [word for word in map(str, container.get("command", ())) if not word.startswith(ignored_flags)]
+    if all(word.startswith("-") for word in words[1:]):  # a patch may give a value as a separate word
+        words.sort(key=lambda word: word.partition("=")[0])
+    container["command"] = words
+    return pod
 
 
 def manifest_refs(spec: ClusterSpec) -> frozenset[StepRef]:
@@ -123,6 +152,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
             impact=Impact.API_GAP,
             pod=etcd_pod,
             timeout_scale=node.timeout_scale,
+            keeps_timeouts=node.keeps_timeouts,
             data_dir=spec.etcd.data_dir,
             configures=static_pod.RUNS,
         ),
