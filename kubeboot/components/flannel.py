@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kubeboot import render
+from kubeboot.components import cni_config
+from kubeboot.components.cni_config import SUBNET_FILE
 from kubeboot.config import endpoint, node_cidrs
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -31,13 +33,14 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
     """Its template's values; where its machine has haproxy, it goes through that and waits for nobody."""
     files = (
         *((name, render.template(f"flannel/{name}")) for name in SCRIPTS),
-        ("net-conf.json", net_conf(spec.networking.pod_subnet)),
+        ("net-conf.json", net_conf(spec.networking.pod_subnet, spec.networking.mtu)),
     )
     return {
         "files": files,
         "inputs": objects.config_map_digest(files),
         "api_port": spec.load_balancer.port,
         "node_kubeconfig": node_kubeconfig(spec),
+        "mtu": spec.networking.mtu,
         "dual_stack": node_cidrs.is_dual_stack(spec),
     }
 
@@ -70,8 +73,8 @@ def wait_for_root_ca(namespace: str, step_id: str, *requires: StepRef) -> Step:
     )
 
 
-def net_conf(pod_subnet: str) -> str:
-    """flannel's net-conf.json, for one subnet or one of each address family."""
+def net_conf(pod_subnet: str, mtu: int | None = None) -> str:
+    """flannel's net-conf.json, for one subnet or one of each address family. `mtu` is that of pods."""
     networks = [ipaddress.ip_network(part.strip()) for part in pod_subnet.split(",")]
     names = {4: "Network", 6: "IPv6Network"}
     versions = {network.version for network in networks}
@@ -81,7 +84,7 @@ def net_conf(pod_subnet: str) -> str:
             "EnableIPv6": 6 in versions,
             **{names[network.version]: str(network) for network in networks},
             "EnableNFTables": True,
-            "Backend": {"Type": "vxlan"},
+            "Backend": {"Type": "vxlan", **({"MTU": mtu + VXLAN} if mtu else {})},
         },
         indent=2,
     )
@@ -95,10 +98,6 @@ def net_conf(pod_subnet: str) -> str:
 # kube-proxy: otherwise CoreDNS cannot connect to the API, and repeats that only after one and two more
 # seconds.
 
-RUN_DIR = "/run/flannel"
-SUBNET_FILE = f"{RUN_DIR}/subnet.env"
-CNI_CONFIG = f"{RUN_DIR}/10-flannel.conflist"
-CNI_LINK = "/etc/cni/net.d/10-flannel.conflist"
 VXLAN = 50
 """Bytes of a packet that VXLAN's headers take."""
 FALLBACK_MTU = 1500
@@ -111,21 +110,20 @@ class OpenPodNetwork(Step):
     node: str
     interface: str
     network: str
+    mtu: int | None
 
     def check(self, view: View, values: Values) -> Check:
-        if view.host.stat(SUBNET_FILE) is not None and view.host.stat(CNI_LINK) is not None:
+        if view.host.stat(SUBNET_FILE) is not None and view.host.stat(cni_config.PATH) is not None:
             return Ok()
         if self._pod_cidr(view) is None:
             return Later(f"the pod subnet of {self.node}")
-        return Drift(f"create {SUBNET_FILE} and {CNI_LINK}", "create")
+        return Drift(f"create {SUBNET_FILE} and {cni_config.PATH}", "create")
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return tuple(
-            undo for path in (SUBNET_FILE, CNI_CONFIG, CNI_LINK) for undo in files.undo_path(view, path)
-        )
+        return tuple(undo for path in (SUBNET_FILE, cni_config.PATH) for undo in files.undo_path(view, path))
 
     def apply(self, target: Target, values: Values) -> None:
-        """The link last, and by a rename: containerd waits for it."""
+        """The CNI configuration comes last, because containerd waits for it."""
         pod_subnet = self._pod_cidr(target.view)
         if pod_subnet is None:
             return
@@ -133,8 +131,7 @@ class OpenPodNetwork(Step):
             target.host.write(
                 SUBNET_FILE, subnet_env(self.network, pod_subnet, self._mtu(target.view)).encode(), 0o644
             )
-        target.host.write(CNI_CONFIG, render.template("flannel/cni-conf.json").encode(), 0o644)
-        target.host.symlink(CNI_LINK, CNI_CONFIG)
+        target.host.write(cni_config.PATH, cni_config.content(target.host))
 
     def _pod_cidr(self, view: View) -> str | None:
         try:
@@ -146,7 +143,7 @@ class OpenPodNetwork(Step):
 
     def _mtu(self, view: View) -> int:
         mtu = view.host.read(f"/sys/class/net/{posixpath.basename(self.interface)}/mtu") or b""
-        return (int(mtu) if mtu.strip().isdigit() else FALLBACK_MTU) - VXLAN
+        return self.mtu or (int(mtu) if mtu.strip().isdigit() else FALLBACK_MTU) - VXLAN
 
 
 def subnet_env(network: str, pod_range: str, mtu: int) -> str:
@@ -176,6 +173,7 @@ def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         node=node.name,
         interface=node.interface,
         network=str(ipaddress.ip_network(subnets[0])),
+        mtu=spec.networking.mtu,
     )
     return (opened,)
 

@@ -11,7 +11,8 @@ import ipaddress
 import signal
 from collections.abc import Iterator
 
-from kubeboot.components.flannel import PROGRAM, SUBNET_FILE
+from kubeboot.components.cni_config import SUBNET_FILE
+from kubeboot.components.flannel import PROGRAM
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView

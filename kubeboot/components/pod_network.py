@@ -9,7 +9,8 @@ import ipaddress
 import signal
 from collections.abc import Iterator
 
-from kubeboot.components.flannel import CNI_LINK, SUBNET_FILE
+from kubeboot.components import cni_config
+from kubeboot.components.cni_config import SUBNET_FILE
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import Container
 from kubeboot.kube.api import Object
@@ -41,7 +42,9 @@ def reset(target: HostTarget) -> None:
 
     The kubelet must not run meanwhile.
     """
-    for path in (CNI_LINK, SUBNET_FILE):
+    if config := target.read(cni_config.PATH):
+        target.write(cni_config.SAVED, config)
+    for path in (cni_config.PATH, SUBNET_FILE):
         target.remove(path)
     for container in target.containers():
         if container.pid and (container.name == _FLANNEL or _has_own_network(target, container)):

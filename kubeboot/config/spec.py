@@ -248,6 +248,7 @@ class Networking(Model):
     pod_subnet: str = Field(default_factory=_pod_subnet, json_schema_extra={"default": DEFAULT_POD_SUBNET})
     service_subnet: str = "10.96.0.0/12"
     dns_domain: str = "cluster.local"
+    mtu: Annotated[int, Field(ge=576, le=65485)] | None = None
 
     @property
     def has_flannel(self) -> bool:

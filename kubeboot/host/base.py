@@ -87,6 +87,14 @@ class CommandView(abc.ABC):
         """Images whose containers cannot run, because unpacked files are damaged."""
         return self._query(containerd.list_damaged_images())
 
+    def leaked_addresses(self, directory: str) -> tuple[str, ...]:
+        """The addresses that host-local has reserved for no sandbox; none if containerd does not answer."""
+        return self._query(containerd.list_leaked_addresses(directory))
+
+    def changed_since_start(self, pid: int, paths: tuple[str, ...]) -> tuple[str, ...]:
+        """Those of the paths that have changed since this process started."""
+        return self._query(commands.changed_since_start(pid, paths))
+
     def journal_tail(self, unit: str, lines: int = 20, seconds: float | None = None) -> str:
         """The last lines of a unit's log, not older than `seconds`."""
         return self._query(commands.journal_tail(unit, lines, seconds))
@@ -236,6 +244,10 @@ class CommandTarget(CommandView):
             self._execute(commands.unmount(point, lazily=True))
         else:
             commands.unmount(point, lazily=False).verify(result, self._name)
+
+    def set_mtu(self, link: str, mtu: int) -> None:
+        """Set the MTU of a network interface; of a pod's veth pair, at both ends."""
+        self._execute(commands.set_mtu(link, mtu))
 
     def delete_link(self, name: str) -> None:
         """Delete a network interface."""

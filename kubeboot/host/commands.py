@@ -119,6 +119,22 @@ def delete_link(name: str) -> Command:
     return Command(("ip", "link", "delete", "dev", name), (b"Cannot find device",))
 
 
+_SET_MTU = """\
+line=$(ip -oneline link show dev "$1") || exit
+case $line in *" link-netns "*)
+    namespace=${line##* link-netns }
+    ip -netns "${namespace%%[ \\\\]*}" link set dev eth0 mtu "$2" || exit
+esac
+exec ip link set dev "$1" mtu "$2"
+"""
+
+
+def set_mtu(name: str, mtu: int) -> Command:
+    """The pod's end of a veth pair comes first, because checks see only the machine's end."""
+    gone = (b"Cannot find device", b"does not exist", b"No such file or directory")
+    return Command(sh("mtu", _SET_MTU, name, str(mtu)), gone)
+
+
 def delete_address(address: str, link: str) -> Command:
     gone = (b"Cannot assign requested address", b"Address not found", b"Cannot find device")
     return Command(("ip", "address", "delete", address, "dev", link), gone)
@@ -187,6 +203,33 @@ def active_units() -> Query[frozenset[str]]:
 def _first_words(out: bytes) -> frozenset[str]:
     rows = (line.split() for line in out.decode(errors="replace").splitlines())
     return frozenset(row[0] for row in rows if row)
+
+
+_CHANGED = """\
+cat "/proc/$1/stat" /proc/uptime 2>/dev/null && date +%s.%N || exit 0
+shift
+LC_ALL=C stat -L -c '%.3Z %n' -- "$@" 2>/dev/null
+exit 0
+"""
+_TICKS_PER_SECOND = 100
+_START_TOLERANCE = 0.25
+"""Seconds that may pass between reading the uptime and the clock, and the precision of both."""
+
+
+def changed_since_start(pid: int, paths: tuple[str, ...]) -> Query[tuple[str, ...]]:
+    """The files that changed after a process started. It uses ctime, because copies may keep their mtime."""
+    return Query(sh("changed", _CHANGED, str(pid), *paths), _changed_paths)
+
+
+def _changed_paths(out: bytes) -> tuple[str, ...]:
+    lines = out.decode(errors="replace").splitlines()
+    if len(lines) <= 3:
+        return ()
+    ticks, uptime, now = lines[0].rpartition(")")[2].split()[19], lines[1].split()[0], float(lines[2])
+    started = now - float(uptime) + int(ticks) / _TICKS_PER_SECOND
+    changes = (line.partition(" ") for line in lines[3:])
+    # A time in the future comes from a wrong clock, and no restart would be later than it.
+    return tuple(path for at, _, path in changes if started + _START_TOLERANCE < float(at) <= now)
 
 
 def space(path: str) -> Query[FileSystemSpace]:

@@ -18,6 +18,7 @@ from kubeboot.host.model import (
     Image,
     StandaloneContainer,
 )
+from kubeboot.pki.addresses import is_ip
 
 ETCDUTL = f"{CONTAINER_PREFIX}etcdutl"
 """The container that restores a snapshot; a killed run may have left one."""
@@ -61,6 +62,32 @@ def list_containers() -> Query[tuple[Container, ...]]:
     return Query(
         sh("containers", _CONTAINERS), parse_containers, if_absent=((),), absent_statuses=_NO_CONTAINERD
     )
+
+
+_RESERVATIONS = f"""\
+{_LISTENING}cd "$1" 2>/dev/null || exit {ABSENT_STATUS}
+head -v -n 1 -- * 2>/dev/null
+printf '\\nSANDBOXES\\n'
+{CTR} containers ls -q && {CTR} leases ls -q || exit {ABSENT_STATUS}
+printf '\\nSANDBOXES\\n'
+head -v -n 1 -- * 2>/dev/null
+exit 0
+"""
+"""containerd 2 reserves a sandbox's address before it has a container, but after it has a lease with its id.
+The files are read before and after the ids, so that a pod that starts or ends meanwhile is no leak."""
+_RESERVATION = re.compile(r"^==> (\S+) <==\n(\S*)", re.MULTILINE)
+
+
+def list_leaked_addresses(directory: str) -> Query[tuple[str, ...]]:
+    """The addresses in a directory of the CNI plugin host-local whose sandbox containerd does not know."""
+    argv = sh("reservations", _RESERVATIONS, directory)
+    return Query(argv, _leaked_addresses, if_absent=((),), absent_statuses=_NO_CONTAINERD)
+
+
+def _leaked_addresses(out: bytes) -> tuple[str, ...]:
+    before, ids, after = out.decode(errors="replace").split("\nSANDBOXES\n")
+    lasting, known = set(_RESERVATION.findall(before)) & set(_RESERVATION.findall(after)), set(ids.split())
+    return tuple(sorted(name for name, owner in lasting if is_ip(name) and owner not in known))
 
 
 def dump_config() -> Query[str]:

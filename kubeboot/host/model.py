@@ -78,6 +78,8 @@ class Link:
     up: bool = True
     mtu: int = 1500
     addresses: tuple[str, ...] = ()
+    master: str = ""
+    """The bridge or bond of which it is a port."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -55,6 +55,7 @@ def _link(data: Mapping[str, Any]) -> Link:
         name=data["ifname"],
         kind=data.get("linkinfo", {}).get("info_kind", loopback),
         up="UP" in data.get("flags", ()),
+        master=data.get("master", ""),
         mtu=int(data.get("mtu", 0)),
         addresses=tuple(
             f"{address['local']}/{address['prefixlen']}"

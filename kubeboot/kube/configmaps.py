@@ -76,7 +76,7 @@ def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, An
         "kind": "ClusterConfiguration",
         "kubernetesVersion": spec.kubernetes_version,
         "networking": _without_empty(
-            spec.networking.model_dump(by_alias=True, exclude={"pod_network", "kube_proxy"})
+            spec.networking.model_dump(by_alias=True, exclude={"pod_network", "kube_proxy", "mtu"})
         ),
         "proxy": {"disabled": True},
         "scheduler": _without_empty(_component(derived.scheduler(spec))),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components import containerd, firewall, flannel, kernel, network_policies, packet_rules
+from kubeboot.components import cni_config, containerd, firewall, kernel, network_policies, packet_rules
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
@@ -14,7 +14,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
     """Directories, binaries, kernel settings, firewall, containerd and images."""
     catalog = source.catalog()
     images = containerd.image_steps(spec, node, catalog, source)
-    unused = () if spec.networking.has_flannel else (flannel.RUN_DIR,)
+    unused = () if spec.networking.has_flannel else (cni_config.RUN_DIR,)
     directories = tuple(path for path in files.DATA_DIRS if path not in unused)
     return (
         *files.data_dir_steps(node.name, directories),

@@ -19,7 +19,9 @@ IMAGES = {
 """The image of each static pod. It is imported first: otherwise the kubelet would pull it from a registry."""
 
 KUBELET = "kubelet/service"
-HOUSEKEEPING = frozenset({"renewal/timer", "packet-rules/service", "load-balancer/timer", "etcd/data-watch"})
+HOUSEKEEPING = frozenset(
+    {"renewal/timer", "packet-rules/service", "load-balancer/timer", "etcd/data-watch", "node/cni-enabled"}
+)
 """Units that nothing waits for. Each makes systemd read all its files, and the kubelet's start would wait."""
 
 

@@ -284,6 +284,12 @@ def links(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+def _replaces_flannel(context: PreflightContext, name: str) -> bool:
+    """Multus delegates to flannel, and Istio's own file is a copy of flannel's with another plugin."""
+    builds_on_it = r'"type"\s*:\s*"(flannel|multus|multus-shim)"'
+    return name <= CNI_CONFIG and not re.search(builds_on_it, context.text(f"{CNI_DIR}/{name}"))
+
+
 def cni(context: PreflightContext) -> Iterable[Finding]:
     """containerd uses the first CNI configuration in alphabetical order."""
     if not context.spec.networking.has_flannel:
@@ -291,7 +297,7 @@ def cni(context: PreflightContext) -> Iterable[Finding]:
     for name in context.host.listdir(CNI_DIR):
         is_config = name.endswith((".conf", ".conflist", ".json"))
         is_ours = name == CNI_CONFIG and context.is_managed
-        if is_config and not is_ours and (name <= CNI_CONFIG or not context.is_managed):
+        if is_config and not is_ours and (not context.is_managed or _replaces_flannel(context, name)):
             yield Finding(
                 f"CNIConfig-{name}",
                 f"{CNI_DIR}/{name} exists, so pods would use another pod network",

@@ -67,7 +67,9 @@ CHANGED = {
     "load-balancer/manifest": "change /etc/kubernetes/manifests/haproxy.yaml",
     "load-balancer/servers": "change /etc/kubernetes/haproxy/haproxy.cfg",
     f"images/{POLICIES}": f"import registry.k8s.io/{POLICIES}:1.0",
-    "network/daemonset-kube-flannel-ds": "change DaemonSet kube-flannel/kube-flannel-ds: spec.updateStrategy",
+    "network/configmap-kube-flannel-cfg": "change ConfigMap kube-flannel/kube-flannel-cfg: data.publish.sh",
+    "network/daemonset-kube-flannel-ds": "change DaemonSet kube-flannel/kube-flannel-ds: spec.template, "
+    "spec.updateStrategy",
     f"network-policies/clusterrole-{POLICIES}": f"create ClusterRole {POLICIES}",
     f"network-policies/clusterrolebinding-{POLICIES}": f"create ClusterRoleBinding {POLICIES}",
     f"network-policies/daemonset-{POLICIES}": f"create DaemonSet kube-system/{POLICIES}",

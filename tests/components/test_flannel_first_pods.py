@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from kubeboot.components import flannel
+from kubeboot.components import cni_config, flannel
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import predecessors
@@ -49,15 +49,15 @@ def test_the_file_is_the_one_that_flannel_writes(mtu: bytes | None, left: int) -
     host = machine(mtu)
     [step] = opened()
     contract.converges(step, host, api=api())
-    assert host.read(flannel.SUBNET_FILE) == (
+    assert host.read(cni_config.SUBNET_FILE) == (
         b"FLANNEL_NETWORK=10.244.0.0/16\n"
         b"FLANNEL_SUBNET=10.244.7.1/24\n"
         b"FLANNEL_MTU=%d\n"
         b"FLANNEL_IPMASQ=true\n" % left
     )
-    stat = host.stat(flannel.CNI_LINK)
-    assert stat is not None and stat.target == flannel.CNI_CONFIG
-    assert b"portmap" in (host.read(flannel.CNI_CONFIG) or b"")
+    stat = host.stat(cni_config.PATH)
+    assert stat is not None and stat.kind == "file"
+    assert b"portmap" in (host.read(cni_config.PATH) or b"")
 
 
 def test_pods_do_not_start_before_kube_proxy() -> None:
@@ -67,9 +67,9 @@ def test_pods_do_not_start_before_kube_proxy() -> None:
 
 def test_what_flannel_has_written_stays() -> None:
     host, [step] = machine(), opened()
-    host.write(flannel.SUBNET_FILE, b"FLANNEL_MTU=1400\n")
+    host.write(cni_config.SUBNET_FILE, b"FLANNEL_MTU=1400\n")
     step.apply(Target(host, api()), Values())
-    assert host.read(flannel.SUBNET_FILE) == b"FLANNEL_MTU=1400\n"
+    assert host.read(cni_config.SUBNET_FILE) == b"FLANNEL_MTU=1400\n"
     assert step.check(View(host, api()), Values()) == Ok()
 
 

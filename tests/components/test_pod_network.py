@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kubeboot.components import node_registration, pod_network
-from kubeboot.components.flannel import CNI_LINK, SUBNET_FILE
+from kubeboot.components.cni_config import PATH, SUBNET_FILE
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Ok, Step, Target
@@ -40,7 +40,7 @@ def machine(*, uptime: int = 7000) -> FakeHost:
     }
     host.link_table["cni0"] = Link("cni0", addresses=("10.244.1.1/24", "fe80::1/64"))
     host.symlinks |= {
-        CNI_LINK: "/run/flannel/10-flannel.conflist",
+        PATH: "/run/flannel/10-flannel.conflist",
         "/proc/1/ns/net": "net:[1]",
         **{f"/proc/{pid}/ns/net": f"net:[{pid}]" for pid in (20, 21)},
         "/proc/22/ns/net": "net:[1]",
@@ -67,7 +67,7 @@ def test_a_kubelet_whose_node_was_deleted_is_started_again() -> None:
     assert isinstance(found, Drift) and "registers only once" in found.summary
     registered().apply(Target(host, api), Values())
     assert api.get("v1", "Node", "w-1") is not None
-    assert host.stat(SUBNET_FILE) is host.stat(CNI_LINK) is None and "cni0" not in host.link_table
+    assert host.stat(SUBNET_FILE) is host.stat(PATH) is None and "cni0" not in host.link_table
     killed = {change.subject for change in host.changes if change.op == "kill"}
     assert {subject.split()[0] for subject in killed} == {"20", "23"}, "pods' sandboxes, and flannel"
 

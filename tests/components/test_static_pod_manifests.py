@@ -207,7 +207,7 @@ def test_kubeadm_config_names_what_kubeadm_would_not_set_itself(burst: str) -> N
 
 
 SAMPLES = (
-    True, False, 7, "x", ("x",), {"A": True}, {"A": ("x",)}, {"A": "x"}, {"A": {}},
+    True, False, 7, 1400, "x", ("x",), {"A": True}, {"A": ("x",)}, {"A": "x"}, {"A": {}},
     {"A": {"description": {}, "objects": "x"}}, {"address": "192.0.2.9"}, {"endpoints": ("https://192.0.2.9:2379",)},
     ({"name": "v", "value": "4"},), ({"name": "v"},),
     ({"name": "v", "host_path": "/v", "mount_path": "/v"},), ({"key": "v", "effect": "NoExecute"},),

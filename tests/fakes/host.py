@@ -289,6 +289,10 @@ class FakeHost(FakeView):
         with self._change("unmount", point):
             self.mount_table = [mount for mount in self.mount_table if mount.point != point]
 
+    def set_mtu(self, link: str, mtu: int) -> None:
+        with self._change("set_mtu", link):
+            self.link_table[link] = dataclasses.replace(self.link_table[link], mtu=mtu)
+
     def delete_link(self, name: str) -> None:
         with self._change("delete_link", name):
             self.link_table.pop(name, None)

@@ -27,6 +27,7 @@ from kubeboot.host.model import (
     Stat,
     Unit,
 )
+from kubeboot.pki.addresses import is_ip
 from tests.fakes.entries import DIRS, SYSCTLS, Dir, File, below, ids
 from tests.fakes.systemd import FakeSystemd, full_name
 
@@ -71,6 +72,8 @@ class FakeView:
         self.refusals: list[Rule] = []
         self.sync: float | None = 0.001
         self.dialers: dict[tuple[str, int], Callable[[], socket.socket]] = {}
+        self.later_changes: set[tuple[int, str]] = set()
+        """A process, and a file that has changed since it started."""
         self.unreachable = False
         self.wrong_labels: set[str] = set()
         """Paths whose SELinux label is not the policy's."""
@@ -211,6 +214,14 @@ class FakeView:
     def damaged_images(self) -> tuple[DamagedImage, ...]:
         self._reach()
         return tuple(self.damaged)
+
+    def leaked_addresses(self, directory: str) -> tuple[str, ...]:
+        owners = {name: self.read(f"{directory}/{name}") or b"" for name in self.listdir(directory)}
+        known = {id.encode() for id in self.container_table}
+        return tuple(name for name, text in owners.items() if is_ip(name) and not known & set(text.split()))
+
+    def changed_since_start(self, pid: int, paths: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(path for path in paths if (pid, path) in self.later_changes)
 
     def journal_tail(self, unit: str, lines: int = 20, seconds: float | None = None) -> str:
         self._reach()

@@ -20,7 +20,7 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot import render
-from kubeboot.components import flannel, haproxy
+from kubeboot.components import cni_config, flannel, haproxy
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
 from kubeboot.engine.journal import STATE_DIR
@@ -279,14 +279,16 @@ class World:
 
     def _flannel(self) -> None:
         """It writes what `network/first-pods` writes, whichever comes first."""
-        mtu = flannel.FALLBACK_MTU - flannel.VXLAN
+        config = self.api.get("v1", "ConfigMap", "kube-flannel-cfg", flannel.NAMESPACE)
+        configured = re.search(r'"MTU": (\d+)', str(config))
+        mtu = (int(configured[1]) if configured else flannel.FALLBACK_MTU) - flannel.VXLAN
         own = flannel.subnet_env(self._pod_range(), self._pod_cidr(), mtu)
-        self._leave(flannel.SUBNET_FILE, data=own.encode())
-        self._leave(flannel.CNI_CONFIG, data=render.template("flannel/cni-conf.json").encode())
+        if cni_config.PATH not in self.host.symlinks:
+            self._leave(cni_config.PATH, data=render.template("flannel/cni-conf.json").encode())
+        self._leave(cni_config.SUBNET_FILE, data=own.encode())
         self._leave("/var/lib/cni/networks/1")
-        self.host.symlinks.setdefault(flannel.CNI_LINK, flannel.CNI_CONFIG)
         for name in ("cni0", "flannel.1"):
-            self.host.link_table.setdefault(name, Link(name))
+            self.host.link_table.setdefault(name, Link(name, mtu=mtu))
         point = f"{KUBELET}/pods/1/volumes/token"
         if all(mount.point != point for mount in self.host.mount_table):
             self.host.mount_table.append(Mount("tmpfs", point, "tmpfs"))

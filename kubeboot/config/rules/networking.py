@@ -12,6 +12,7 @@ from kubeboot.config.spec import ClusterSpec
 MIN_ADDRESSES = 10
 MAX_SERVICE_BITS = 20
 MAX_NODE_BITS = 16
+MIN_IPV6_MTU = 1280
 
 _POD: FieldPath = ("networking", "podSubnet")
 _SERVICE: FieldPath = ("networking", "serviceSubnet")
@@ -148,6 +149,16 @@ def _reserved_ranges(spec: ClusterSpec) -> Iterator[Problem]:
                     yield Problem(path, message, "use another range")
 
 
+def _mtu(spec: ClusterSpec) -> Iterator[Problem]:
+    networking, path = spec.networking, ("networking", "mtu")
+    if networking.mtu is None:
+        return
+    if not networking.has_flannel:
+        yield Problem(path, "applies only to flannel", "remove it, and set the MTU in your own pod network")
+    elif ":" in networking.pod_subnet and networking.mtu < MIN_IPV6_MTU:
+        yield Problem(path, f"{networking.mtu} is too small for IPv6", f"give at least {MIN_IPV6_MTU}")
+
+
 NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _ranges,
     _families,
@@ -155,4 +166,5 @@ NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _node_ranges,
     _range_overlap,
     _reserved_ranges,
+    _mtu,
 )

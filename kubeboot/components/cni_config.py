@@ -1,0 +1,99 @@
+"""flannel's CNI configuration: a regular file, which Multus reads and to which Istio adds its plugin.
+
+A Node is ready for pods as soon as the file exists. So a service moves it to /run at boot, and flannel's
+postStart hook puts it back.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from typing import Any
+
+from kubeboot import render
+from kubeboot.config import containerd
+from kubeboot.config.node import NodeSettings
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.steps import files, units
+
+RUN_DIR = "/run/flannel"
+SUBNET_FILE = f"{RUN_DIR}/subnet.env"
+PATH = "/etc/cni/net.d/10-flannel.conflist"
+SAVED = f"{RUN_DIR}/10-flannel.conflist"
+"""Where the file is from a boot until flannel runs. Earlier versions kept it there, behind a link."""
+UNIT = "kubeboot-cni-config.service"
+
+
+def _parse(data: bytes | None) -> dict[str, Any] | None:
+    """A network configuration list; None if the file is missing or damaged."""
+    try:
+        config: dict[str, Any] = json.loads(data or b"")
+        return config if all(isinstance(plugin["type"], str) for plugin in config["plugins"]) else None
+    except (ValueError, LookupError, TypeError):
+        return None
+
+
+def content(host: HostView) -> bytes:
+    """kubeboot's configuration with the plugins that others have chained to it, in their formatting."""
+    template = render.template("flannel/cni-conf.json").encode()
+    data = host.read(PATH) or host.read(SAVED)
+    own, current = json.loads(template), _parse(data)
+    if data is None or current is None:
+        return template
+    own_types = {plugin["type"] for plugin in own["plugins"]}
+    chained = [plugin for plugin in current["plugins"] if plugin["type"] not in own_types]
+    if own == {**current, "plugins": [plugin for plugin in current["plugins"] if plugin not in chained]}:
+        return data
+    return f"{json.dumps({**own, 'plugins': [*own['plugins'], *chained]}, indent=2)}\n".encode()
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureCniConfig(Step):
+    """Where flannel has run since the boot, its CNI configuration is a regular file with its plugins."""
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(SUBNET_FILE) is None:
+            return Ok()
+        stat = view.host.stat(PATH)
+        if stat is None:
+            return Drift(f"create {PATH}")
+        current, wanted = view.host.read(PATH), content(view.host)
+        if current not in (None, wanted):
+            diff = files.unified_diff(PATH, current or b"", wanted)
+            return Drift(f"change {PATH}", "change", diff, replaces=f"{PATH}, which was edited by hand")
+        return Drift(f"replace the link {PATH} with a file", "change") if stat.kind == "link" else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.write(PATH, content(target.host))
+        target.host.remove(SAVED)
+
+
+def file_step(node: NodeSettings) -> Step:
+    """The step that repairs the file."""
+    return EnsureCniConfig(id="node/cni-config", title="Check flannel's CNI configuration", on=node.name)
+
+
+def boot_steps(node: NodeSettings) -> tuple[Step, ...]:
+    """The service that moves the file at boot."""
+    text = render.template(
+        "systemd/kubeboot-cni-config.service.j2",
+        runtime=containerd.UNIT, config=PATH, saved=SAVED, subnet_file=SUBNET_FILE, run_dir=RUN_DIR,
+    )  # fmt: skip
+    unit = files.EnsureUnitFile(
+        id="node/cni-unit",
+        title="Write the service that makes pods wait for flannel",
+        on=node.name,
+        path=f"/etc/systemd/system/{UNIT}",
+        data=text.encode(),
+        unit=UNIT,
+    )
+    enabled = units.EnsureEnabled(
+        id="node/cni-enabled",
+        title="Make pods wait for flannel after a boot",
+        on=node.name,
+        requires=frozenset({unit.id}),
+        unit=UNIT,
+    )
+    return (unit, enabled)
