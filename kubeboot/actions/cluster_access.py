@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 
 from kubeboot import errors, user_files
-from kubeboot.actions.options import TokenCreateOptions, TokenCreateResult
+from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
 from kubeboot.components import foreign_cluster, shared_certs
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config.spec import ExternalEtcd
@@ -20,11 +20,12 @@ from kubeboot.kube import bootstrap_tokens, client, cluster, etcd_client, http, 
 from kubeboot.kube import kubeconfig as kube_kubeconfig
 from kubeboot.kube.api import Api, ApiView, LazyApi
 from kubeboot.kube.http import Endpoint
-from kubeboot.pki import build, pem, profiles, sealed, tokens
+from kubeboot.pki import build, inspect, pem, profiles, sealed, tokens
 from kubeboot.pki import kubeconfig as pki_kubeconfig
 from kubeboot.pki.tokens import BootstrapToken
 
 MAX_KUBECONFIG = 1 << 20
+_SUPER_ADMIN = next(identity for identity in profiles.IDENTITIES if identity.name == "super-admin")
 
 
 def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Client:
@@ -184,6 +185,15 @@ def _certificate_authority(shared_files: Mapping[str, bytes], name: str) -> buil
     )
 
 
+def _sign_administrator(authority: build.KeyPair) -> build.KeyPair:
+    """A certificate for one day in the group system:masters, whose permissions depend on no RBAC object."""
+    key = build.new_key()
+    certificate = build.certificate(
+        _SUPER_ADMIN.profile, key.public_key(), authority, days=1, at=build.utc_now()
+    )
+    return build.KeyPair(certificate, pem.encode_key(key))
+
+
 def connect_with_ca_key(
     shared_files: Mapping[str, bytes],
     server: str,
@@ -196,17 +206,9 @@ def connect_with_ca_key(
 
     `known`: the server has answered before.
     """
-    identity = next(identity for identity in profiles.IDENTITIES if identity.name == "admin")
-    key = build.new_key()
-    certificate = build.certificate(
-        identity.profile,
-        key.public_key(),
-        _certificate_authority(shared_files, "ca"),
-        days=1,
-        at=build.utc_now(),
-    )
+    pair = _sign_administrator(_certificate_authority(shared_files, "ca"))
     admin = Endpoint(
-        server, shared_files["ca.crt"], certificate, pem.encode_key(key), tls_server_name=profiles.SERVER_NAME
+        server, shared_files["ca.crt"], pair.certificate, pair.key, tls_server_name=profiles.SERVER_NAME
     )
     return client.connect(admin, dialler, timeout_scale, retry_connection=known)
 
@@ -241,14 +243,36 @@ def lazy_api(
     timeout_scale: float = 1.0,
     dialler: http.Dialler = http.dial_directly,
 ) -> LazyApi:
-    """A client for the API by the first of these kubeconfigs that exists when the API is first used."""
+    """A client for the API by the first of these kubeconfigs that exists when the API is first used.
+
+    If super-admin.conf is among them and does not exist, an equivalent is made in memory.
+    """
 
     def connect() -> Api | None:
         for path in paths:
             data = host.read(path)
+            if data is None and path == _SUPER_ADMIN.path:
+                data = _temporary_super_admin(host)
             if data is not None:
                 with kube_kubeconfig.errors_with_path(path):
                     return client.from_kubeconfig(data, dialler, host.read, server, timeout_scale)
         return None
 
     return LazyApi(connect)
+
+
+def _temporary_super_admin(host: HostView) -> bytes | None:
+    """admin.conf with a new certificate for system:masters, or None if this machine cannot sign one.
+
+    Only the CA that issued admin.conf signs it: during a CA rotation API servers may not trust another yet.
+    """
+    try:
+        config = pki_kubeconfig.decode(host.read(ADMIN_CONF) or b"")
+    except ValueError:
+        return None
+    certificate, key = (host.read(f"{profiles.PKI_DIRECTORY}/{name}") or b"" for name in ("ca.crt", "ca.key"))
+    is_issuer = inspect.is_issued_by(config.certificate, certificate)
+    if not is_issuer or inspect.authority_problems(certificate, key, at=build.utc_now()):
+        return None
+    pair = _sign_administrator(build.KeyPair(certificate, key))
+    return pki_kubeconfig.encode(dataclasses.replace(config, certificate=pair.certificate, key=pair.key))

@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot.components.certificates import CA
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Step, StepRef
+from kubeboot.engine.step import CLUSTER, Check, Drift, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.kube import configmaps, environment, rbac
 from kubeboot.kube.api import Object
@@ -36,6 +36,30 @@ class EnsureClusterInfo(objects.EnsureObject):
     def desired(self, values: Values) -> Object | None:
         pair = values.get(CA)
         return configmaps.cluster_info(pair.reveal().certificate, self.control_plane) if pair else None
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureAdministrators(objects.EnsureObject):
+    """The binding of admin.conf's group. Somebody may have deleted it to disable a lost copy of that file."""
+
+    def check(self, view: View, values: Values) -> Check:
+        result = super().check(view, values)
+        if not isinstance(result, Drift) or not self._was_revoked(view):
+            return result
+        consequence = "old copies of admin.conf work again"
+        return dataclasses.replace(
+            result,
+            summary=f"{result.summary}, with which {consequence}",
+            warning=f"ClusterRoleBinding {rbac.ADMINISTRATORS} is restored, so {consequence}; if one was "
+            "lost, replace the CA with `kubeboot certs rotate-ca`",
+        )
+
+    def _was_revoked(self, view: View) -> bool:
+        """A new cluster gets the binding long before its configuration is stored."""
+        if view.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM) is None:
+            return False
+        live = view.api.get(*objects.object_key(self.obj)) or {}
+        return self.obj["subjects"][0] not in (live.get("subjects") or ())
 
 
 def steps(
@@ -83,7 +107,9 @@ def _object_step(obj: Object, requires: Iterable[StepRef]) -> Step:
     """The step for an object, after that of its namespace."""
     namespace = obj["metadata"].get("namespace")
     step = objects.ensure_object(
-        obj, requires=(*requires, *((f"cluster/namespace-{namespace}",) if namespace else ()))
+        obj,
+        requires=(*requires, *((f"cluster/namespace-{namespace}",) if namespace else ())),
+        step=EnsureAdministrators if obj["metadata"]["name"] == rbac.ADMINISTRATORS else objects.EnsureObject,
     )
     step_id = _IDS.get(obj["metadata"]["name"]) if obj["kind"] == "ConfigMap" else None
     return dataclasses.replace(step, id=step_id) if step_id else step

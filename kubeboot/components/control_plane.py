@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components import static_pod
+from kubeboot.components import default_rbac, static_pod
 from kubeboot.components.etcd import external_etcd, stacked_etcd
 from kubeboot.components.static_pod import PKI, RUNS, EnsureStaticPod, PodReader, StaticPod, Volume
 from kubeboot.config import derived, security
@@ -74,8 +74,10 @@ def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: Ste
 
 
 def _waits(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    requires = frozenset({API_SERVER, "kubelet/service"}) | stacked_etcd.manifest_refs(spec)
+    started = frozenset({API_SERVER, "kubelet/service"}) | stacked_etcd.manifest_refs(spec)
+    requires = started | {default_rbac.STEP}
     return (
+        default_rbac.step(node.name, started),
         waits.Await(
             id=RBAC_READY,
             title="Wait for the API server's RBAC roles",

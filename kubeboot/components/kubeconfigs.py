@@ -17,7 +17,9 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.pki import addresses, build, inspect, kubeconfig, pem, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
-from kubeboot.steps import files
+from kubeboot.steps import files, restarts
+
+_PODS_DIR = "/var/lib/kubelet/pods"
 
 
 def _check(
@@ -110,6 +112,21 @@ class RenewKubeconfig(EnsureKubeconfig):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureSuperAdmin(EnsureKubeconfig):
+    """super-admin.conf of a new cluster. An administrator may move it away once the cluster has run."""
+
+    def check(self, view: View, values: Values) -> Check:
+        host = view.host
+        if (
+            host.stat(self.identity.path) is None
+            and host.stat(restarts.API_SERVER)
+            and host.listdir(_PODS_DIR)
+        ):
+            return Ok()
+        return super().check(view, values)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureComponentKubeconfig(Step):
     """A component's kubeconfig. It names the files of the certificate: a renewed one needs no restart."""
 
@@ -190,10 +207,11 @@ def super_admin_step(spec: ClusterSpec, node: NodeSettings, control_plane: str) 
 def _client_steps(
     spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock
 ) -> tuple[Step, ...]:
+    kinds = {"admin": EnsureKubeconfig, "super-admin": EnsureSuperAdmin}
     return tuple(
         _component_step(row, spec, node)
         if row.local
-        else _administrator_step(row, f"https://{control_plane}", spec, node, clock)
+        else _administrator_step(row, f"https://{control_plane}", spec, node, clock, kinds[row.name])
         for row in profiles.IDENTITIES
     )
 
@@ -227,7 +245,7 @@ def _administrator_step(
     spec: ClusterSpec,
     node: NodeSettings,
     clock: build.Clock,
-    kind: type[EnsureKubeconfig] = EnsureKubeconfig,
+    kind: type[EnsureKubeconfig],
 ) -> Step:
     return kind(
         id=f"kubeconfig/{row.name}",

@@ -8,10 +8,11 @@ from kubeboot import errors
 from kubeboot.config import endpoint
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import cluster, configmaps, environment, etcd
+from kubeboot.kube import cluster, configmaps, environment, etcd, removed_nodes
 from kubeboot.kube.etcd import EtcdView, Member
 from kubeboot.kube.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
+from kubeboot.steps.objects import object_key
 
 _REMOVAL_HINT = (
     "remove one member at a time, failed ones first: `kubeboot node remove NAME` on a healthy control plane "
@@ -76,6 +77,24 @@ class ApiReady:
 
     def explain(self, view: View) -> str:
         return ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RefuseKubelet(Step):
+    """The machine's kubelet can neither register its Node again nor renew its certificate."""
+
+    node: str
+
+    def check(self, view: View, values: Values) -> Check:
+        policy = removed_nodes.find_policy(view.api, self.node)
+        if policy and all(view.api.get(*object_key(obj)) for obj in removed_nodes.dependents(policy)):
+            return Ok()
+        return Drift(f"create ValidatingAdmissionPolicy {removed_nodes.PREFIX}{self.node}")
+
+    def apply(self, target: Target, values: Values) -> None:
+        policy = target.api.apply(removed_nodes.policy(self.node))
+        for obj in removed_nodes.dependents(policy):
+            target.api.apply(obj)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -13,6 +13,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.kube import removed_nodes
 from kubeboot.kube.api import ApiError, Object
 from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
 from kubeboot.steps import objects, restarts, waits
@@ -110,6 +111,8 @@ class EnsureRegistered(waits.Await):
     A kubelet registers only when it starts. Where its Node was deleted since, it is started again, and the
     pods' network with it. `patience`: seconds in which a kubelet that has just started registers; 0: it did.
     `has_flannel`: the pods' network is ours.
+
+    A machine that was removed from the cluster is admitted again, because this run has a token or the CA key.
     """
 
     node: str
@@ -117,17 +120,28 @@ class EnsureRegistered(waits.Await):
     has_flannel: bool = True
 
     def check(self, view: View, values: Values) -> Check:
+        if self._was_removed(view):
+            return Drift(f"admit {self.node} again, which was removed from the cluster", "change")
         reason = self._restart_reason(view)
         return (
             Drift(f"start the kubelet again: {reason}", "change") if reason else super().check(view, values)
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        if self._restart_reason(target.view):
+        was_removed = self._was_removed(target.view)
+        if was_removed:
+            removed_nodes.readmit(target.api, self.node)
+        if was_removed or self._restart_reason(target.view):
             target.host.stop(restarts.KUBELET_UNIT)
             if self.has_flannel:
                 pod_network.reset(target.host)
             target.host.start(restarts.KUBELET_UNIT)
+
+    def _was_removed(self, view: View) -> bool:
+        try:
+            return removed_nodes.find_policy(view.api, self.node) is not None
+        except errors.Unreachable:
+            return False
 
     def _restart_reason(self, view: View) -> str | None:
         try:

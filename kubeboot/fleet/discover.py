@@ -7,7 +7,6 @@ import datetime
 import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from http import HTTPStatus
 
 from kubeboot import errors
 from kubeboot.actions import cluster_access, preflight
@@ -34,7 +33,6 @@ from kubeboot.host import batch_reads, model
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube import cluster
-from kubeboot.kube.api import ApiAccessDenied
 from kubeboot.kube.client import Client
 from kubeboot.kube.cluster import ClusterFacts
 from kubeboot.pki import addresses, build, profiles, sealed
@@ -262,7 +260,7 @@ def first_ready_api(
         api = cluster_access.connect_with_ca_key(state.shared_files, server, dialler=dialler.dial)
         if api.readiness_problem() is None:
             moved = moved_addresses(states)
-            read = functools.partial(_read_facts, first=state.is_first, read_foreign=read_foreign)
+            read = functools.partial(_read_facts, read_foreign=read_foreign)
             found = _read_cluster(state.machine, api, state.shared_files, dialler, moved, read)
             if found is not None:
                 return found
@@ -271,9 +269,8 @@ def first_ready_api(
 
 def refresh(cluster: Cluster) -> Cluster:
     """The cluster as it is now, after machines left it."""
-    read = functools.partial(_read_facts, first=False)
     found = _read_cluster(
-        cluster.lead, cluster.api, cluster.shared_files, cluster.dialler, cluster.moved, read
+        cluster.lead, cluster.api, cluster.shared_files, cluster.dialler, cluster.moved, _read_facts
     )
     return found or cluster
 
@@ -296,9 +293,9 @@ def _read_cluster(
 
 
 def _read_facts(
-    api: cluster.ApiWithVersion, authority: bytes, *, first: bool, read_foreign: ReadForeign | None = None
+    api: cluster.ApiWithVersion, authority: bytes, *, read_foreign: ReadForeign | None = None
 ) -> ClusterFacts | None:
-    """None if its creation ended before there was a description, or an administrator."""
+    """None if its creation ended before there was a description."""
     try:
         return cluster.read_facts(api, authority)
     except cluster.MadeByKubeadm:
@@ -306,9 +303,7 @@ def _read_facts(
             raise
         return read_foreign(api, authority)
     except errors.Unreachable as error:
-        is_forbidden = isinstance(error, ApiAccessDenied) and error.status == HTTPStatus.FORBIDDEN
-        is_unfinished = error.reason == cluster.NOT_KUBEBOOT and not isinstance(error, cluster.MadeByKubeadm)
-        if is_unfinished or (first and is_forbidden):
+        if error.reason == cluster.NOT_KUBEBOOT:
             return None
         raise
 

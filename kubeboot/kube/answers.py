@@ -7,6 +7,7 @@ import json
 from kubeboot import errors
 from kubeboot.kube.api import ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.http import Response
+from kubeboot.kube.rbac import ADMINISTRATORS
 
 BUSY_STATUSES = frozenset({429, 503, 504})
 
@@ -27,6 +28,12 @@ _RENEW_CREDENTIALS = (
 _USE_ADMINISTRATOR = (
     "run this on a control plane with sudo, or name an administrator's kubeconfig: --kubeconfig"
 )
+_ADMINISTRATOR_REFUSED = 'User "kubernetes-admin" cannot '
+_RESTORE_BINDING = (
+    f"admin.conf has no permissions, because ClusterRoleBinding {ADMINISTRATORS} or ClusterRole "
+    "cluster-admin was deleted or changed; `sudo kubeboot init` on a control plane, or `kubeboot up`, "
+    "restores them, and old copies of admin.conf then work again"
+)
 _CHANGE_ADMISSION = (
     "an admission rule of the cluster denies this to every user: change the rule or the object"
 )
@@ -44,7 +51,7 @@ def response_error(server: str, answer: Response) -> errors.KubebootError:
         text = f"{server} does not accept these credentials (401)"
         return ApiAccessDenied(text, status=401, hint=_RENEW_CREDENTIALS)
     if answer.status == 403:
-        hint = _CHANGE_ADMISSION if _denied_by_admission(reason) else _USE_ADMINISTRATOR
+        hint = _forbidden_hint(reason)
         return ApiAccessDenied(f"{server} does not allow this (403): {reason}", status=403, hint=hint)
     if is_temporary(answer):
         wait = f"{answer.retry_after:.0f} s" if (answer.retry_after or 0) > _MINUTE else "a minute"
@@ -52,6 +59,12 @@ def response_error(server: str, answer: Response) -> errors.KubebootError:
         return ApiUnavailable(text, hint=_TRY_LATER.format(wait))
     text = f"the API server says: {reason} ({answer.status})"
     return ApiError(text, status=answer.status, hint=_FREE_SPACE if _QUOTA_EXCEEDED in reason else None)
+
+
+def _forbidden_hint(reason: str) -> str:
+    if _denied_by_admission(reason):
+        return _CHANGE_ADMISSION
+    return _RESTORE_BINDING if _ADMINISTRATOR_REFUSED in reason else _USE_ADMINISTRATOR
 
 
 def _denied_by_admission(reason: str) -> bool:

@@ -45,6 +45,7 @@ _BUILT_IN = (
     ("v1", "Secret", "secrets", True),
     ("v1", "Service", "services", True),
     ("v1", "ServiceAccount", "serviceaccounts", True),
+    ("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy", "validatingadmissionpolicies", False),
     ("apps/v1", "DaemonSet", "daemonsets", True),
     ("apps/v1", "Deployment", "deployments", True),
     ("certificates.k8s.io/v1", "CertificateSigningRequest", "certificatesigningrequests", False),

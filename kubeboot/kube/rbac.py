@@ -23,13 +23,16 @@ LOAD_BALANCER = "kubeboot-load-balancer"
 LOAD_BALANCER_USER = f"system:serviceaccount:{KUBE_SYSTEM}:{LOAD_BALANCER}"
 """Machines that run haproxy alone."""
 
+ADMINISTRATORS = "kubeadm:cluster-admins"
+"""The group of admin.conf's user, and the ClusterRoleBinding that gives it its permissions."""
+
 Subject = tuple[str, str]
 Rule = Mapping[str, list[str]]
 
 _CSR_ROLE = "system:certificates.k8s.io:certificatesigningrequests"
 
 _CLUSTER_ROLE_BINDINGS: tuple[tuple[str, str, Subject], ...] = (
-    ("kubeadm:cluster-admins", "cluster-admin", ("Group", "kubeadm:cluster-admins")),
+    (ADMINISTRATORS, "cluster-admin", ("Group", ADMINISTRATORS)),
     ("kubeadm:kubelet-bootstrap", "system:node-bootstrapper", BOOTSTRAPPERS),
     ("kubeadm:get-nodes", "kubeadm:get-nodes", BOOTSTRAPPERS),
     ("kubeboot:list-nodes", "kubeboot:list-nodes", BOOTSTRAPPERS),
@@ -156,6 +159,13 @@ def reader_role(
     """A Role in kube-system that allows reading one object, and its RoleBinding."""
     binding = _binding("RoleBinding", name, "Role", name, subjects, KUBE_SYSTEM)
     return _role("Role", name, _get_rule(resource, object_name), KUBE_SYSTEM), binding
+
+
+def cluster_role(name: str, rule: Rule, subjects: tuple[Subject, ...]) -> tuple[Object, Object]:
+    """A ClusterRole with one rule, and its ClusterRoleBinding."""
+    return _role("ClusterRole", name, rule), _binding(
+        "ClusterRoleBinding", name, "ClusterRole", name, subjects
+    )
 
 
 def _role(kind: str, name: str, rule: Rule, namespace: str | None = None) -> Object:

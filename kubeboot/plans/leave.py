@@ -8,9 +8,10 @@ from kubeboot.components import cleanup, haproxy_kubeadm_nodes
 from kubeboot.components import drain as drain_component
 from kubeboot.components import leave as leave_component
 from kubeboot.components.local_volumes import RequireNoLocalVolumes
+from kubeboot.config import syntax
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step
+from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostView
 from kubeboot.kube.machine_identity import MachineIdentity
@@ -84,9 +85,12 @@ def plan_removal(host: str, leaving: LeavingMachine, drain_seconds: float | None
     node = leaving.node
     drain = _drain(node, drain_seconds) if drain_seconds is not None else ()
     drained = frozenset(step.id for step in drain)
-    leave = (
+    *others, delete_node = (
         dataclasses.replace(step, requires=step.requires | drained) for step in leave_steps("remove", leaving)
     )
+    refuse = _refuse_kubelet(node, delete_node.requires)
+    before_node = delete_node.requires | {step.id for step in refuse}
+    leave = (*others, *refuse, dataclasses.replace(delete_node, requires=before_node))
     delete_pods = drain_component.DeletePods(
         id="remove/pods",
         title=f"Delete the pods of {node}",
@@ -96,6 +100,18 @@ def plan_removal(host: str, leaving: LeavingMachine, drain_seconds: float | None
     )
     title = f"{node}: remove it from the cluster"
     return Plan("node-remove", title, (*drain, *leave, delete_pods), {host: "control_plane"})
+
+
+def _refuse_kubelet(node: str, requires: frozenset[StepRef]) -> tuple[Step, ...]:
+    """The Node need not exist any more: deleting it with kubectl does not keep its machine out."""
+    if syntax.check_subdomain(node):
+        return ()
+    title = f"Keep {node} out until it joins again"
+    return (
+        leave_component.RefuseKubelet(
+            id="remove/access", title=title, on=CLUSTER, requires=requires, node=node
+        ),
+    )
 
 
 def _drain(node: str, seconds: float) -> tuple[Step, ...]:

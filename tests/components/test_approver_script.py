@@ -30,6 +30,7 @@ case "$*" in
   *--watch*) cat pending ;;
   *" get certificatesigningrequests "*) cat request ;;
   *" get nodes "*) cat nodes ;;
+  *" get validatingadmissionpolicies/"*) cat policy ;;
   *" replace "*) echo "$*" >>calls; cat >>approval ;;
   *) echo "$*" >>calls ;;
 esac

@@ -10,6 +10,7 @@ from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components import control_plane, haproxy, static_pod
 from kubeboot.components.control_plane import ApiServerReady
+from kubeboot.components.default_rbac import RestoreDefaults
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config.node import NodeSettings
@@ -63,6 +64,7 @@ def view(host: FakeHost, api: FakeApi | NoApi | None = None) -> View:
 
 def test_the_ids_that_others_depend_on() -> None:
     assert set(all_steps()) == {
+        "control-plane/default-rbac",
         "etcd/data-dir", "etcd/manifest", "etcd/data-marker",
         "etcd/data-script", "etcd/data-service", "etcd/data-path", "etcd/data-watch",
         "control-plane/kube-apiserver", "control-plane/rights", "control-plane/ready",
@@ -85,7 +87,9 @@ def test_nothing_that_needs_the_api_server_starts_before_it_knows_what_that_may_
         assert not {"kubelet/service", "control-plane/ready"} & made[name].requires
 
 
-@pytest.mark.parametrize("step_id", [i for i, s in all_steps().items() if not isinstance(s, waits.Await)])
+@pytest.mark.parametrize(
+    "step_id", [i for i, s in all_steps().items() if not isinstance(s, waits.Await | RestoreDefaults)]
+)
 def test_every_step_keeps_the_contract(step_id: str) -> None:
     host = machine()
     host.dirs["/var/lib/etcd"] = Dir()

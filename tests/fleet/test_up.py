@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from collections.abc import Callable
 from typing import Any
@@ -70,16 +69,13 @@ def test_an_api_server_of_which_init_has_not_finished_is_not_asked(
     assert world.states(result) == {"cp-1": "failed", "w-1": "skipped"}
 
 
-@pytest.mark.parametrize(
-    ("first", "status", "raises"), [(True, 403, False), (False, 403, True), (True, 401, True)]
-)
-def test_a_first_control_plane_without_administrators_is_made_to_the_end(
-    first: bool, status: int, raises: bool
-) -> None:
+@pytest.mark.parametrize("status", [401, 403])
+def test_only_a_missing_description_counts_as_an_unfinished_creation(status: int) -> None:
     api = FakeApi()
+    assert discover._read_facts(api, b"") is None
     api.get = lambda *_: _raise(ApiAccessDenied("no", status=status))  # type: ignore[method-assign]
-    with pytest.raises(ApiAccessDenied) if raises else contextlib.nullcontext():
-        assert discover._read_facts(api, b"", first=first) is None
+    with pytest.raises(ApiAccessDenied):
+        discover._read_facts(api, b"")
 
 
 def _raise(error: Exception) -> Any:
