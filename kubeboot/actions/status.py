@@ -9,23 +9,24 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import errors
+from kubeboot.actions import missing_parts
 from kubeboot.actions.etcd import scheduled
 from kubeboot.actions.etcd.scheduled import SnapshotStatus
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.components import renewal
+from kubeboot.components import other_pod_network, renewal
 from kubeboot.components.etcd import data
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.config import versions
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube import configmaps, serving_requests, unfinished_changes
 from kubeboot.kube.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
 from kubeboot.kube.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.serving_requests import ServingRequest
 from kubeboot.kube.upgrade_record import Upgrade
 from kubeboot.pki import inspect
 from kubeboot.preflight.model import Level
 
-_CONTROL_PLANE = "node-role.kubernetes.io/control-plane"  # kube.cluster has it too, and starts slower
 KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
 _KUBELET = "/var/lib/kubelet/pki/kubelet-client-current.pem"
 _STARTS_WITHIN = datetime.timedelta(minutes=1)
@@ -122,10 +123,11 @@ class Status:
     """Why etcd does not start on this machine."""
     is_by_kubeadm: bool = False
     """kubeadm made the cluster, not kubeboot."""
+    missing: tuple[missing_parts.MissingPart, ...] = ()
 
     @property
     def healthy(self) -> bool:
-        """Every node and pod ready, no certificate damaged or about to expire, snapshots as scheduled."""
+        """Nothing is missing, Nodes and pods are ready, certificates are valid, and snapshots are current."""
         parts: Iterable[bool] = (
             *(node.ready for node in self.nodes),
             *(pod.ready for pod in self.pods),
@@ -133,6 +135,7 @@ class Status:
             self.snapshot is None or self.snapshot.problem is None,
             *(not request.refusal for request in self.requests),
             self.missing_data is None,
+            not self.missing,
         )
         return self.problem is None and all(parts)
 
@@ -184,14 +187,16 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
         own_node = api.get("v1", "Node", inspect.node_name(host.read(_KUBELET) or b"") or host.name)
         own = (_node(own_node),) if own_node else ()
         return Status(_compare_versions(own, settings), (), certificates)
+    change, is_by_kubeadm = _read_change(settings), settings is None and _is_by_kubeadm(api)
     return Status(
         _compare_versions(nodes, settings),
         pods,
         certificates,
         snapshot=scheduled.read_status(host, at, _read_uid(api)),
-        change=_read_change(settings),
+        change=change,
         requests=serving_requests.read(api, {node.name for node in nodes}),
-        is_by_kubeadm=settings is None and _is_by_kubeadm(api),
+        is_by_kubeadm=is_by_kubeadm,
+        missing=() if change or is_by_kubeadm else missing_parts.find(api, {pod.name for pod in pods}, at),
     )
 
 
@@ -200,8 +205,6 @@ def _system_namespaces(api: ApiView, settings: Object | None) -> Iterable[str]:
     text = str(((settings or {}).get("data") or {}).get(configmaps.KUBEBOOT_KEY, ""))
     if "podNetwork: none" not in text:
         return SYSTEM_NAMESPACES
-    from kubeboot.components import other_pod_network  # few clusters need it, and it takes time to import
-
     return dict.fromkeys((*SYSTEM_NAMESPACES, *sorted(other_pod_network.list_namespaces(api))))
 
 
@@ -256,7 +259,7 @@ def _node(node: Object) -> NodeStatus:
     addresses = {a["type"]: a["address"] for a in status.get("addresses", ())}
     return NodeStatus(
         name=node["metadata"]["name"],
-        role="control-plane" if _CONTROL_PLANE in node["metadata"].get("labels", {}) else "worker",
+        role="control-plane" if CONTROL_PLANE_LABEL in node["metadata"].get("labels", {}) else "worker",
         ready=_condition(status, "Ready"),
         version=info.get("kubeletVersion", ""),
         address=addresses.get("InternalIP", ""),

@@ -150,6 +150,17 @@ def signature_problem(api: ApiView, token: BootstrapToken) -> str | None:
     return None if is_valid else f"cluster-info's signature for token {token.id} is outdated"
 
 
+def _require_cluster_info(api: ApiView) -> Object:
+    info = api.get("v1", "ConfigMap", configmaps.CLUSTER_INFO, rbac.KUBE_PUBLIC)
+    if info is None:
+        raise errors.KubebootError(
+            "ConfigMap kube-public/cluster-info does not exist",
+            hint="run `sudo kubeboot init` on a control plane: it creates it again",
+            reason="KB_NO_CLUSTER_INFO",
+        )
+    return info
+
+
 def wait_until_signed(
     api: ApiView,
     token: BootstrapToken,
@@ -157,6 +168,7 @@ def wait_until_signed(
     pause: Callable[[float], None] = time.sleep,
 ) -> None:
     """Wait until machines can join with the token; kube-controller-manager signs within about a second."""
+    _require_cluster_info(api)
     end = time.monotonic() + within
     while (why := signature_problem(api, token)) is not None:
         if time.monotonic() > end:
@@ -175,13 +187,7 @@ def join_command(
 
     `control_plane_address`: for a load balancer, which joins through this control plane.
     """
-    info = api.get("v1", "ConfigMap", configmaps.CLUSTER_INFO, rbac.KUBE_PUBLIC)
-    if info is None:
-        raise errors.KubebootError(
-            "ConfigMap kube-public/cluster-info does not exist",
-            hint="run `sudo kubeboot init` on a control plane: it creates it again",
-            reason="KB_NO_CLUSTER_INFO",
-        )
+    info = _require_cluster_info(api)
     config = kubeconfig.decode(info["data"][configmaps.CLUSTER_INFO_KEY])
     address = control_plane_address or config.server.removeprefix("https://")
     pin = tokens.pin(config.authority)

@@ -51,6 +51,7 @@ def _data(cluster: Status) -> dict[str, Any]:
         "snapshot": _snapshot_data(cluster.snapshot) if cluster.snapshot else None,
         "missingEtcdData": _missing_data(cluster.missing_data) if cluster.missing_data else None,
         "change": dataclasses.asdict(cluster.change) if cluster.change else None,
+        "missing": [dataclasses.asdict(part) for part in cluster.missing],
         "madeByKubeadm": cluster.is_by_kubeadm,
     }
 
@@ -99,8 +100,13 @@ def _text(cluster: Status) -> str:
         for node in cluster.nodes
         if node.behind
     ]
-    blocks += filter(None, [results.format_requests(cluster.requests)])
+    blocks += filter(None, [results.format_requests(cluster.requests), _missing_parts(cluster)])
     return "\n\n".join(blocks) or "there is no cluster on this machine"
+
+
+def _missing_parts(cluster: Status) -> str:
+    hints = dict.fromkeys(f"hint: {part.hint}" for part in cluster.missing)
+    return "\n".join((*(part.problem for part in cluster.missing), *hints))
 
 
 _BY_KUBEADM = "kubeadm made this cluster, not kubeboot, which shows it and changes nothing there"
