@@ -14,10 +14,10 @@ from kubeboot.config.derived import deep_merge
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.adoption_record import Adoption
-from kubeboot.kube.api import FIELD_MANAGER, ApiView, Object
+from kubeboot.kube.api import FIELD_MANAGER, ApiView, Object, describe_object
 from kubeboot.kube.edited_fields import entries_of_others
 from kubeboot.kube.rbac import KUBE_SYSTEM
-from kubeboot.steps.objects import comparable, describe_object, object_key
+from kubeboot.steps.objects import comparable, object_key
 
 SECRET = "kubeboot-adoption"  # noqa: S105 - its name
 _KEY = "objects"

@@ -208,6 +208,9 @@ class EnsureStaticPod(Step):
     """`timeout_scale` applies only if there is no manifest yet."""
     impact: Impact = Impact.RESTART
 
+    def exact_file(self) -> str | None:
+        return self.pod.path
+
     def check(self, view: View, values: Values) -> Check:
         path, current = self.pod.path, view.host.read(self.pod.path)
         wanted = self._manifest(view.host, current)

@@ -3,6 +3,8 @@
 UNIT = "containerd.service"
 CONFIG_DIR = "/etc/containerd"
 CONFIG = f"{CONFIG_DIR}/config.toml"
+DROP_IN_DIR = f"{CONFIG_DIR}/conf.d"
+"""Users' own settings; config.toml imports the files *.toml."""
 KEPT = f"{CONFIG_DIR}/kept-by-kubeboot"
 """On an adopted machine: config.toml is its owner's. If its first line is a version of Kubernetes, so is
 containerd itself, until the machine gets another minor."""

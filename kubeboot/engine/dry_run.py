@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Mapping
 
 from kubeboot import errors
+from kubeboot.engine import journal
+from kubeboot.engine.edits import detect
 from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFinished
 from kubeboot.engine.plan import Plan, StepKey, predecessors, step_key, topological_order
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Later, Ok, Step, View, effective_impact
@@ -52,6 +54,7 @@ class _Checks:
         self._results: dict[StepKey, StepFinished] = {}
         self._pending = set(self._order)
         self._triggers: set[StepKey] = set()
+        self._written: dict[str, journal.Written] = {}
 
     def run_pending(self) -> bool:
         """Run the checks that are not complete yet; True if all data that they read was there."""
@@ -62,6 +65,8 @@ class _Checks:
         step, start = self._steps[key], time.monotonic()
         try:
             result = _check(step, self._views[key[0]], self._values)
+            if isinstance(result, Drift):
+                result = self._with_edits(step, result)
         except NotFetchedYet:
             return False
         self._results[key] = _event(step, result, start, self._began)
@@ -72,6 +77,18 @@ class _Checks:
         ):
             self._pending.discard(key)
         return True
+
+    def _with_edits(self, step: Step, drift: Drift) -> Drift:
+        """The drift with the manual edits that the step would overwrite, if the journal can be read."""
+        view = self._views[step.on]
+        try:
+            if step.on not in self._written:
+                self._written[step.on] = journal.read_written(view.host)
+            edits = tuple(detect.in_step(step, drift, view, self._written[step.on]))
+        except errors.KubebootError:
+            edits = tuple(detect.in_step(step, drift, view, {}))
+        remarks = (f"; {edit.description}; {edit.advice}" for edit in edits)
+        return dataclasses.replace(drift, summary=drift.summary + "".join(remarks))
 
     def events(self) -> list[StepFinished]:
         """The results in the order of the run."""
@@ -102,6 +119,7 @@ def _event(step: Step, result: Check, start: float, began: float) -> StepFinishe
         impact=effective_impact(step, result if isinstance(result, Drift) else None),
         diff=result.diff if isinstance(result, Drift) else None,
         reason=result.reason if isinstance(result, Blocked) else None,
+        hint=result.hint if isinstance(result, Blocked) else None,
     )
 
 

@@ -55,6 +55,8 @@ class StepFinished:
     impact: str = "none"
     diff: str | None = None
     reason: str | None = None
+    hint: str | None = None
+    """In a dry run: what the user must do about a step that is blocked."""
 
 
 @dataclasses.dataclass(frozen=True)

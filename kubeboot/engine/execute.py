@@ -10,8 +10,10 @@ from pathlib import PurePosixPath
 from typing import Any, Protocol, cast
 
 from kubeboot import errors
+from kubeboot.engine.edits.guard import EditGuard
 from kubeboot.engine.events import Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
+from kubeboot.engine.journal import Journal
 from kubeboot.engine.last_working import LastWorkingConfig
 from kubeboot.engine.step import CLUSTER, Blocked, Condition, Drift, GivesUp, Later, Ok, Step, Target
 from kubeboot.engine.undo import Undo
@@ -59,18 +61,19 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     cache = ReadCache(target.host)
     view = dataclasses.replace(target.view, host=cache.view())
     result = step.check(view, run.values)
+    guard = edit_guard(step, target, journal, run)
+    if guard and isinstance(result, Ok) and (path := step.exact_file()):
+        guard.record_unchanged(view.host, path)
     if isinstance(result, Drift):
-        if result.replaces:
-            log = "; the log of this run has the difference" if result.diff else ""
-            message = f"{result.replaces}, is written anew{log}"
-            run.emit(Notice("warning", message, "" if step.on == CLUSTER else step.on))
+        if guard:
+            guard.keep_object(result)
         if result.warning:
-            run.emit(Notice("warning", result.warning, "" if step.on == CLUSTER else step.on))
+            _warn(step, run, result.warning)
         changes = tuple(step.undo(view))
         journal.record_undo(step.id, changes)
         run.last_working.save(step, view, changes)
         run.failpoints.reached(step.id, "journal")
-        _apply(step, target, cache, run)
+        _apply(step, target, cache, guard, run)
     elif not isinstance(result, Ok):
         raise _cannot_apply(step, result)
     elif claimed := tuple(step.undo_without_change(view)):
@@ -85,7 +88,18 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     return result if isinstance(result, Drift) else None
 
 
-def _apply(step: Step, target: Target, cache: ReadCache, run: RunContext) -> None:
+def edit_guard(step: Step, target: Target, journal: StepJournal, run: RunContext) -> EditGuard | None:
+    """What protects manual edits from a step; None in a run that leaves no journal."""
+    if not (isinstance(journal, Journal) and journal.outlasts_run):
+        return None
+    return EditGuard(target.host, journal, lambda message: _warn(step, run, message))
+
+
+def _warn(step: Step, run: RunContext, message: str) -> None:
+    run.emit(Notice("warning", message, "" if step.on == CLUSTER else step.on))
+
+
+def _apply(step: Step, target: Target, cache: ReadCache, guard: EditGuard | None, run: RunContext) -> None:
     """Apply a step, again if only the connection was lost: steps are safe to repeat.
 
     After an error the machine is checked first: the change may have succeeded although its answer was lost.
@@ -93,7 +107,7 @@ def _apply(step: Step, target: Target, cache: ReadCache, run: RunContext) -> Non
     cached = run.failpoints.wrap(step.id, dataclasses.replace(target, host=cache.target()))
     for attempts_left in reversed(range(MAX_ATTEMPTS)):
         try:
-            step.apply(cached, run.values)
+            step.apply(guard.wrap(cached) if guard else cached, run.values)
             return
         except errors.KubebootError as error:
             cache.clear()

@@ -5,6 +5,8 @@ Of several undos for one subject the oldest counts, so only one is written.
 
 A run that adopts another installer's cluster writes two for each change: `undo`, with which a reset leaves
 nothing of that cluster, and `before`, which gives it back.
+
+Entries with `wrote` record the files and objects that steps have written, so that manual edits can be found.
 """
 
 from __future__ import annotations
@@ -13,9 +15,9 @@ import hashlib
 import json
 import posixpath
 import threading
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from kubeboot import errors
 from kubeboot.engine import undo as engine_undo
@@ -30,6 +32,17 @@ SAVED_FILES_DIR = f"{STATE_DIR}/before"
 DIR_MODE = 0o700
 LOCK = "/run/kubeboot.lock"
 Kind = Literal["undo", "before"]
+
+
+class Version(NamedTuple):
+    """A file or an object as kubeboot wrote it."""
+
+    fingerprint: str
+    mode: int = 0
+
+
+Written = Mapping[str, tuple[Version, ...]]
+"""By path or object name. An interrupted write leaves several versions, and a removal none."""
 
 
 def read_entries(host: HostView) -> tuple[dict[str, Any], ...]:
@@ -56,8 +69,25 @@ def read_undos(host: HostView, kind: Kind = "undo") -> tuple[tuple[str, Undo], .
 
     `before`: what gives an adopted machine back to the installer of its cluster.
     """
+    return _undos(read_entries(host), kind)
+
+
+def read_written(host: HostView) -> Written:
+    """What steps on this machine wrote last."""
+    return _written(read_entries(host))
+
+
+def _written(entries: Iterable[dict[str, Any]]) -> dict[str, tuple[Version, ...]]:
+    return {
+        subject: tuple(Version(*version) for version in versions)
+        for entry in entries
+        for subject, versions in entry.get("wrote", {}).items()
+    }
+
+
+def _undos(entries: Iterable[dict[str, Any]], kind: Kind) -> tuple[tuple[str, Undo], ...]:
     oldest: dict[str, tuple[str, Undo]] = {}
-    for entry in read_entries(host):
+    for entry in entries:
         for data in entry.get(kind, entry.get("undo", ())):
             undo = engine_undo.decode(data)
             oldest.setdefault(engine_undo.subject(undo), (entry["step"], undo))
@@ -77,14 +107,22 @@ class Journal:
         self._subjects: set[str] = set()
         self._adopted: Collection[str] = ()
         self._unwritten: list[dict[str, Any]] = []
+        self._earlier_subjects: frozenset[str] = frozenset()
+        self._versions: dict[str, tuple[Version, ...]] = {}
+        self._unwritten_versions: dict[str, tuple[Version, ...]] = {}
+        self.outlasts_run = False
+        """The run has begun, and is not a reset, which removes the journal and all copies beside it."""
 
     def begin(self, command: str, *, remove_leftovers: bool = True, adopted: Collection[str] = ()) -> None:
         """Read the journal and write the start of a run; remove temporary files of killed runs if asked.
 
         `adopted`: as in `undo.without_cluster`, for a run that adopts the machine.
         """
-        undos = read_undos(self._host, "before" if adopted else "undo")
+        entries = read_entries(self._host)
+        undos = _undos(entries, "before" if adopted else "undo")
         self._subjects, self._adopted = {engine_undo.subject(undo) for _, undo in undos}, adopted
+        self._earlier_subjects, self._versions = frozenset(self._subjects), _written(entries)
+        self.outlasts_run = command != "reset"
         self._repair_last_line()
         self._create_home()
         if remove_leftovers:
@@ -101,6 +139,35 @@ class Journal:
             self._subjects.update(engine_undo.subject(undo) for undo in new)
         self._flush()
 
+    @property
+    def written(self) -> Written:
+        """What steps on this machine wrote last, including those of this run."""
+        return self._versions
+
+    def was_changed_earlier(self, path: str) -> bool:
+        """Whether an earlier run created or replaced this file."""
+        return f"path:{path}" in self._earlier_subjects
+
+    def record_written(self, subject: str, *versions: Version) -> None:
+        """Record a file or an object. It gets on disk with the next undo, or with `flush`."""
+        with self._lock:
+            if self._versions.get(subject) != versions:
+                self._versions[subject] = self._unwritten_versions[subject] = versions
+
+    def written_below(self, path: str) -> list[str]:
+        """The recorded files at or below a path."""
+        with self._lock:
+            return [file for file in self._versions if f"{file}/".startswith(f"{path}/")]
+
+    def record_removed(self, path: str) -> None:
+        """Record that a step has removed this file or directory."""
+        for file in self.written_below(path):
+            self.record_written(file)
+
+    def flush(self) -> None:
+        """Write all records to disk."""
+        self._flush(is_due=True)
+
     def _encode(self, changes: Sequence[Undo]) -> dict[str, list[dict[str, Any]]]:
         encoded = [engine_undo.encode(undo) for undo in changes]
         if not self._adopted:
@@ -111,11 +178,14 @@ class Journal:
     def _new(self, changes: Sequence[Undo]) -> list[Undo]:
         return [change for change in changes if engine_undo.subject(change) not in self._subjects]
 
-    def _flush(self) -> None:
+    def _flush(self, *, is_due: bool = False) -> None:
         """Write the entries of all waiting steps; after an error the next caller tries again."""
         with self._write_lock:
             with self._lock:
                 entries, self._unwritten = self._unwritten, []
+                if self._unwritten_versions and (entries or is_due):
+                    entries.insert(0, _with_time({"wrote": self._unwritten_versions}))
+                    self._unwritten_versions = {}
             try:
                 if entries:
                     self._append(entries)

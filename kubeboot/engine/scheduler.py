@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import graphlib
 import heapq
@@ -14,12 +15,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit, Notice, RunFinished, RunStarted, State, StepFinished, StepStarted
-from kubeboot.engine.execute import RunContext, StepJournal, execute_step, wait_for
+from kubeboot.engine.execute import RunContext, StepJournal, edit_guard, execute_step, wait_for
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
+from kubeboot.engine.journal import Journal
 from kubeboot.engine.plan import Plan, StepKey, predecessors, remaining_seconds, required_steps, step_key
 from kubeboot.engine.step import CLUSTER, Drift, Semaphore, Step, Target, effective_impact
 from kubeboot.engine.values import Values
-from kubeboot.host.api import PRIORITY
+from kubeboot.host.api import PRIORITY, ConnectionLost
 
 MAX_RUNNING = 24
 """Steps at the same time; most of them wait for a machine or an API."""
@@ -84,13 +86,22 @@ class _Run:
                     break
         if self._rollback_cause is not None and not self._is_stopping():
             self._roll_back(*self._rollback_cause)
+        self._flush_journals()
         return self._stats.outcome()
+
+    def _flush_journals(self) -> None:
+        """A failure loses no undo, only records of written files, which the next run makes up for."""
+        for host in self._hosts.values():
+            if isinstance(host.journal, Journal) and not self._stats.has_lost_connection:
+                with contextlib.suppress(errors.KubebootError):
+                    host.journal.flush()
 
     def _roll_back(self, step: Step, error: errors.KubebootError) -> None:
         """Restore the configuration that worked before this run, and add the result to the step's error."""
         target, context = self._hosts[step.on].target, self._context
+        guard = edit_guard(step, target, self._hosts[step.on].journal, context)
         try:
-            restored = context.last_working.restore(target)
+            restored = context.last_working.restore(guard.wrap(target) if guard else target)
             error.message += "".join(f"; {reason}" for reason in restored.kept)
             if not restored.any:
                 return
@@ -218,6 +229,10 @@ class RunStats:
         self._began = time.monotonic()
         self.bug: BaseException | None = None
         """The first error that is no KubebootError."""
+
+    @property
+    def has_lost_connection(self) -> bool:
+        return any(isinstance(error, ConnectionLost) for error in self._failures)
 
     def add(self, step: Step, result: StepResult) -> None:
         """Count and report a step that has ended."""

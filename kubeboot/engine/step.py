@@ -11,7 +11,7 @@ from kubeboot import errors
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Key, Values
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.kube.api import Api, ApiView
+from kubeboot.kube.api import Api, ApiView, Object
 from kubeboot.kube.etcd import Etcd, EtcdView, NoEtcd
 
 StepRef = str
@@ -54,8 +54,8 @@ class Drift:
     """A unified diff; never for a secret."""
     no_impact: bool = False
     """Only a file mode or the like differs: running processes are not affected."""
-    replaces: str = ""
-    """What somebody has set by hand, and is lost by the change."""
+    objects: tuple[Object, Object] | None = dataclasses.field(default=None, repr=False, compare=False)
+    """The live and the desired API object, in which the engine looks for manual edits."""
     if_persistent: Blocked | None = None
     """The error if this difference is still there after `apply`, where the step knows what that means."""
     warning: str = ""
@@ -188,6 +188,10 @@ class Step:
     converges: ClassVar[bool] = True
     """After `apply` the check must find nothing to do. False for a wait, and where others may have made more
     to do meanwhile."""
+
+    def exact_file(self) -> str | None:
+        """The file that has no manual edit if the check is Ok."""
+        return None
 
     def check(self, view: View, values: Values) -> Check:
         """Compare the machine with the desired state."""

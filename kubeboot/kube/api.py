@@ -25,6 +25,12 @@ def whole(obj: Object) -> Object:
     return obj
 
 
+def describe_object(obj: Object) -> str:
+    """`ConfigMap kube-system/kubeadm-config`."""
+    kind, name, namespace = obj["kind"], obj["metadata"]["name"], obj["metadata"].get("namespace")
+    return f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
+
+
 class ApiUnavailable(errors.Unreachable):
     """The API server does not answer, or refuses the credentials."""
 

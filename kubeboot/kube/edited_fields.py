@@ -30,6 +30,32 @@ def find(live: Object, wanted: Object) -> Mapping[str, str]:
     }
 
 
+def describe(live: Object, wanted: Object) -> str:
+    """The fields that somebody has set, and that applying the object changes back; empty if none."""
+    edits = find(live, wanted)
+    return f"{', '.join(edits)}, set by {', '.join(sorted({*edits.values()}))}" if edits else ""
+
+
+def find_missing(live: object, wanted: object, path: str = "") -> list[str]:
+    """The dotted names of wanted fields and named list items that the live object lacks.
+
+    Empty values do not count: the API server leaves them out.
+    """
+    present, missing = _children(live), []
+    for name, value in _children(wanted).items():
+        if name in present:
+            missing += find_missing(present[name], value, f"{path}{name}.")
+        elif value:
+            missing.append(path + name)
+    return missing
+
+
+def _children(value: object) -> Mapping[str, Any]:
+    if isinstance(value, list):
+        return {item["name"]: item for item in value if isinstance(item, Mapping) and "name" in item}
+    return value if isinstance(value, Mapping) else {}
+
+
 def _differences(owned: Mapping[str, Any], live: Any, wanted: Any, path: str = "") -> Iterator[str]:  # noqa: ANN401 - JSON
     """`owned`: a part of fieldsV1, where `f:` is before a field, and `k:` before what identifies an item."""
     for key, below in owned.items():

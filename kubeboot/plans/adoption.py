@@ -39,12 +39,13 @@ from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostView
 from kubeboot.kube import configmaps
 from kubeboot.kube.adoption_record import Adoption
+from kubeboot.kube.api import describe_object
 from kubeboot.kube.environment import ENVIRONMENT_SECRET
 from kubeboot.kube.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.plans import upgrade
 from kubeboot.plans.pause import Pause, with_order
 from kubeboot.steps import restarts, undo, waits
-from kubeboot.steps.objects import EnsureObject, describe_object, object_key
+from kubeboot.steps.objects import EnsureObject, object_key
 from kubeboot.steps.restarts import KUBELET_UNIT
 from kubeboot.steps.units import RestartUnit
 

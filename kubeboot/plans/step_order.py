@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot.components import cluster_description
+from kubeboot.components import cluster_description, data_locations
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 
 IMAGES = {
@@ -33,10 +33,11 @@ def ids(steps: Iterable[Step]) -> frozenset[StepRef]:
 def with_common_order(steps: Iterable[Step]) -> tuple[Step, ...]:
     """Add the order that all plans have in common.
 
-    The directories that reset empties are journalled first. A pod's step comes after its image, and after
-    the cluster's spec is written to this machine.
+    First the directories that reset empties are journalled, and a change that would orphan containers or data
+    is refused. A pod's step comes after its image, and after the cluster's spec is written to this machine.
     """
     all_steps = tuple(steps)
+    all_steps += data_locations.steps(all_steps)
     step_ids = {step.id for step in all_steps}
     return tuple(
         dataclasses.replace(

@@ -52,6 +52,9 @@ class EnsureBinary(Step):
     is_shared: bool = False
     """Others install it too, and their version stays."""
 
+    def exact_file(self) -> str | None:
+        return None if self.is_shared else self.binary.path
+
     def check(self, view: View, values: Values) -> Check:
         release = f"{self.binary.name} {self.binary.version}"
         stat = view.host.stat(self.binary.path)

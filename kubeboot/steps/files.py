@@ -43,6 +43,9 @@ class EnsureFile(Step):
     reader: FileReader | None = None
     """The unit that reads the file when it starts."""
 
+    def exact_file(self) -> str | None:
+        return self.path
+
     def check(self, view: View, values: Values) -> Check:
         stat = view.host.stat(self.path)
         if stat is None:

@@ -11,8 +11,7 @@ from typing import Any
 from kubeboot import render
 from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import edited_fields
-from kubeboot.kube.api import ApiError, ApiUnavailable, Object
+from kubeboot.kube.api import ApiError, ApiUnavailable, Object, describe_object
 from kubeboot.steps import files as file_steps
 
 WAITS_FOR_API_SERVER = Later("the API server")
@@ -54,10 +53,8 @@ class EnsureObject(Step):
             if not reads_left or _resource_version(live) == _resource_version(applied):
                 break
         fields = ", ".join(changed_fields(old, new))
-        edits = describe_edits(live or {"metadata": {}}, obj)
-        summary = f"change {describe_object(obj)}: {fields}{f' ({edits})' if edits else ''}"
-        replaced = f"{describe_object(obj)}: {edits}" if edits else ""
-        return Drift(summary, "change", self._diff(old, new), replaces=replaced)
+        summary = f"change {describe_object(obj)}: {fields}"
+        return Drift(summary, "change", self._diff(old, new), objects=(live or {}, obj))
 
     def _diff(self, old: Object, new: Object) -> str | None:
         return None if self.secret or new.get("kind") == "Secret" else unified(old, new)
@@ -96,12 +93,6 @@ def ensure_object(
     )
 
 
-def describe_edits(live: Object, wanted: Object) -> str:
-    """The fields that somebody has changed by hand, and applying the object changes back; empty if none."""
-    edits = edited_fields.find(live, wanted)
-    return f"{', '.join(edits)}, set by {', '.join(sorted({*edits.values()}))}" if edits else ""
-
-
 def _resource_version(obj: Object) -> str:
     return str(obj["metadata"].get("resourceVersion", ""))
 
@@ -110,12 +101,6 @@ def object_key(obj: Object) -> tuple[str, str, str, str | None]:
     """(apiVersion, kind, name, namespace): the arguments of ApiView.get."""
     meta = obj["metadata"]
     return obj["apiVersion"], obj["kind"], meta["name"], meta.get("namespace")
-
-
-def describe_object(obj: Object) -> str:
-    """`ConfigMap kube-system/kubeadm-config`."""
-    _, kind, name, namespace = object_key(obj)
-    return f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
 
 
 def comparable(obj: Object, desired: Object) -> dict[str, Any]:

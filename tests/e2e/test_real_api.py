@@ -17,7 +17,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Ok, Step, Target
 from kubeboot.engine.values import Secret, Values
-from kubeboot.kube import bootstrap_tokens, client, cluster, discovery, lease
+from kubeboot.kube import bootstrap_tokens, client, cluster, discovery, edited_fields, lease
 from kubeboot.kube.api import ApiAccessDenied
 from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
 from kubeboot.kube.discovery import Discovery, discover
@@ -104,10 +104,14 @@ def test_what_somebody_has_edited_is_named_with_who_did_it(
         for api_version, kind, patch in edited.values():
             api.patch_merge(api_version, kind, "coredns", patch, "kube-system")
     checks = {step_id: step.check(target.view, vals) for step_id, step in steps.items()}
-    found = {name: check.replaces for name, check in checks.items() if isinstance(check, Drift)}
+    found = {
+        name: edited_fields.describe(*check.objects)
+        for name, check in checks.items()
+        if isinstance(check, Drift)
+    }
     assert found == {
-        "addon/configmap-coredns": "ConfigMap kube-system/coredns: data.Corefile, set by kubectl-edit",
-        "addon/deployment-coredns": "Deployment kube-system/coredns: spec.replicas, set by kubectl-edit",
+        "addon/configmap-coredns": "data.Corefile, set by kubectl-edit",
+        "addon/deployment-coredns": "spec.replicas, set by kubectl-edit",
     }
     for name in found:
         steps[name].apply(target, vals)

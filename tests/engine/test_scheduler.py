@@ -12,7 +12,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.run_plan import run_and_report
 from kubeboot.engine import execute, journal
-from kubeboot.engine.events import Event, Notice, StepFinished, StepStarted, StepWaiting
+from kubeboot.engine.events import Event, StepFinished, StepStarted, StepWaiting
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
@@ -241,11 +241,3 @@ class Meets(Put):
 def test_who_comes_while_a_run_holds_the_machine_is_told_its_step() -> None:
     plan = Plan("init", "", (Meets(id="one", title="One", on="cp-1", path="/etc/one"),), {"cp-1": "worker"})
     assert run_and_report(plan, FakeHost(), NoApi(), lambda event: None).changed == 1
-
-
-def test_what_somebody_has_set_by_hand_is_named_before_it_is_lost() -> None:
-    edited = Says(
-        id="s", title="Edited", on="cp-1", answer=Drift("change a", replaces="a, set by kubectl-edit")
-    )
-    _, events = go(FakeHost(), edited)
-    assert Notice("warning", "a, set by kubectl-edit, is written anew", "cp-1") in events

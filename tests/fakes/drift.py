@@ -7,15 +7,14 @@ from kubeboot.engine.dry_run import preview
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
-from kubeboot.engine.step import CLUSTER, View
+from kubeboot.engine.step import CLUSTER
 from tests.fakes.world import World
 
 
 def look(world: World, plan: Plan) -> dict[str, StepFinished]:
     """What a dry run says is to be done, by step."""
     events: list[Event] = []
-    view = View(world.host, world.api)
-    preview(plan, {world.host.name: view, CLUSTER: view}, events.append)
+    preview(plan, {on: world.target(on).view for on in (world.host.name, CLUSTER)}, events.append)
     found = (event for event in events if isinstance(event, StepFinished))
     return {event.step: event for event in found if event.state != "ok"}
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from kubeboot.engine.step import CLUSTER, Drift, Later, Ok, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.kube import edited_fields
 from kubeboot.kube.api import ApiAccessDenied, NoApi, Object
 from kubeboot.steps import objects
 from tests.fakes.api import Change, FakeApi
@@ -69,8 +70,8 @@ def test_it_names_what_somebody_has_edited_and_a_change_replaces() -> None:
     live["metadata"]["managedFields"] = [{"manager": "kubectl-edit", "fieldsV1": fields}]
     found = objects.ensure_object(config_map(a="2", b="2")).check(on(FakeApi(live)).view, NONE)
     assert isinstance(found, Drift)
-    assert found.summary == "change ConfigMap kube-system/motd: data.a, data.b (data.a, set by kubectl-edit)"
-    assert found.replaces == "ConfigMap kube-system/motd: data.a, set by kubectl-edit"
+    assert found.summary == "change ConfigMap kube-system/motd: data.a, data.b"
+    assert found.objects and edited_fields.describe(*found.objects) == "data.a, set by kubectl-edit"
 
 
 def test_a_status_counts_where_it_is_asked_for() -> None:

@@ -10,8 +10,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot import render
 from kubeboot.artifacts.api import Catalog
+from kubeboot.components import static_pod
 from kubeboot.components.etcd import data, stacked_etcd
 from kubeboot.components.etcd.learner import (
     MEMBERS,
@@ -90,10 +90,9 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
 
     def _kept(self, host: HostView) -> tuple[str, ...] | None:
         """The flags of etcd's first start, once it has data."""
-        manifest = host.read(self.pod.path)
-        if manifest is None or host.stat(f"{self.data_dir}/member") is None:
+        command = static_pod.read_container(host.read(self.pod.path)).get("command")
+        if not command or host.stat(f"{self.data_dir}/member") is None:
             return None
-        command = render.load(manifest)["spec"]["containers"][0]["command"]
         return tuple(str(word) for word in command if str(word).startswith(FIRST_START))
 
     def _cluster(self, members: Iterable[Member]) -> str:

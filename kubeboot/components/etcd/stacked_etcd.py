@@ -43,6 +43,10 @@ class EnsureDataDir(files.EnsureDir):
     may_start_anew: bool = False
     """The machine joins others, which have the data that it has lost."""
 
+    def exact_file(self) -> str | None:
+        """None: a script may still replace the manifest by the one that waits."""
+        return None
+
     def check(self, view: View, values: Values) -> Check:
         missing = data.find_missing(view.host)
         if missing is not None and not (self.may_start_anew and missing.is_replaceable):

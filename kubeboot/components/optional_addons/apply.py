@@ -11,10 +11,10 @@ from kubeboot.components.optional_addons.ownership import has_label
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.addon_records import LABEL, ObjectKey
-from kubeboot.kube.api import ApiAccessDenied, ApiError, ApiView, Object
+from kubeboot.kube.api import ApiAccessDenied, ApiError, ApiView, Object, describe_object
 from kubeboot.kube.names import shortened
 from kubeboot.kube.rbac import KUBE_SYSTEM
-from kubeboot.steps.objects import EnsureObject, check_api, describe_object
+from kubeboot.steps.objects import EnsureObject, check_api
 
 _NOT_FOUND, _INVALID = 404, 422
 _WEBHOOK_FAILED = "failed calling webhook"

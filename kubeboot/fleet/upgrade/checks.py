@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from kubeboot import render
 from kubeboot.actions import preflight, status
 from kubeboot.components.addons import WORKLOADS
+from kubeboot.components.data_locations import KeepDataLocations
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.optional_addons.enabled_addons import RequireImages
 from kubeboot.components.static_pod import EnsureStaticPod, StaticPod
@@ -27,7 +28,8 @@ from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube import configmaps
+from kubeboot.kube import configmaps, edited_fields
+from kubeboot.kube.api import describe_object
 from kubeboot.kube.rbac import KUBE_SYSTEM
 from kubeboot.pki import build
 from kubeboot.preflight import component_flags, kubelet_settings
@@ -41,8 +43,6 @@ from kubeboot.steps.files import EnsureFile
 from kubeboot.steps.objects import (
     EnsureObject,
     changed_fields,
-    describe_edits,
-    describe_object,
     object_key,
 )
 
@@ -148,7 +148,7 @@ def _edited_objects(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding
         if step.obj["metadata"]["name"] == configmaps.KUBEBOOT:
             continue  # an edit of it counts: the configuration is read from there
         live = cluster.api.get(*object_key(step.obj))
-        if live and (edits := describe_edits(live, step.obj)):
+        if live and (edits := edited_fields.describe(live, step.obj)):
             meta, kind = step.obj["metadata"], step.obj["kind"].lower()
             yield Finding(
                 "EditedObject",
@@ -185,6 +185,7 @@ class _MachineChecks:
 
         checks = (
             self._disk_space, self._certificates, self._flags, self._edited_manifests, self._edited_kubelet,
+            self._data_locations,
         )  # fmt: skip
         found = (finding for check in checks for finding in complete(check))
         return tuple(dataclasses.replace(finding, host=self.task.name) for finding in found)
@@ -250,6 +251,11 @@ class _MachineChecks:
                 f"to keep it, write it into {kubelet_service.CONFIG_DIR}/50-own.conf, which kubeboot leaves"
                 " alone, and go on with `--ignore-preflight-errors EditedFile`",
             )
+
+    def _data_locations(self, view: HostView) -> Iterator[Finding]:
+        guards = (step for step in self.task.plan.steps if isinstance(step, KeepDataLocations))
+        for conflict in (conflict for guard in guards for conflict in guard.conflicts(view)):
+            yield Finding("DataLocation", conflict.message, conflict.hint or "")
 
     def _static_pods(self) -> Iterator[StaticPod]:
         return (step.pod for step in self.task.plan.steps if isinstance(step, EnsureStaticPod))

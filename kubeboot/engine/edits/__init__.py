@@ -1,0 +1,1 @@
+"""Manual edits of the files and API objects that kubeboot writes: none is lost silently."""

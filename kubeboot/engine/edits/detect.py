@@ -1,0 +1,83 @@
+"""Finds manual edits, by comparing files and objects with the journal's record of what kubeboot wrote."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterator, Sequence
+
+from kubeboot.engine.edits import fingerprints, places
+from kubeboot.engine.journal import Version, Written
+from kubeboot.engine.step import Drift, Step, View
+from kubeboot.engine.undo import RestoreFile, RestoreLink, RestoreMode
+from kubeboot.host.api import HostView
+from kubeboot.kube import addon_records, edited_fields
+from kubeboot.kube.api import describe_object
+
+_VERSION_LINE = re.compile(rb"\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment=\"?KUBEBOOT_INPUTS=)")
+"""Lines that differ between two versions of kubeboot or Kubernetes in any case."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Edit:
+    """A manual change. `has_content`: there is more to keep than the description says."""
+
+    description: str
+    advice: str
+    has_content: bool = True
+
+
+def in_file(host: HostView, path: str, written: Sequence[Version], new: Version | None = None) -> Edit | None:
+    """How a file differs from the versions that kubeboot wrote, as far as the `new` one would lose that."""
+    stat, known = host.stat(path), (*written, *filter(None, [new]))
+    if stat is not None and stat.kind == "link":
+        return Edit(f"{path} was replaced by a link to {stat.target}", places.advice(path), has_content=False)
+    if stat is None or stat.kind != "file" or not stat.size:  # a power loss leaves empty files
+        return None
+    if fingerprints.of_file(host, path) not in {version.fingerprint for version in known}:
+        return Edit(f"{path} was edited outside of kubeboot", places.advice(path))
+    if stat.mode not in {version.mode for version in known}:
+        description = f"the mode of {path} was changed to {stat.mode:04o} outside of kubeboot"
+        return Edit(description, "give other users a copy of the file instead", has_content=False)
+    return None
+
+
+def in_unrecorded_file(host: HostView, path: str, new: bytes) -> Edit | None:
+    """A possible edit of a configuration file that an earlier kubeboot wrote without recording it."""
+    stat = host.stat(path) if places.holds_settings(path) else None
+    if stat is None or stat.kind != "file":
+        return None
+    lost = set((host.read(path) or b"").splitlines()) - set(new.splitlines())
+    if all(_VERSION_LINE.match(line) for line in lost):
+        return None
+    return Edit(f"{path} has lines from a manual edit or from an earlier configuration", places.advice(path))
+
+
+def in_object(drift: Drift, written: Written) -> Edit | None:
+    """The fields of an object that somebody has set or removed, and that applying it changes back.
+
+    A removed field has no manager. It is told from a new one by the record of what was applied last.
+    """
+    if drift.objects is None:
+        return None
+    live, wanted = drift.objects
+    name, changed = describe_object(wanted), edited_fields.describe(live, wanted)
+    parts = [changed] if changed else []
+    is_applied = Version(fingerprints.of_object(wanted, live)) in written.get(name, ())
+    if is_applied and (removed := edited_fields.find_missing(live, wanted)):
+        parts.append(f"{', '.join(removed)} removed")
+    if not parts:
+        return None
+    addon = (wanted["metadata"].get("labels") or {}).get(addon_records.LABEL, "")
+    return Edit(f"{name} was edited outside of kubeboot ({'; '.join(parts)})", places.advice(name, addon))
+
+
+def in_step(step: Step, drift: Drift, view: View, written: Written) -> Iterator[Edit]:
+    """The edits that a step would overwrite. Its undo names the files that it changes."""
+    if edit := in_object(drift, written):
+        yield edit
+    undos = step.undo(view) if written else ()
+    paths = (undo.path for undo in undos if isinstance(undo, RestoreFile | RestoreLink | RestoreMode))
+    for path in dict.fromkeys(paths):
+        if written.get(path) and (edit := in_file(view.host, path, written[path])):
+            yield edit

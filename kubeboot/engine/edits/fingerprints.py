@@ -1,0 +1,77 @@
+"""Fingerprints of what kubeboot has written. They leave out the parts that its own timers change later."""
+
+from __future__ import annotations
+
+import contextlib
+import fnmatch
+import hashlib
+import json
+import re
+from collections.abc import Callable
+
+from cryptography import x509
+
+from kubeboot.engine import journal
+from kubeboot.host.api import HostView
+from kubeboot.kube.api import FIELD_MANAGER, Object
+
+_UNTRACKED = (
+    "/run/", "/var/log/", f"{journal.STATE_DIR}/", "/var/lib/kubelet/pki/", "/etc/cni/net.d/",
+    "/etc/kubernetes/load-balancer.token",
+)  # fmt: skip
+"""State, and files that the kubelet, flannel or a timer replaces completely."""
+
+
+def _certificate_names(data: bytes) -> bytes:
+    """What a renewal keeps of a certificate."""
+    try:
+        certificates = x509.load_pem_x509_certificates(data)
+        leaf, names = certificates[0], []
+        with contextlib.suppress(x509.ExtensionNotFound):
+            alternatives = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+            names = sorted(str(name.value) for name in alternatives)
+        return "\n".join((leaf.subject.rfc4514_string(), leaf.issuer.rfc4514_string(), *names)).encode()
+    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension):
+        return data
+
+
+def _without(pattern: bytes) -> Callable[[bytes], bytes]:
+    return lambda data: re.sub(pattern, b"", data, flags=re.MULTILINE)
+
+
+_STABLE_PARTS: tuple[tuple[str, Callable[[bytes], bytes] | None], ...] = (
+    ("/etc/kubernetes/pki/*ca.crt", None),
+    ("/etc/kubernetes/pki/*.crt", _certificate_names),
+    ("/etc/kubernetes/*.conf", _without(rb"^ *client-certificate-data: .*\n")),
+    (
+        "/etc/kubernetes/haproxy/haproxy.cfg",
+        _without(rb"^ +(server \S+ \S+( backup)?|default-server fall 10 inter 5s)\n"),
+    ),
+)
+
+
+def _stable_part(path: str) -> Callable[[bytes], bytes] | None:
+    return next((part for pattern, part in _STABLE_PARTS if fnmatch.fnmatchcase(path, pattern)), None)
+
+
+def is_tracked(path: str) -> bool:
+    """Whether a change of this file that kubeboot did not make is a manual edit."""
+    return not path.startswith(_UNTRACKED)
+
+
+def of_content(path: str, data: bytes) -> str:
+    """The fingerprint of a file with this content."""
+    part = _stable_part(path)
+    return hashlib.sha256(part(data) if part else data).hexdigest()
+
+
+def of_file(host: HostView, path: str) -> str:
+    """The fingerprint of an existing regular file."""
+    return of_content(path, host.read(path) or b"") if _stable_part(path) else host.sha256(path) or ""
+
+
+def of_object(applied: Object, live: Object) -> str:
+    """The fingerprint of an applied object. It changes when kubeboot changes the object, from any machine."""
+    entries = live["metadata"].get("managedFields") or ()
+    times = sorted(entry.get("time", "") for entry in entries if entry.get("manager") == FIELD_MANAGER)
+    return hashlib.sha256(json.dumps([applied, times], sort_keys=True, default=str).encode()).hexdigest()

@@ -1,0 +1,77 @@
+"""Where a setting belongs if it is to survive the next run, for each file and object that kubeboot writes."""
+
+from __future__ import annotations
+
+import fnmatch
+import posixpath
+
+from kubeboot.config import containerd
+
+_MANIFESTS = "/etc/kubernetes/manifests"
+_UNITS = "/etc/systemd/system"
+
+
+def _fields(*names: str) -> str:
+    quoted = " or ".join(f"`{name}`" for name in names)
+    return f"set {quoted} in the cluster configuration"
+
+
+_SETTINGS_FILES = (
+    (containerd.CONFIG, f"put your settings into {containerd.DROP_IN_DIR}/50-local.toml"),
+    (f"{containerd.CONFIG_DIR}/certs.d/*", _fields("registries")),
+    ("/var/lib/kubelet/config.yaml*",
+     f"{_fields('kubelet')}, or use /var/lib/kubelet/config.yaml.d/50-local.conf on this machine"),
+    ("/var/lib/kubelet/kubeadm-flags.env", _fields("node.kubeletExtraArgs")),
+    (f"{_MANIFESTS}/kube-apiserver.yaml", _fields("apiServer", "patches")),
+    (f"{_MANIFESTS}/kube-controller-manager.yaml", _fields("controllerManager", "patches")),
+    (f"{_MANIFESTS}/kube-scheduler.yaml", _fields("scheduler", "patches")),
+    (f"{_MANIFESTS}/etcd.yaml", _fields("etcd", "patches")),
+    ("/etc/kubernetes/haproxy/*", _fields("loadBalancer")),
+    ("/etc/kubernetes/keepalived/*", _fields("loadBalancer")),
+    ("/etc/kubernetes/audit/*", _fields("audit.policy")),
+    ("/etc/kubernetes/admission/*", _fields("admission")),
+    ("/etc/kubernetes/authentication/*", "name your own file in `apiServer.extraArgs` and `extraVolumes`"),
+    ("/etc/kubernetes/resolv.conf", _fields("kubelet.resolvConf")),
+    ("/etc/sysctl.d/*", "put your settings into another file in {directory}"),
+    ("/etc/modules-load.d/*", "put your modules into another file in {directory}"),
+    (f"{_UNITS}/kubeboot-etcd-snapshot.timer", _fields("etcd.snapshots.schedule")),
+    (f"{_UNITS}/*.d/*", "put your settings into the drop-in {directory}/50-local.conf"),
+    (f"{_UNITS}/*", "put your settings into a drop-in, with `systemctl edit {name}`"),
+)  # fmt: skip
+
+_OTHERS = (
+    (f"{_MANIFESTS}/*", _fields("loadBalancer")),
+    ("/var/lib/kubelet/config.json", _fields("registryCredentialsFile")),
+    ("/etc/kubernetes/pki/apiserver.*", _fields("apiServer.certSANs")),
+    ("/etc/kubernetes/pki/etcd/server.*", _fields("etcd.serverCertSANs")),
+    ("/etc/kubernetes/pki/etcd/peer.*", _fields("etcd.peerCertSANs")),
+    ("/etc/kubernetes/*admin.conf", f"use a copy of the file, or {_fields('controlPlaneEndpoint')}"),
+    ("/etc/kubernetes/kubeboot-config.yaml", "give your settings to `init` or `up` with --config"),
+    ("/usr/local/lib/kubeboot/etcd-snapshot", _fields("etcd.snapshots")),
+    ("/*/bin/*", "install your version under another name, or pin it in the file that --lock names"),
+    ("ConfigMap kube-system/coredns", _fields("dns")),
+    ("Deployment kube-system/coredns", _fields("dns.replicas", "patches")),
+    ("ConfigMap kube-system/kube-proxy", _fields("kubeProxy")),
+    ("ConfigMap kube-system/kubelet-config", _fields("kubelet")),
+    ("ConfigMap kube-system/kube*-config", "give your settings to `init` or `up` with --config"),
+    ("ConfigMap kube-public/cluster-info", _fields("controlPlaneEndpoint")),
+    ("ConfigMap kube-flannel/*", _fields("networking")),
+    ("*Role *", "grant further permissions with a role of your own"),
+    ("*RoleBinding *", "grant further permissions with a binding of your own"),
+)
+
+
+def advice(subject: str, addon: str = "") -> str:
+    """How to keep a change of a path, or of an object such as `ConfigMap kube-system/coredns`."""
+    if addon:
+        return f"to keep such a change, {_fields(f'addons.{addon}', 'addonTemplates')}"
+    directory, name = posixpath.split(subject)
+    for pattern, place in (*_SETTINGS_FILES, *_OTHERS):
+        if fnmatch.fnmatchcase(subject, pattern):
+            return f"to keep such a change, {place.format(directory=directory, name=name)}"
+    return "kubeboot has no setting for such a change"
+
+
+def holds_settings(path: str) -> bool:
+    """Whether this is a configuration file, as opposed to a key, a script or an executable."""
+    return any(fnmatch.fnmatchcase(path, pattern) for pattern, _ in _SETTINGS_FILES)

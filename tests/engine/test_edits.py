@@ -1,0 +1,206 @@
+"""A manual edit is never lost silently. The cases are generated from the plans."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from kubeboot import render
+from kubeboot.components import haproxy
+from kubeboot.config import containerd
+from kubeboot.engine import journal
+from kubeboot.engine.edits import fingerprints
+from kubeboot.engine.edits.guard import COPIES_DIR
+from kubeboot.engine.events import Event, Notice
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.scheduler import HostContext, run
+from kubeboot.engine.step import CLUSTER
+from kubeboot.kube.api import describe_object
+from kubeboot.steps.files import EnsureFile
+from kubeboot.steps.objects import ensure_object, object_key
+from tests.every import every
+from tests.fakes import products, tls
+from tests.fakes.commands import ETCD, FURTHER, INIT, JOIN, Command, after
+from tests.fakes.drift import look
+from tests.fakes.typed import type_init
+from tests.fakes.typed_worlds import made_with
+from tests.fakes.world import World
+
+pytestmark = pytest.mark.sim
+
+EDIT = b"# changed by an operator\n"
+
+
+def warnings_of(world: World, plan: Plan) -> list[str]:
+    events: list[Event] = []
+    book = journal.Journal(world.host)
+    book.begin(plan.command)
+    sites = {on: HostContext(world.target(on), book) for on in (world.host.name, CLUSTER)}
+    run(plan, sites, events.append, timeout_scale=0.02)
+    return [event.message for event in events if isinstance(event, Notice)]
+
+
+def only(command: Command, step_id: str) -> Plan:
+    return command.steps.only(lambda step: step.id == step_id)
+
+
+def change(world: World, path: str, **fields: Any) -> None:
+    world.host.files[path] = dataclasses.replace(world.host.files[path], **fields)
+
+
+def copy_named_in(world: World, warning: str) -> bytes:
+    (path,) = (path for path in world.host.files if path.startswith(COPIES_DIR) and path in warning)
+    assert world.host.files[path].mode == 0o600
+    return world.host.files[path].data
+
+
+@every("command", (INIT, JOIN, FURTHER, ETCD), lambda command: command.name, parts=4)
+def test_an_edited_file_stays_or_is_shown_copied_and_reported(command: Command) -> None:
+    make, reported = after(command), 0
+    for path, step in products.files(command).items():
+        for is_replaced in (False, True) if fingerprints.is_tracked(path) else ():
+            world, plan = make(), only(command, step)
+            edited = EDIT if is_replaced else world.host.files[path].data + EDIT
+            change(world, path, data=edited)
+            shown, warnings = look(world, plan), warnings_of(world, plan)
+            about = [warning for warning in warnings if warning.startswith(f"{path} was edited")]
+            if world.host.read(path) == edited:
+                assert about == [], path
+                continue
+            assert f"{path} was edited" in shown[step].summary, path
+            assert len(about) == 1 and copy_named_in(world, about[0]) == edited, (path, warnings)
+            reported += 1
+    assert reported > 30
+
+
+def leaves(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    for name, child in value.items():
+        if isinstance(child, dict):
+            yield from leaves(child, (*path, name))
+        elif child:
+            yield (*path, name)
+
+
+@every("is_removed", (False, True))
+def test_an_edited_object_is_shown_copied_and_reported(is_removed: bool) -> None:
+    make, reported = after(INIT), 0
+    for step, obj in products.objects(INIT).items():
+        fields = [path for path in leaves(obj) if path[0] not in ("apiVersion", "kind", "metadata")]
+        for *parents, name in fields[-1:]:
+            world, plan = make(), only(INIT, step)
+            live = part = dict(world.api.get(*object_key(obj)) or {})
+            owned = below = dict[str, Any]()
+            for parent in parents:
+                part, below = part[parent], below.setdefault(f"f:{parent}", {})
+            if is_removed:
+                del part[name]
+            else:
+                part[name], below[f"f:{name}"] = "edited", {}
+                live["metadata"]["managedFields"] = [{"manager": "kubectl-edit", "fieldsV1": owned}]
+            stored = copy.deepcopy(world.api.put(live))
+            text = f"{describe_object(obj)} was edited outside of kubeboot ({'.'.join((*parents, name))}"
+            assert text in look(world, plan)[step].summary
+            (warning,) = (warning for warning in warnings_of(world, plan) if text in warning)
+            assert render.load(copy_named_in(world, warning)) == stored
+            reported += 1
+    assert reported > 30
+
+
+@every(
+    ("path", "place"),
+    (
+        (containerd.CONFIG, "/etc/containerd/conf.d/"),
+        ("/var/lib/kubelet/config.yaml", "`kubelet`"),
+        ("/etc/systemd/system/kubelet.service", "systemctl edit kubelet.service"),
+        ("/etc/systemd/system/kubelet.service.d/10-kubeadm.conf", "kubelet.service.d/50-local.conf"),
+        ("/etc/kubernetes/manifests/kube-scheduler.yaml", "`scheduler` or `patches`"),
+    ),
+)
+def test_the_warning_says_where_the_setting_belongs(path: str, place: str) -> None:
+    world = after(INIT)()
+    change(world, path, data=world.host.files[path].data + EDIT)
+    (warning,) = warnings_of(world, only(INIT, products.files(INIT)[path]))
+    assert place in warning
+
+
+def test_a_changed_mode_and_a_masked_unit_are_reported() -> None:
+    world, unit = after(INIT)(), "/etc/systemd/system/kubeboot-etcd-snapshot.timer"
+    change(world, "/etc/kubernetes/admin.conf", mode=0o644)
+    world.host.symlink(unit, "/dev/null")
+    masked, mode = sorted(warnings_of(world, INIT.steps))
+    assert f"{unit} was replaced by a link to /dev/null" in masked
+    assert "the mode of /etc/kubernetes/admin.conf was changed to 0644" in mode
+
+
+def test_a_change_of_the_configuration_is_no_edit() -> None:
+    world, events = made_with({}), list[Event]()
+    type_init(
+        world, "kubelet: {maxPods: 99}\napiServer: {certSANs: [k8s.example]}\ndns: {replicas: 3}", events
+    )
+    assert b"maxPods: 99" in world.host.files["/var/lib/kubelet/config.yaml"].data
+    assert [event for event in events if isinstance(event, Notice) and "overwrites" in event.message] == []
+    assert world.host.stat(COPIES_DIR) is None
+
+
+def test_a_new_field_of_an_object_is_no_edit() -> None:
+    world, obj = after(INIT)(), products.objects(INIT)["dns/configmap-coredns"]
+    step = ensure_object({**obj, "data": {**obj["data"], "new": "field"}})
+    assert warnings_of(world, Plan("init", "", (step,))) == []
+
+
+def test_what_the_timers_change_is_no_edit() -> None:
+    config, certificate = "/etc/kubernetes/haproxy/haproxy.cfg", "/etc/kubernetes/pki/apiserver.crt"
+    servers = next(step for step in INIT.steps.steps if isinstance(step, haproxy.EnsureServers))
+    lists = (
+        haproxy.render_servers(servers.node, servers.backends, more) for more in ((), ["[fd00::2]:6443"])
+    )
+    assert len({fingerprints.of_content(config, text.encode()) for text in lists}) == 1
+    first, renewed, other = (
+        fingerprints.of_content(certificate, tls.issued.__wrapped__(tls.authority(), "api", name).certificate)
+        for name in ("a.example", "a.example", "b.example")
+    )
+    assert first == renewed != other
+
+
+def config_plan(text: str) -> Plan:
+    step = EnsureFile(id="a/b", title="Write", on="cp-1", path=containerd.CONFIG, data=text.encode())
+    return Plan("init", "", (step,))
+
+
+def test_a_run_that_was_killed_after_a_write_leaves_no_edit() -> None:
+    world = after(INIT)()
+    warnings_of(world, config_plan("a = 1\n"))
+    *kept, last = (world.host.read(journal.PATH) or b"").splitlines(keepends=True)
+    assert "wrote" in json.loads(last)
+    change(world, journal.PATH, data=b"".join(kept))
+    assert warnings_of(world, config_plan("a = 2\n")) == []
+
+
+def of_an_earlier_version() -> World:
+    world = after(INIT)()
+    lines = (world.host.read(journal.PATH) or b"").splitlines(keepends=True)
+    change(world, journal.PATH, data=b"".join(line for line in lines if "wrote" not in json.loads(line)))
+    return world
+
+
+def test_without_a_record_lost_settings_are_reported_and_new_versions_are_not() -> None:
+    world = of_an_earlier_version()
+    text = world.host.files[containerd.CONFIG].data.decode()
+    assert warnings_of(world, config_plan(text.replace("sandbox = '", "sandbox = 'new"))) == []
+    world = of_an_earlier_version()
+    change(world, containerd.CONFIG, data=f"{text}[debug]\n".encode())
+    (warning,) = warnings_of(world, config_plan(text))
+    assert "conf.d" in warning and copy_named_in(world, warning).endswith(b"[debug]\n")
+
+
+def test_a_run_records_the_unchanged_files_of_an_earlier_version() -> None:
+    world = of_an_earlier_version()
+    assert warnings_of(world, INIT.steps) == []
+    change(world, "/opt/cni/bin/bridge", data=b"another version")
+    (warning,) = warnings_of(world, INIT.steps)
+    assert copy_named_in(world, warning) == b"another version"

@@ -1,0 +1,31 @@
+"""The files, units and objects that a command's plan makes, taken from the plan and from its journal."""
+
+from __future__ import annotations
+
+from kubeboot.engine import journal
+from kubeboot.engine.undo import RemovePath, RestoreFile, RestoreLink, RestoreUnit
+from kubeboot.kube.api import Object
+from kubeboot.steps.objects import EnsureObject
+from tests.fakes.commands import Command
+
+
+def files(command: Command) -> dict[str, str]:
+    """The id of the step that writes each regular file."""
+    host = command.clean[0].host
+    return {
+        undo.path: step
+        for step, undo in sorted(journal.read_undos(host), key=str)
+        if isinstance(undo, RemovePath | RestoreFile | RestoreLink) and undo.path in host.files
+    }
+
+
+def units(command: Command) -> list[str]:
+    """The units that it starts."""
+    undos = journal.read_undos(command.clean[0].host)
+    return sorted(undo.unit for _, undo in undos if isinstance(undo, RestoreUnit))
+
+
+def objects(command: Command) -> dict[str, Object]:
+    """The objects that it applies, by the id of their step."""
+    steps = (step for step in command.steps.steps if isinstance(step, EnsureObject))
+    return {step.id: step.obj for step in steps if step.obj}
