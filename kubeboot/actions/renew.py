@@ -57,7 +57,7 @@ def renew(options: RenewOptions, emit: Emit) -> RenewResult:
 def choose(present: Iterable[MachineCertificate], names: tuple[str, ...]) -> tuple[MachineCertificate, ...]:
     """The certificates with these names, or all that kubeboot renews; UsageProblem for an unknown name.
 
-    `scheduler.conf` stands for the scheduler's certificate, as in kubeadm.
+    `scheduler.conf` stands for the scheduler's own certificate too, as in kubeadm.
     """
     known = {c.name: c for c in present if not c.is_authority and c.renewer != "kubelet"}
     if not known:
@@ -72,7 +72,8 @@ def choose(present: Iterable[MachineCertificate], names: tuple[str, ...]) -> tup
         if certificate is None:
             hint = did_you_mean(name, known) or f"there are {', '.join(known)}"
             raise errors.UsageProblem(f"there is no certificate `{name}` to renew on this machine", hint=hint)
-    return tuple(dict.fromkeys(certificate for certificate in found.values() if certificate))
+    own = (known.get(name.removesuffix(".conf")) for name in names)
+    return tuple(dict.fromkeys(certificate for certificate in (*found.values(), *own) if certificate))
 
 
 def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.KeyPair]:

@@ -140,7 +140,7 @@ def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPa
         known = own.get(mount.mount_path)
         if known is None:
             yield mount
-        elif known.path != mount.host_path:
+        elif mount.host_path not in (known.path, known.mount_path):  # kubeadm mounts each path at itself
             yield mount.model_copy(update={"name": known.name})
 
 

@@ -7,12 +7,16 @@ postStart hook puts it back.
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import json
+import posixpath
 from typing import Any
 
 from kubeboot import render
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
+from kubeboot.engine.edits.guard import COPIES_DIR
+from kubeboot.engine.journal import DIR_MODE
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
@@ -60,14 +64,27 @@ class EnsureCniConfig(Step):
         if stat is None:
             return Drift(f"create {PATH}")
         current, wanted = view.host.read(PATH), content(view.host)
-        if current not in (None, wanted):
-            diff = files.unified_diff(PATH, current or b"", wanted)
-            return Drift(f"change {PATH}", "change", diff, replaces=f"{PATH}, which was edited by hand")
-        return Drift(f"replace the link {PATH} with a file", "change") if stat.kind == "link" else Ok()
+        if current is not None and current != wanted:
+            warning = (
+                f"{PATH} was edited outside of kubeboot, and this run keeps only added plugins; "
+                f"a copy is in {_copy_path(current)}; put other settings into a file whose name sorts first"
+            )
+            diff = files.unified_diff(PATH, current, wanted)
+            return Drift(f"change {PATH}", "change", diff, warning=warning if current else "")
+        return Drift(f"change {PATH} from a link to a file", "change") if stat.kind == "link" else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        target.host.write(PATH, content(target.host))
+        current, wanted = target.host.read(PATH), content(target.host)
+        if current and current != wanted:
+            target.host.mkdir(COPIES_DIR, DIR_MODE)
+            target.host.write(_copy_path(current), current, 0o600)
+        target.host.write(PATH, wanted)
         target.host.remove(SAVED)
+
+
+def _copy_path(data: bytes) -> str:
+    """The engine keeps no copies of this file, because flannel's pod writes it too."""
+    return f"{COPIES_DIR}/{posixpath.basename(PATH)}.{hashlib.sha256(data).hexdigest()[:8]}"
 
 
 def file_step(node: NodeSettings) -> Step:

@@ -18,7 +18,7 @@ from kubeboot.engine.step import Impact, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.api import ApiAccessDenied, ApiUnavailable, Object
-from kubeboot.pki import addresses
+from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files, pod_logs, restarts, waits
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
 
@@ -151,7 +151,7 @@ def controller_manager_pod(spec: ClusterSpec, image: str) -> StaticPod:
         probes=static_pod.build_probes("/healthz", None, "/healthz"),
         volumes=(*_ca_volumes(), _PKI_VOLUME, _kubeconfig_volume("controller-manager")),
         requests=(("cpu", "200m"),),
-        inputs=(f"{KUBERNETES_DIR}/controller-manager.conf", f"{PKI}/ca.crt", f"{PKI}/sa.key"),
+        inputs=(profiles.component_kubeconfig("controller-manager"), f"{PKI}/ca.crt", f"{PKI}/sa.key"),
     )
     return static_pod.with_user_settings(pod, component)
 
@@ -167,7 +167,7 @@ def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
         probes=static_pod.build_probes("/livez", "/readyz", "/livez"),
         volumes=(_kubeconfig_volume("scheduler"), _SCHEDULER_CERTIFICATE),
         requests=(("cpu", "100m"),),
-        inputs=(f"{KUBERNETES_DIR}/scheduler.conf",),
+        inputs=(profiles.component_kubeconfig("scheduler"),),
     )
     return static_pod.with_user_settings(pod, component)
 
@@ -179,7 +179,7 @@ _SCHEDULER_CERTIFICATE = Volume("client-certificate", f"{PKI}/scheduler", f"{PKI
 
 def _kubeconfig_volume(name: str) -> Volume:
     path = f"{KUBERNETES_DIR}/{name}.conf"
-    return Volume("kubeconfig", path, path, kind="FileOrCreate")
+    return Volume("kubeconfig", profiles.component_kubeconfig(name), path, kind="FileOrCreate")
 
 
 def _ca_volumes() -> tuple[Volume, ...]:

@@ -58,7 +58,7 @@ class EnsureKubeconfig(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         signer = values.need(certificates.CA).reveal()
-        pair = self._valid_pair(target.view, signer) or self._sign(signer)
+        pair = self._valid_pair(target.view, signer) or self._new_pair(target.view, signer)
         wanted = dataclasses.replace(self._wanted(signer), certificate=pair.certificate, key=pair.key)
         target.host.write(self.identity.path, kubeconfig.encode(wanted), certificates.KEY_MODE)
 
@@ -76,6 +76,8 @@ class EnsureKubeconfig(Step):
             current = kubeconfig.decode(data)
         except ValueError as problem:
             return (f"is {problem}",)
+        if current.certificate_file:
+            return ("names the file of its certificate instead of containing it",)
         certificate_problems = self._pair_problems(build.KeyPair(current.certificate, current.key), signer)
         described = tuple(f"has a certificate that {problem}" for problem in certificate_problems)
         return (*kubeconfig.differences(current, self._wanted(signer)), *described)
@@ -96,7 +98,7 @@ class EnsureKubeconfig(Step):
         pair = build.KeyPair(current.certificate, current.key)
         return None if self._pair_problems(pair, signer) else pair
 
-    def _sign(self, signer: build.KeyPair) -> build.KeyPair:
+    def _new_pair(self, view: View, signer: build.KeyPair) -> build.KeyPair:
         key = build.new_key(self.algorithm)
         profile = self.identity.profile
         certificate = build.certificate(profile, key.public_key(), signer, days=self.days, at=self.clock())
@@ -127,23 +129,37 @@ class EnsureSuperAdmin(EnsureKubeconfig):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureStandaloneKubeconfig(EnsureKubeconfig):
+    """A component's kubeconfig at kubeadm's path. It contains the certificate, so pods can mount it alone."""
+
+    pair: certificates.PairFiles
+
+    def _new_pair(self, view: View, signer: build.KeyPair) -> build.KeyPair:
+        """A copy of the component's own, which does not need the CA's key."""
+        return build.KeyPair(
+            view.host.read(self.pair.certificate) or b"", view.host.read(self.pair.key) or b""
+        )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureComponentKubeconfig(Step):
-    """A component's kubeconfig. It names the files of the certificate: a renewed one needs no restart."""
+    """The kubeconfig that a component mounts. It names files, so a renewed certificate needs no restart."""
 
     identity: profiles.Identity
     pair: certificates.PairFiles
     server: str
     cluster: str
+    path: str
 
     def check(self, view: View, values: Values) -> Check:
-        return _check(self.identity.path, view, values, self._problems)
+        return _check(self.path, view, values, self._problems)
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return files.undo_path(view, self.identity.path)
+        return files.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         wanted = self._wanted(values.need(certificates.CA).reveal())
-        target.host.write(self.identity.path, kubeconfig.encode(wanted), certificates.KEY_MODE)
+        target.host.write(self.path, kubeconfig.encode(wanted), certificates.KEY_MODE)
 
     def _wanted(self, signer: build.KeyPair) -> Kubeconfig:
         return Kubeconfig(
@@ -161,15 +177,7 @@ class EnsureComponentKubeconfig(Step):
             current = kubeconfig.decode(data)
         except ValueError as problem:
             return (f"is {problem}",)
-        if not (current.certificate or current.key):
-            return kubeconfig.differences(current, wanted)
-        current = dataclasses.replace(
-            current, certificate_file=wanted.certificate_file, key_file=wanted.key_file
-        )
-        return (
-            "contains its certificate instead of naming its file",
-            *kubeconfig.differences(current, wanted),
-        )
+        return kubeconfig.differences(current, wanted)
 
 
 def init_steps(
@@ -208,11 +216,14 @@ def _client_steps(
     spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock
 ) -> tuple[Step, ...]:
     kinds = {"admin": EnsureKubeconfig, "super-admin": EnsureSuperAdmin}
-    return tuple(
-        _component_step(row, spec, node)
-        if row.local
-        else _administrator_step(row, f"https://{control_plane}", spec, node, clock, kinds[row.name])
-        for row in profiles.IDENTITIES
+    server, rows = f"https://{control_plane}", profiles.IDENTITIES
+    return (
+        *(
+            _administrator_step(row, server, spec, node, clock, kinds[row.name])
+            for row in rows
+            if not row.local
+        ),
+        *(step for row in rows if row.local for step in _component_steps(row, spec, node, clock)),
     )
 
 
@@ -224,11 +235,13 @@ def _own_api_server(spec: ClusterSpec, node: NodeSettings) -> str:
     return addresses.url(node.address, spec.api_server.bind_port)
 
 
-def _component_step(row: profiles.Identity, spec: ClusterSpec, node: NodeSettings) -> Step:
+def _component_steps(
+    row: profiles.Identity, spec: ClusterSpec, node: NodeSettings, clock: build.Clock
+) -> tuple[Step, ...]:
     certificate = next(each for each in profiles.CERTIFICATES if each.name == row.name)
-    return EnsureComponentKubeconfig(
+    own = EnsureComponentKubeconfig(
         id=f"kubeconfig/{row.name}",
-        title=f"Write {row.name}.conf",
+        title=f"Write kube-{row.name}'s kubeconfig",
         on=node.name,
         requires=frozenset({f"pki/{certificate.name}"}),
         consumes=frozenset({certificates.CA}),
@@ -236,7 +249,23 @@ def _component_step(row: profiles.Identity, spec: ClusterSpec, node: NodeSetting
         pair=certificates.pair_files(certificate.file),
         server=_own_api_server(spec, node),
         cluster=spec.cluster_name,
+        path=profiles.component_kubeconfig(row.name),
     )
+    standalone = EnsureStandaloneKubeconfig(
+        id=f"{own.id}-standalone",
+        title=f"Write {row.name}.conf",
+        on=node.name,
+        requires=own.requires,
+        consumes=own.consumes,
+        identity=row,
+        pair=own.pair,
+        server=own.server,
+        cluster=own.cluster,
+        tls_server_name="",
+        days=spec.certificates.validity_days,
+        clock=clock,
+    )
+    return (own, standalone)
 
 
 def _administrator_step(

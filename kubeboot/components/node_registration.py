@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.components import flannel, pod_network
+from kubeboot.components import cni_config, flannel, pod_addresses, pod_mtu, pod_network
 from kubeboot.components.kubelet import config
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -180,7 +180,7 @@ def steps(
         _wait_for_registration(spec, node, requires),
         mark,
         _wait_until_ready(spec, node),
-        *flannel.address_steps(spec, node),
+        *_pod_network_steps(spec, node),
     )
 
 
@@ -191,8 +191,24 @@ def worker_steps(
     return (
         _wait_for_registration(spec, node, requires),
         _wait_until_ready(spec, node),
-        *flannel.address_steps(spec, node),
+        *_pod_network_steps(spec, node),
     )
+
+
+def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    if not spec.networking.has_flannel:
+        return ()
+    return (
+        *flannel.address_steps(spec, node),
+        *_flannel_file_steps(spec, node),
+        *cni_config.boot_steps(node),
+        pod_addresses.step(node),
+    )
+
+
+def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """They end before the Node is registered, which may remove these files."""
+    return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
 
 
 def _role_labels(spec: ClusterSpec) -> tuple[tuple[str, str], ...]:
@@ -210,6 +226,7 @@ def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iter
         title=f"Wait for {node.name} to register",
         on=node.name,
         requires=frozenset(requires),
+        after=frozenset(step.id for step in _flannel_file_steps(spec, node)),
         node=node.name,
         patience=EnsureRegistered.patience * max(1.0, node.timeout_scale),
         has_flannel=spec.networking.has_flannel,

@@ -77,7 +77,9 @@ def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
     if current is None:
         return None
     text = current.decode(errors="replace")
-    if static_pod.is_as_written(text, [host.sha256(path) for path in pod.inputs]):
+    # Earlier versions mounted the kubeconfig from the path that it has in the container.
+    earlier = {v.path: v.mount_path for v in pod.volumes if v.name == "kubeconfig" and v.path not in text}
+    if static_pod.is_as_written(text, [host.sha256(earlier.get(path, path)) for path in pod.inputs]):
         return None
     present = tuple(volume.path for volume in pod.volumes if volume.optional and host.stat(volume.path))
     try:

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, cast
 
-from kubeboot.host import commands, containerd, files, locks, parse, proc, selinux, transfer
+from kubeboot.host import commands, containerd, datagrams, files, locks, parse, proc, selinux, transfer
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
@@ -111,6 +111,14 @@ class LocalView(CommandView):
     def dial(self, address: str, port: int, timeout: float = 5.0) -> socket.socket:
         """Open a TCP connection; OSError if that fails."""
         return socket.create_connection((address, port), timeout * self._scale)
+
+    def ping(self, address: str, size: int) -> bool:
+        """Whether an ICMP echo request of this size is answered."""
+        return datagrams.ping(address, size)
+
+    def exchange(self, address: str, port: int, request: bytes) -> bytes | None:
+        """The response to a UDP request."""
+        return datagrams.exchange(address, port, request)
 
 
 class LocalHost(LocalView, CommandTarget):

@@ -9,6 +9,8 @@ import struct
 _A, _AAAA, _IN = 1, 28, 1
 _RECURSION_DESIRED = 0x0100
 _RESPONSE = 0x8000
+_HEADER = 12
+_SERVER_FAILURE = 2
 _CODES = {1: "format error", 2: "server failure", 3: "no such name", 4: "not implemented", 5: "refused"}
 
 
@@ -34,6 +36,11 @@ def encode_question(name: str, number: int, *, ipv6: bool = False) -> bytes:
     return header + encoded + struct.pack("!2H", _AAAA if ipv6 else _A, _IN)
 
 
+def is_answer(message: bytes) -> bool:
+    """Whether it is any response but SERVFAIL, which a server sends when it reaches no upstream server."""
+    return len(message) >= _HEADER and message[3] & 0xF != _SERVER_FAILURE
+
+
 def decode_addresses(message: bytes, number: int) -> tuple[str, ...]:
     """The addresses in the response to query `number`."""
     try:
@@ -48,7 +55,7 @@ def _addresses(message: bytes, number: int) -> tuple[str, ...]:
         raise BadAnswer("the response is to another query")
     if code := flags & 0xF:
         raise BadAnswer(_CODES.get(code, f"error {code}"))
-    offset, records = 12, []
+    offset, records = _HEADER, []
     for _ in range(questions):
         offset = _skip_name(message, offset) + 4
     for _ in range(answers):

@@ -176,6 +176,11 @@ IDENTITIES = (
 )
 
 
+def component_kubeconfig(name: str) -> str:
+    """The file that the pod of a `local` identity mounts at the path of its kubeconfig."""
+    return f"{PKI_DIRECTORY}/{name}/client.conf"
+
+
 NODE_USER_PREFIX = "system:node:"
 """The prefix of a kubelet's user name, before the Node's name, for Node authorization."""
 

@@ -11,6 +11,7 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, NotFetchedYet
 from kubeboot.preflight import (
     address_ranges,
+    configured_paths,
     containerd,
     external_etcd,
     firewalls,
@@ -51,6 +52,7 @@ CHECKS = (
     *other_clusters.INSTALLER_CHECKS,
     *other_clusters.LEFTOVER_CHECKS,
     *static_pods.CHECKS,
+    *configured_paths.CHECKS,
     *joining.CHECKS,
     *external_etcd.CHECKS,
     *load_balancer.CHECKS,

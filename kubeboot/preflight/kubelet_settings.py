@@ -48,6 +48,18 @@ def find_problems(
     yield from _events(settings, change)
 
 
+def read_resolv_conf_path(host: HostView) -> str:
+    """The resolv.conf that the kubelet gives to pods; empty if no file or flag names one."""
+
+    def read(path: str) -> str:
+        return (host.read(path) or b"").decode(errors="replace")
+
+    words = command_line.read_variable(read(kubelet_service.FLAGS), kubelet_service.FLAGS_VARIABLE) or []
+    words += [word for _, user_words in _user_flags(read) for word in user_words]
+    flags = dict(command_line.read_flags(words, {"resolv-conf": "string"}))
+    return flags.get("resolv-conf") or str(_merge_files(host, read)[0].get("resolvConf") or "")
+
+
 def _user_flags(read: Callable[[str], str]) -> list[tuple[str, list[str]]]:
     """The user's own flags, and where they are."""
     texts = {path: read(path) for path in kubelet_service.ENVIRONMENT_FILES}

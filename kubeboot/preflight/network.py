@@ -6,6 +6,7 @@ import ipaddress
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from kubeboot.components import firewall
+from kubeboot.components.flannel import VXLAN
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods
 from kubeboot.preflight.model import Finding, PreflightContext
@@ -170,6 +171,13 @@ def links(context: PreflightContext) -> Iterable[Finding]:
     if own is not None and not own.up:
         yield Finding(
             "LinkDown", f"{own.name}, which has {context.node.address}, is down", f"ip link set {own.name} up"
+        )
+    mtu = context.spec.networking.mtu if context.node.role in ("control_plane", "worker") else None
+    if own is not None and mtu is not None and 0 < own.mtu < mtu + VXLAN:
+        yield Finding(
+            "PodMTU",
+            f"networking.mtu is {mtu} and VXLAN adds {VXLAN} bytes, but {own.name} has an MTU of {own.mtu}",
+            f"set networking.mtu to {own.mtu - VXLAN} or less, or raise the MTU of {own.name}",
         )
     if own is not None and 0 < own.mtu < MIN_MTU:
         yield Finding(

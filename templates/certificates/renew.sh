@@ -249,7 +249,7 @@ for certificate in "$pki"/*.crt "$pki"/*/*.crt; do
     *) ! renew "$certificate" "$certificate" "${certificate%.crt}.key" || replace "$certificate" "$work/new.crt" ;;
   esac
 done
-for conf in "$etc/admin.conf" "$etc/super-admin.conf"; do
+for conf in "$etc/admin.conf" "$etc/super-admin.conf" "$etc/controller-manager.conf" "$etc/scheduler.conf"; do
   [ ! -e "$conf" ] || renew_kubeconfig "$conf"
   restart_readers "$conf"
 done

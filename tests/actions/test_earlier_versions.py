@@ -24,7 +24,6 @@ pytestmark = pytest.mark.sim
 
 LOCAL_LB = "kubeboot-local-lb"
 POLICIES = "kube-network-policies"
-EMBEDDED = "contains its certificate instead of naming its file"
 NEW_KEYS = {
     f"/etc/kubernetes/pki/{name}.key"
     for name in ("controller-manager/client", "kubelet-server", "scheduler/client")
@@ -50,8 +49,8 @@ CHANGED = {
     "etcd/data-service": "create /etc/systemd/system/kubeboot-etcd-data.service",
     "etcd/data-watch": "start kubeboot-etcd-data.path",
     "etcd/manifest": f"write {WAITING} as etcd's manifest from its next start on",
-    "kubeconfig/controller-manager": f"controller-manager.conf {EMBEDDED}",
-    "kubeconfig/scheduler": f"scheduler.conf {EMBEDDED}",
+    "kubeconfig/controller-manager": "create /etc/kubernetes/pki/controller-manager/client.conf",
+    "kubeconfig/scheduler": "create /etc/kubernetes/pki/scheduler/client.conf",
     "kubelet/config": "change /var/lib/kubelet/config.yaml",
     "kubelet/inputs": "change /etc/systemd/system/kubelet.service.d/10-kubeboot-inputs.conf",
     "kubelet/node-config": "change /var/lib/kubelet/config.yaml.d/10-kubeboot.conf",
@@ -74,6 +73,10 @@ CHANGED = {
     f"network-policies/clusterrolebinding-{POLICIES}": f"create ClusterRoleBinding {POLICIES}",
     f"network-policies/daemonset-{POLICIES}": f"create DaemonSet kube-system/{POLICIES}",
     f"network-policies/serviceaccount-{POLICIES}": f"create ServiceAccount kube-system/{POLICIES}",
+    "node/cni-config": "change /etc/cni/net.d/10-flannel.conflist from a link to a file",
+    "node/cni-enabled": "enable kubeboot-cni-config.service",
+    "node/cni-unit": "create /etc/systemd/system/kubeboot-cni-config.service",
+    "node/mtu": "set the MTU of cni0, flannel.1 to 1450 (eth0 has 1500)",
     "packet-rules/script": "create /usr/local/lib/kubeboot/restore-packet-rules",
     "packet-rules/service": "start kubeboot-packet-rules.service",
     "packet-rules/unit": "create /etc/systemd/system/kubeboot-packet-rules.service",
@@ -111,13 +114,14 @@ def test_init_changes_what_is_new_and_nothing_else() -> None:
     changed = differing(before, essence(world))
     assert {path for path in changed["files"] if not path.startswith(journal.STATE_DIR)} == {
         *NEW_KEYS,
+        "/run/flannel/10-flannel.conflist",
         "/var/lib/etcd-ssd/kubeboot-marker",
         *(
             change.split()[1]
             for change in CHANGED.values()
             if change.split()[1].startswith("/") and not change.endswith("/")
         ),
-    } - {"/etc/kubernetes/manifests/kube-controller-manager.yaml"}, "only the digest of its inputs is new"
+    }
     assert type_init(world).changed == 0
 
 
@@ -137,12 +141,15 @@ def test_its_settings_stay() -> None:
 def test_a_worker_joins_again_and_keeps_its_taint() -> None:
     world = revive("worker-1")
     before = essence(world)
-    # haproxy's manifest, eight files, two services, an image; a timer, unless systemd has read its files
-    assert type_join(world).changed in (12, 13)
+    # haproxy's manifest, ten files, three services, an image, the MTU; a timer, unless systemd has read it
+    assert type_join(world).changed in (16, 17)
     changed = {
         path for path in differing(before, essence(world))["files"] if not path.startswith(journal.STATE_DIR)
     }
     assert changed == {
+        "/etc/cni/net.d/10-flannel.conflist",
+        "/run/flannel/10-flannel.conflist",
+        "/etc/systemd/system/kubeboot-cni-config.service",
         "/etc/containerd/config.toml",
         "/etc/kubernetes/haproxy/haproxy.base.cfg",
         "/etc/kubernetes/haproxy/haproxy.cfg",

@@ -79,7 +79,7 @@ def test_some_are_renewed_by_name_and_a_dry_run_renews_none(host: FakeHost) -> N
     assert days(host)["apiserver"] == 65
     go("apiserver", "scheduler.conf", "admin.conf")
     assert {name for name, left in days(host).items() if left == 365} == {
-        "apiserver", "scheduler", "admin.conf",
+        "apiserver", "scheduler", "scheduler.conf", "admin.conf",
     }  # fmt: skip
 
 

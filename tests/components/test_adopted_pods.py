@@ -142,7 +142,9 @@ def test_a_sidecar_keeps_its_volume() -> None:
 
 
 def test_a_mount_of_kubeadms_with_another_source_keeps_it() -> None:
-    changed = manifest().replace(b"path: /etc/kubernetes/scheduler.conf", b"path: /srv/scheduler.conf")
+    changed = manifest().replace(
+        b"path: /etc/kubernetes/pki/scheduler/client.conf", b"path: /srv/scheduler.conf"
+    )
     sources = {each["name"]: each["hostPath"]["path"] for each in adopted(changed)["volumes"]}
     assert sources["kubeconfig"] == "/srv/scheduler.conf"
 

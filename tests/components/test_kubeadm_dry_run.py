@@ -31,12 +31,16 @@ CERTIFICATE = "it reads a renewed certificate without a restart"
 OF_COMPONENT = {
     "etcd": {"*/etcd-data-marker/*": "it does not start without its data"},
     "kube-controller-manager": {
+        "/spec/volumes/kubeconfig/hostPath/path": CERTIFICATE,
         "/spec/containers/*/command/--kube-api-*": "its controllers start five seconds earlier",
         "/spec/containers/*/command/--allocate-node-cidrs": POD_NETWORK,
         "/spec/containers/*/command/--cluster-cidr": POD_NETWORK,
         "/spec/containers/*/command/--service-cluster-ip-range": "kubeadm gives it with a pod subnet only",
     },
-    "kube-scheduler": {"*/client-certificate/*": CERTIFICATE},
+    "kube-scheduler": {
+        "/spec/volumes/kubeconfig/hostPath/path": CERTIFICATE,
+        "*/client-certificate/*": CERTIFICATE,
+    },
 }
 NODE_IP = "what the kubelet's flag node-ip says is the machine's address everywhere"
 OF_EXAMPLE = {

@@ -34,6 +34,10 @@ DAY = datetime.timedelta(days=1)
 FILES = ("admin", "super-admin", "controller-manager", "scheduler")
 
 
+def path(name: str) -> str:
+    return profiles.component_kubeconfig(name) if name in FILES[2:] else f"{ETC}/{name}.conf"
+
+
 def steps(
     endpoint: str = "10.0.0.11:8443", at: datetime.datetime = AT, node: NodeSettings = NODE
 ) -> dict[str, Step]:
@@ -46,12 +50,16 @@ def check(host: FakeHost, step: Step, values: Values | None = None) -> Check:
 
 
 def found(host: FakeHost, name: str) -> kubeconfig.Kubeconfig:
-    return kubeconfig.decode(host.read(f"{ETC}/{name}.conf") or b"")
+    return kubeconfig.decode(host.read(path(name)) or b"")
 
 
 @pytest.fixture
 def done() -> FakeHost:
     host = FakeHost("cp-1")
+    for name in FILES[2:]:
+        pair = leaf(profiles.Profile(f"system:kube-{name}"), CA)
+        host.write(f"{ETC}/pki/{name}/client.crt", pair.certificate)
+        host.write(f"{ETC}/pki/{name}/client.key", pair.key, 0o600)
     for step in steps().values():
         step.apply(Target(host, NoApi()), vals(CA))
     return host
@@ -59,18 +67,19 @@ def done() -> FakeHost:
 
 def test_ids_are_what_others_wait_for() -> None:
     made = [step.id for step in kubeconfigs.init_steps(SPEC, NODE, "x:8443")]
-    assert made == [*(f"kubeconfig/{name}" for name in (*FILES, "kubelet")), "kubelet/client-certificate"]
+    names = (*FILES[:3], "controller-manager-standalone", "scheduler", "scheduler-standalone", "kubelet")
+    assert made == [*(f"kubeconfig/{name}" for name in names), "kubelet/client-certificate"]
 
 
 @pytest.mark.parametrize("name", [*FILES, "kubelet"])
 def test_every_step_converges_and_is_taken_back(name: str) -> None:
     drift = converges(steps()[f"kubeconfig/{name}"], FakeHost("cp-1"), vals(CA))
-    assert drift == Drift(f"create /etc/kubernetes/{name}.conf", "create")
+    assert drift == Drift(f"create {path(name)}", "create")
 
 
 @pytest.mark.parametrize("name", [*FILES, "kubelet"])
 def test_files_are_private(done: FakeHost, name: str) -> None:
-    assert done.files[f"{ETC}/{name}.conf"].mode == 0o600
+    assert done.files[path(name)].mode == 0o600
 
 
 @pytest.mark.parametrize(
@@ -224,16 +233,16 @@ def test_another_authority_means_another_certificate(done: FakeHost) -> None:
 @pytest.mark.parametrize("data", [b"", b"rubbish", b"kind: Config\n"])
 @pytest.mark.parametrize("name", ["scheduler", "kubelet"])
 def test_a_broken_file_is_written_anew(done: FakeHost, name: str, data: bytes) -> None:
-    done.write(f"{ETC}/{name}.conf", data, 0o600)
+    done.write(path(name), data, 0o600)
     drift = converges(steps()[f"kubeconfig/{name}"], done, vals(CA))
-    assert drift.summary == f"{name}.conf is not a kubeconfig with a current context"
+    assert drift.summary == f"{path(name).rpartition('/')[2]} is not a kubeconfig with a current context"
 
 
 @pytest.mark.parametrize("name", ["scheduler", "kubelet"])
 def test_an_exposed_file_is_closed(done: FakeHost, name: str) -> None:
-    done.chmod(f"{ETC}/{name}.conf", 0o644)
+    done.chmod(path(name), 0o644)
     drift = converges(steps()[f"kubeconfig/{name}"], done, vals(CA))
-    assert drift.summary == f"{name}.conf has mode 0644 instead of 0600"
+    assert drift.summary == f"{path(name).rpartition('/')[2]} has mode 0644 instead of 0600"
 
 
 def test_contexts_that_an_administrator_added_are_left_alone(done: FakeHost) -> None:
@@ -243,7 +252,7 @@ def test_contexts_that_an_administrator_added_are_left_alone(done: FakeHost) -> 
     assert check(done, steps()["kubeconfig/admin"]) == Ok()
 
 
-def test_a_certificate_in_a_components_kubeconfig_gives_way_to_a_file() -> None:
+def test_a_kubeconfig_that_contains_its_certificate_stays() -> None:
     """scheduler.conf in kubeadm's own words, which earlier versions of kubeboot wrote too."""
     pair = leaf(profiles.Profile("system:kube-scheduler"), CA)
     text = {name: base64.b64encode(data).decode() for name, data in vars(pair).items()}
@@ -272,9 +281,16 @@ users:
 """.encode(),
         0o600,
     )
-    drift = converges(steps()["kubeconfig/scheduler"], host, vals(CA))
-    assert drift.summary == "scheduler.conf contains its certificate instead of naming its file"
-    assert found(host, "scheduler").certificate_file == f"{ETC}/pki/scheduler/client.crt"
+    assert check(host, steps()["kubeconfig/scheduler-standalone"]) == Ok()
+
+
+@pytest.mark.parametrize("name", FILES[2:])
+def test_a_kubeconfig_that_names_files_is_made_usable_alone(done: FakeHost, name: str) -> None:
+    done.write(f"{ETC}/{name}.conf", done.files[path(name)].data, 0o600)
+    converges(steps()[f"kubeconfig/{name}-standalone"], done, vals(CA))
+    config = kubeconfig.decode(done.files[f"{ETC}/{name}.conf"].data)
+    assert config.key == done.read(f"{ETC}/pki/{name}/client.key") and config.certificate and config.authority
+    assert not (config.certificate_file or config.key_file or config.authority_file)
 
 
 def test_the_algorithm_is_as_configured() -> None:

@@ -107,13 +107,14 @@ def test_the_last_third_is_renewed_and_nothing_else_changes(tmp_path: Path, algo
     assert machine.run().stdout == "", "once is enough"
 
 
-def test_an_administrators_kubeconfig_keeps_all_else(machine: Machine) -> None:
+@pytest.mark.parametrize("name", ["admin", "controller-manager", "scheduler"])
+def test_an_administrators_kubeconfig_keeps_all_else(machine: Machine, name: str) -> None:
     pair, other = machine.sign(ADMIN.profile, 300), machine.sign(profiles.Profile("jane"), 1)
     config = kubeconfig.Kubeconfig(
         "k", "https://10.0.0.11:8443", machine.signers["ca"].certificate, "me", pair.certificate, pair.key
     )
     text = kubeconfig.encode(config) + b"# mine\n"
-    conf = machine.place / "admin.conf"
+    conf = machine.place / f"{name}.conf"
     conf.write_bytes(text)
     conf.chmod(0o600)
     machine.write("jane", other)

@@ -46,9 +46,11 @@ OWN_REASONS = {
         "*/etcd-data-marker/*": "it does not start without its data",
     },
     "kube-controller-manager": {
-        "/spec/containers/*/command/--kube-api-*": "its controllers start five seconds earlier"
+        "/spec/volumes/kubeconfig/hostPath/path": "its own kubeconfig names the files of its certificate",
+        "/spec/containers/*/command/--kube-api-*": "its controllers start five seconds earlier",
     },
     "kube-scheduler": {
+        "/spec/volumes/kubeconfig/hostPath/path": "its own kubeconfig names the files of its certificate",
         "*/client-certificate/*": "it reads a renewed certificate without a restart",
     },
 }

@@ -97,7 +97,7 @@ def test_certificates_renew_themselves_and_nothing_restarts(lab: Lab) -> None:
     use(cp)
     assert processes(cp) == before
     leaves = [each for each in renewal.read_certificates(cp.host) if each.renewer == "timer"]
-    assert len(leaves) == 12
+    assert len(leaves) == 14
     for leaf in leaves:
         found = pem.certificates(leaf.data)[0]
         assert found.not_valid_before_utc > build.utc_now() - datetime.timedelta(seconds=LIFE + 600), (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot.config.spec import NodeOptions
+from kubeboot.config.spec import Component, HostPathMount, NodeOptions, Registry
 from kubeboot.host.model import Chain, Nic
 from kubeboot.kube.cluster import NodeInfo
 from tests.preflight.seeds import (
@@ -173,6 +173,21 @@ FAULTS = (
             cluster(control_planes=(("10.100.0.11", 6443),)),
             host(lambda h: h.dialers.update({("10.100.0.11", 6443): a_socket})),
         ),
+    ),
+    Fault("-", "PodMTU", "error", "spec", spec(networking={"mtu": 1451})),
+    Fault(
+        "-",
+        "ConfiguredPath-ca.pem",
+        "error",
+        "spec",
+        spec(registries=(Registry(host="r", ca_file="/ca.pem"),)),
+    ),
+    Fault(
+        "-",
+        "ConfiguredPath-v",
+        "warning",
+        "spec",
+        spec(scheduler=Component(extra_volumes=(HostPathMount(name="v", host_path="/v", mount_path="/v"),))),
     ),
     Fault("61", "CIDRCapacity", "warning", "spec", spec(networking={"pod_subnet": "10.244.0.0/23"})),
     Fault("61", "CIDRCapacity", "error", "spec", spec(networking={"pod_subnet": "10.244.0.0/25"})),

@@ -5,7 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 
-from kubeboot.actions.doctor import addons, control_plane, extensions, kubelets, network
+from kubeboot.actions.doctor import (
+    addons,
+    control_plane,
+    extensions,
+    kubelets,
+    network,
+    packets,
+    resolver,
+    stale_inputs,
+)
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.status import CertificateStatus
 from kubeboot.components import certificate_approver, certificate_timer, coredns, other_pod_network
@@ -267,4 +276,6 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     network.overlay, network.across, network.removed_packet_rules, network.network_policies, skew,
     control_plane.encryption, control_plane.signing, extensions.aggregated_apis, extensions.ending_namespaces,
     addons.enabled_addons,
+    packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
+    stale_inputs.changed_files, stale_inputs.changed_memory,
 )  # fmt: skip

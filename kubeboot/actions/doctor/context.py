@@ -10,7 +10,7 @@ from types import MappingProxyType
 from kubeboot import errors
 from kubeboot.actions.run_plan import ClusterAccess, dry_run
 from kubeboot.actions.status import Status
-from kubeboot.components import containerd
+from kubeboot.components import containerd, pod_addresses
 from kubeboot.components.etcd import data
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
@@ -98,9 +98,14 @@ class DoctorContext:
 
 # Drift: what a rerun of the command that set this machine up would change.
 
-_IGNORED_STEPS = ("token/", "artifacts/verify", *(f"images/{name}" for name in containerd.EXTRA_IMAGES))
+_IGNORED_STEPS = (
+    "token/",
+    "artifacts/verify",
+    pod_addresses.STEP_ID,
+    *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
+)
 """Steps whose drift is not reported: join tokens expire, a source is verified by who installs from it, and
-the kubelet may remove images that are not pinned."""
+the kubelet may remove images that are not pinned. Leaked pod addresses have a finding of their own."""
 
 
 def drift_findings(

@@ -7,7 +7,7 @@ import datetime
 from collections.abc import Callable, Iterable
 
 from kubeboot.actions import artifact_source, preflight, status
-from kubeboot.actions.doctor import cluster_checks, control_plane
+from kubeboot.actions.doctor import cluster_checks, control_plane, stale_inputs
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, drift_findings
 from kubeboot.actions.etcd import member
 from kubeboot.actions.run_plan import ClusterAccess
@@ -124,10 +124,15 @@ def _drift(machine: _Machine) -> Iterable[Finding]:
     return drift_findings(make_plan, node.name, host, NoApi(), machine.rerun_command)
 
 
+def _stale_inputs(machine: _Machine) -> Iterable[Finding]:
+    return stale_inputs.find_changed_files(machine.host, machine.spec, machine.node)
+
+
 CHECKS: tuple[Callable[[_Machine], Iterable[Finding]], ...] = (
     _preflight,
     _find_lost_address,
     _check_member,
     _drift,
+    _stale_inputs,
 )
-CHECK_COUNT = len(checks.CHECKS) + 6
+CHECK_COUNT = len(checks.CHECKS) + 7

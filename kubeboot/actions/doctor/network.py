@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import re
 from collections.abc import Iterable, Mapping
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import flannel_routes, packet_rules
+from kubeboot.components import flannel_routes, packet_rules, pod_addresses
 from kubeboot.components import network_policies as policies
 from kubeboot.components.haproxy import CONFIG, UNNAMED_SERVERS, health_port
 from kubeboot.components.kubelet import kubelet_service
@@ -43,24 +44,24 @@ def former_address(context: DoctorContext) -> Iterable[Finding]:
 
 def flannel(context: DoctorContext) -> Iterable[Finding]:
     """For the other Nodes: a route to their pods, and their VXLAN devices in the neighbour table."""
-    others = [node for node in context.nodes if node["metadata"]["name"] != context.name and _ranges(node)]
+    others = [node for node in context.nodes if node["metadata"]["name"] != context.name and pod_ranges(node)]
     if not others or not context.spec.networking.has_flannel:
         return
-    needed = {flannel_routes.LINK if ":" in part else "flannel.1" for part in _ranges(others[0])}
+    needed = {flannel_routes.LINK if ":" in part else "flannel.1" for part in pod_ranges(others[0])}
     if missing := needed - {link.name for link in context.host.links()}:
         message = f"there is no {' and no '.join(sorted(missing))} on this machine"
         yield Finding("Flannel", message, "kubectl -n kube-flannel get pods -o wide")
         return
     known_macs, routes = (
         _neighbours(context.host),
-        _routes(context.host) | flannel_routes.ipv6_routes(context.host),
+        ipv4_routes(context.host) | flannel_routes.ipv6_routes(context.host),
     )
     no_route: dict[str, str] = {}
     no_neighbour: dict[str, str] = {}
     for node in others:
         name = node["metadata"]["name"]
         mac = json.loads(node["metadata"].get("annotations", {}).get(VTEP) or "{}").get("VtepMAC", "")
-        if without := [part for part in _ranges(node) if part.split("/")[0] not in routes]:
+        if without := [part for part in pod_ranges(node) if part.split("/")[0] not in routes]:
             no_route[name] = f"there is no route to {name}'s pods, {' and '.join(without)}"
         elif mac and mac not in known_macs:
             no_neighbour[name] = f"flannel.1 has no neighbour entry for {name}'s VXLAN device, {mac}"
@@ -103,9 +104,39 @@ def overlay(context: DoctorContext) -> Iterable[Finding]:
     neighbours = {row[0] for row in _arp(context.host)}
     problems = {
         network: f"the route to {network} goes through flannel.1, which has no neighbour entry for it"
-        for network in sorted(_routes(context.host) - neighbours)
+        for network in sorted(ipv4_routes(context.host) - neighbours)
     }
     return _findings("Overlay", problems, "flannel.1 has routes, and no neighbour entries, for")
+
+
+def free_addresses(context: DoctorContext) -> Iterable[Finding]:
+    """This Node's ranges have addresses for new pods, and none has leaked."""
+    if not context.spec.networking.has_flannel:
+        return
+    reserved, leaked = pod_addresses.reserved(context.host), pod_addresses.leaked(context.host)
+    own = (
+        part
+        for node in context.nodes
+        if node["metadata"]["name"] == context.name
+        for part in pod_ranges(node)
+    )
+    full = [part for part in own if _count_free(part, reserved) <= 0]
+    problems = [f"{part} has no free address, so no further pod can start here" for part in full]
+    hint = "move pods to other Nodes, and set kubelet.maxPods to the number of addresses in a Node's range"
+    if leaked:
+        problems.append(
+            f"no sandbox uses {len(leaked)} of the {len(reserved)} addresses in {pod_addresses.DIRECTORY}"
+        )
+        hint = f"{context.rerun_command}: it frees the leaked addresses"
+    if problems:
+        yield Finding("PodAddresses", "; ".join(problems), hint, "error" if full else "warning")
+
+
+def _count_free(pod_range: str, reserved: Iterable[str]) -> int:
+    """Pods get neither the network's address, nor the bridge's, nor the IPv4 broadcast address."""
+    network = ipaddress.ip_network(pod_range)
+    used = sum(ipaddress.ip_address(address) in network for address in reserved)
+    return network.num_addresses - (3 if network.version == 4 else 2) - used
 
 
 def removed_packet_rules(context: DoctorContext) -> Iterable[Finding]:
@@ -148,7 +179,7 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
         )
 
 
-def _ranges(node: Object) -> tuple[str, ...]:
+def pod_ranges(node: Object) -> tuple[str, ...]:
     """The pod ranges of a Node, one for each IP family."""
     spec = node.get("spec", {})
     return tuple(spec.get("podCIDRs") or filter(None, (spec.get("podCIDR"),)))
@@ -163,7 +194,8 @@ def _arp(host: HostView) -> list[list[str]]:
     return [row for row in rows if len(row) > 5 and row[5] == "flannel.1"]
 
 
-def _routes(host: HostView) -> frozenset[str]:
+def ipv4_routes(host: HostView) -> frozenset[str]:
+    """The networks to which the machine sends packets through flannel.1."""
     rows = (line.split() for line in (host.read("/proc/net/route") or b"").decode().splitlines()[1:])
     return frozenset(
         ".".join(str(byte) for byte in bytes.fromhex(row[1])[::-1]) for row in rows if row[0] == "flannel.1"

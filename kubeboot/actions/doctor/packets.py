@@ -1,0 +1,130 @@
+"""Sends packets of the pod network's full MTU to every other Node.
+
+flannel's device on each Node has the first address of the Node's range. The routes to them show which Nodes
+exist, also on a worker, which may not list Nodes.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from kubeboot.actions.doctor import network
+from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.components import flannel_routes
+from kubeboot.components.kubelet import serving
+from kubeboot.config.rules.networking import MIN_IPV6_MTU
+from kubeboot.host.api import HostView
+from kubeboot.host.datagrams import SendsDatagrams
+from kubeboot.kube.names import shortened
+from kubeboot.preflight.model import Finding
+from kubeboot.steps import waits
+
+_SMALL = 100
+_PARALLEL = 64
+_SIZES_PER_ROUND = 32
+
+
+@dataclasses.dataclass(frozen=True)
+class _Peer:
+    """flannel's device on another Node. `mtu` is that of this machine's device."""
+
+    name: str
+    address: str
+    mtu: int
+
+
+def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
+    """Nodes that get no packets through the pod network, or only small ones."""
+    host = context.host
+    if not context.spec.networking.has_flannel or not isinstance(host, SendsDatagrams):
+        return
+    peers = tuple(_peers(context))
+    try:
+        failed = _without_reply(host, peers)
+    except PermissionError:
+        yield _unchecked("this user may not send ICMP echo requests", "sudo kubeboot doctor")
+        return
+    silent = _without_reply(host, failed, _SMALL)
+    if limited := [peer for peer in failed if peer not in silent]:
+        yield from _too_large(host, limited)
+    with ThreadPoolExecutor(_PARALLEL) as pool:
+        connects = dict(zip(silent, pool.map(lambda peer: _connects(host, peer), silent), strict=True))
+    if unreachable := [peer for peer in silent if not connects[peer]]:
+        yield Finding(
+            "NodeUnreachable",
+            f"nothing answers through the pod network on {_names(unreachable)}",
+            "check that flannel runs there, and open UDP 8472 between the machines in both directions",
+        )
+    if filtered := [peer for peer in silent if connects[peer]]:
+        reason = f"ICMP echo requests get no reply from {_names(filtered)}"
+        yield _unchecked(reason, f"allow them there from {context.spec.networking.pod_subnet}")
+
+
+def _unchecked(reason: str, hint: str) -> Finding:
+    return Finding("PacketSize", f"full-size packets cannot be tested: {reason}", hint, "warning")
+
+
+def _names(peers: Iterable[_Peer]) -> str:
+    return shortened(dict.fromkeys(peer.name for peer in peers))
+
+
+def _peers(context: DoctorContext) -> Iterator[_Peer]:
+    """Nodes that are not Ready are left out, because they have a finding already."""
+    nodes = {part.partition("/")[0]: node for node in context.nodes for part in network.pod_ranges(node)}
+    routes = {"flannel.1": network.ipv4_routes, flannel_routes.LINK: flannel_routes.ipv6_routes}
+    for link in (link for link in context.host.links() if link.name in routes):
+        own = {address.partition("/")[0] for address in link.addresses}
+        for address in sorted(routes[link.name](context.host) - own):
+            if address in nodes:
+                if waits.is_ready(nodes[address]):
+                    yield _Peer(nodes[address]["metadata"]["name"], address, link.mtu)
+            elif not address.startswith(("fe80:", "ff00:")):
+                yield _Peer(f"the Node with the pod range {address}", address, link.mtu)
+
+
+def _without_reply(host: SendsDatagrams, peers: Sequence[_Peer], size: int = 0) -> list[_Peer]:
+    with ThreadPoolExecutor(_PARALLEL) as pool:
+        replies = pool.map(lambda peer: host.ping(peer.address, size or peer.mtu), peers)
+        return [peer for peer, has_replied in zip(peers, replies, strict=True) if not has_replied]
+
+
+def _connects(host: HostView, peer: _Peer) -> bool:
+    """A refusal shows that packets arrive, too."""
+    try:
+        host.dial(peer.address, serving.PORT, 2.0).close()
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return True
+
+
+def _too_large(host: SendsDatagrams, peers: Sequence[_Peer]) -> Iterator[Finding]:
+    size, remaining = peers[0].mtu, peers
+    while remaining:
+        size = _largest_size(host, remaining[0].address, size)
+        remaining = _without_reply(host, remaining[1:], size)
+    if size == peers[0].mtu:
+        return  # the first packets were lost for another reason
+    hint = "correct the MTU of the network between the machines"
+    if size >= MIN_IPV6_MTU or not any(":" in peer.address for peer in peers):
+        setting = f"networking: {{mtu: {size}}}"
+        hint = f"set `{setting}` in FILE and run kubeboot up (or init) --config FILE; or {hint}"
+    yield Finding(
+        "PacketSize",
+        f"packets of the pod network's MTU, {peers[0].mtu} bytes, are lost between this machine and "
+        f"{_names(peers)}, so large transfers hang; packets of {size} bytes arrive",
+        hint,
+    )
+
+
+def _largest_size(host: SendsDatagrams, address: str, limit: int) -> int:
+    """Each round tries many sizes at once, because a lost packet takes a timeout to notice."""
+    largest = _SMALL
+    with ThreadPoolExecutor(_PARALLEL) as pool:
+        while largest < limit:
+            step = (limit - largest) // _SIZES_PER_ROUND + 1
+            sizes = range(largest + step, limit + 1, step)
+            largest = max(largest, *pool.map(lambda size: size if host.ping(address, size) else 0, sizes))
+            limit = min(limit, largest + step - 1)
+    return largest

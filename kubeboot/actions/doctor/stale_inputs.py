@@ -1,0 +1,116 @@
+"""Finds components that still run with what they read from the machine when they started.
+
+Files that kubeboot writes are not listed here: their digests are part of units and manifests.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterable, Iterator
+
+from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.components import machine_paths
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config import containerd
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.host.api import HostView
+from kubeboot.preflight.model import Finding
+
+CA_STORES = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+)
+"""The system's CA certificates on Debian, RHEL and SUSE. A Go program loads them once."""
+_OWN_DROP_INS = ("10-kubeboot", "10-kubeadm.", "10-standalone.")
+_CALLS_OTHER_SERVERS = re.compile(r"oidc-issuer-url|authentication-config|.*webhook-config-file")
+_MOVES_DATA = re.compile(
+    rb"^\s*(root|state|snapshotter)\s*=|^[^#\n]*--(root|state|root-dir)[= ]", re.MULTILINE
+)
+_REBOOT = "drain this Node and reboot it: the file sets a data location, so a restart could orphan containers"
+_MEMORY_TOLERANCE = 0.1
+
+
+@dataclasses.dataclass(frozen=True)
+class Reader:
+    """A running process, the files that it reads only when it starts, and the command that restarts it."""
+
+    name: str
+    pid: int
+    paths: tuple[str, ...]
+    restart: str
+
+
+def changed_files(context: DoctorContext) -> Iterable[Finding]:
+    """The findings for a Node."""
+    node = NodeSettings(context.name, context.address, "control_plane" if context.control_plane else "worker")
+    return find_changed_files(context.host, context.spec, node)
+
+
+def find_changed_files(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Iterator[Finding]:
+    """Package updates rewrite the CA store and editors touch directories, so these give only a warning."""
+    for reader in list_readers(host, spec, node):
+        if changed := host.changed_since_start(reader.pid, reader.paths):
+            files = set(changed) - {*CA_STORES, containerd.DROP_IN_DIR}
+            moves_data = any(_MOVES_DATA.search(_read_file(host, path)) for path in files)
+            yield Finding(
+                f"StaleInput-{reader.name}",
+                f"{', '.join(changed)} changed after {reader.name} started, and takes effect at a restart",
+                _REBOOT if moves_data else reader.restart,
+                "error" if files else "warning",
+            )
+
+
+def _read_file(host: HostView, path: str) -> bytes:
+    stat = host.stat(path)
+    return (host.read(path) or b"") if stat and stat.kind != "dir" else b""
+
+
+def list_readers(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Iterator[Reader]:
+    """containerd, the kubelet, and the static pods that read files of the user."""
+    processes = host.processes()
+    kept = (containerd.CONFIG,) if host.stat(containerd.KEPT) else ()
+    drop_ins = (containerd.DROP_IN_DIR, *_drop_ins(host, containerd.DROP_IN_DIR, ".toml"))
+    yield from _unit(host, containerd.UNIT, (*kept, *drop_ins, *CA_STORES))
+    paths = [each for each in machine_paths.list_paths(spec, node) if each.is_read_once and each.is_mounted]
+    flags = ((argument.name, argument.value) for argument in spec.node.kubelet_extra_args)
+    named = (each.path for each in machine_paths.flag_paths("kubelet", flags) if each.is_read_once)
+    settings = (*kubelet_service.ENVIRONMENT_FILES, *_drop_ins(host, kubelet_service.CONFIG_DIR, ".conf"))
+    yield from _unit(host, kubelet_service.UNIT, (*settings, *named))
+    inputs = [(each.component, each.path) for each in paths]
+    if any(_CALLS_OTHER_SERVERS.fullmatch(argument.name) for argument in spec.api_server.extra_args):
+        inputs += [("kube-apiserver", path) for path in CA_STORES]
+    # The uid of a static pod has no separators, unlike that of a workload which runs the same program.
+    for process in (p for p in processes if p.cmdline and re.search(r"pod[0-9a-f]{32}", p.cgroup)):
+        if own := tuple(path for component, path in inputs if component == process.cmdline[0]):
+            restart = f"sudo kill {process.pid}  # the kubelet restarts it; do this on one machine at a time"
+            yield Reader(process.cmdline[0], process.pid, own, restart)
+
+
+def _unit(host: HostView, unit: str, paths: Iterable[str]) -> Iterator[Reader]:
+    if pid := host.unit(unit).pid:
+        drop_ins = _drop_ins(host, f"/etc/systemd/system/{unit}.d", ".conf")
+        restart = f"sudo systemctl daemon-reload && sudo systemctl restart {unit}  # pods keep running"
+        yield Reader(unit.removesuffix(".service"), pid, (*paths, *drop_ins), restart)
+
+
+def _drop_ins(host: HostView, directory: str, suffix: str) -> list[str]:
+    names = (name for name in host.listdir(directory) if not name.startswith(_OWN_DROP_INS))
+    return [f"{directory}/{name}" for name in names if name.endswith(suffix)]
+
+
+def changed_memory(context: DoctorContext) -> Iterable[Finding]:
+    """The kubelet reads the size of the memory once, and a virtual machine can be resized while it runs."""
+    node = next((node for node in context.nodes if node["metadata"]["name"] == context.name), {})
+    capacity = re.fullmatch(r"(\d+)Ki", node.get("status", {}).get("capacity", {}).get("memory", ""))
+    total = re.search(rb"MemTotal:\s+(\d+)", context.host.read("/proc/meminfo") or b"")
+    if capacity and total and abs(int(capacity[1]) - int(total[1])) > _MEMORY_TOLERANCE * int(total[1]):
+        yield Finding(
+            "StaleInput-memory",
+            f"the kubelet reports {int(capacity[1]) >> 10} MiB of memory, but the machine now has "
+            f"{int(total[1]) >> 10} MiB",
+            f"sudo systemctl restart {kubelet_service.UNIT}",
+            "warning",
+        )

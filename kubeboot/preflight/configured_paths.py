@@ -1,0 +1,65 @@
+"""Checks that the files and directories which the configuration names exist on the machine."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable
+
+from kubeboot.components import containerd, machine_paths
+from kubeboot.components.machine_paths import MachinePath
+from kubeboot.host.api import HostView
+from kubeboot.preflight.model import Check, Finding, PreflightContext, read_each
+
+_KINDS = {"file": "a file", "dir": "a directory", "other": "a socket or device"}
+_MAX_LINKS = 16
+_FILE_OR_DIRECTORY = "--image-credential-provider-config"
+
+
+def configured_paths(context: PreflightContext) -> Iterable[Finding]:
+    """Without its files a component does not start, and the API server would take the API with it."""
+    paths = machine_paths.list_paths(context.spec, context.node)
+    kinds = read_each(lambda path: _read_kind(context.host, path), (each.path for each in paths))
+    findings: dict[str, Finding] = {}
+    for each in paths:
+        if finding := _check(context, each, kinds[each.path]):
+            findings.setdefault(finding.name, finding)
+    return findings.values()
+
+
+def _check(context: PreflightContext, needed: MachinePath, kind: str | None) -> Finding | None:
+    name = f"ConfiguredPath-{'-'.join(needed.path.replace('/', ' ').split())}"
+    subject = f"{needed.path}, which {needed.component} needs for {needed.setting},"
+    if not needed.is_mounted:
+        volume = f"{{name: NAME, hostPath: {needed.path}, mountPath: {needed.path}, pathType: File}}"
+        hint = f"add `{volume}` to its extraVolumes, and copy the file to each machine that runs it"
+        return Finding(name, f"{subject} is not mounted into its container", hint)
+    hint = f"copy it to {context.node.name}:{needed.path}, or correct the configuration"
+    if kind is None:
+        is_credentials = needed.path == context.spec.registry_credentials_file
+        if is_credentials and context.host.stat(containerd.KUBELET_CREDENTIALS):
+            return None
+        # containerd creates a volume that has no type, and a playbook may still copy the file.
+        hooks = context.spec.hooks
+        may_appear = needed.kind == "any" or (
+            not context.facts.joined and (hooks.before_host or hooks.before_init)
+        )
+        return Finding(name, f"{subject} does not exist", hint, "warning" if may_appear else "error")
+    is_usable = (
+        needed.kind in (kind, "any") or needed.setting == _FILE_OR_DIRECTORY or needed.path == "/dev/null"
+    )
+    return (
+        None if is_usable else Finding(name, f"{subject} is {_KINDS[kind]}, not {_KINDS[needed.kind]}", hint)
+    )
+
+
+def _read_kind(host: HostView, path: str) -> str | None:
+    """The kind of the entry, following symbolic links; None if it does not exist."""
+    for _ in range(_MAX_LINKS):
+        stat = host.stat(path)
+        if stat is None or stat.kind != "link":
+            return stat.kind if stat else None
+        path = posixpath.join(posixpath.dirname(path), stat.target or "")
+    return None
+
+
+CHECKS: tuple[Check, ...] = (configured_paths,)
