@@ -111,6 +111,8 @@ class ResetResult(RunResult):
     """`failures`: the steps that failed; if there are any, the exit code is 1."""
 
     failures: tuple[str, ...] = ()
+    kept: tuple[str, ...] = ()
+    """What stays because other software owns or uses it."""
 
 
 # Commands that use the cluster's API.

@@ -8,7 +8,7 @@ from kubeboot.actions.options import ResetOptions, ResetResult
 from kubeboot.actions.run_plan import dry_run, run_and_report
 from kubeboot.components import foreign_cluster, other_pod_network
 from kubeboot.components.etcd import snapshots
-from kubeboot.engine import journal
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
@@ -25,15 +25,16 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     if foreign := foreign_cluster.find(host):
         emit(Notice("info", f"this machine is {foreign}, not kubeboot: it stays as it is"))
         return ResetResult(0, 0, 0.0)
-    undo_list = journal.read_undos(host)
+    scope = reset_scope.read(host)
+    undo_list = scope.undo_list
     leaving = _leave(host, emit, options.force) if undo_list else LeavePlan()
     if leaving.remark:
         emit(Notice("warning", leaving.remark))
     if remaining := snapshots.describe_remaining(host, undo_list):
         emit(Notice("info", remaining))
-    plan = leave.plan_reset(
-        host.name, undo_list, leave.has_kubeboot_files(host), leaving.steps, options.force
-    )
+    for kept in scope.kept:
+        emit(Notice("info", kept))
+    plan = leave.plan_reset(host.name, scope, leave.has_kubeboot_files(host), leaving.steps, options.force)
     if options.dry_run:
         dry_run(plan, host.name, host, NoApi(), emit, cluster=leaving.access)
         return ResetResult(0, 0, 0.0)
@@ -56,7 +57,7 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     if outcome.interrupted:
         outcome.raise_for_failure()
     problems = tuple(failure.message for failure in outcome.failures)
-    return ResetResult(outcome.changed, outcome.ok, outcome.seconds, problems)
+    return ResetResult(outcome.changed, outcome.ok, outcome.seconds, problems, scope.kept)
 
 
 def _leave(host: HostView, emit: Emit, force: bool) -> LeavePlan:

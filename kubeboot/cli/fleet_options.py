@@ -219,8 +219,14 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult) -> int:
     """Print which machines are not finished; the exit code."""
     if runtime.settings.json:
         hosts = [dataclasses.asdict(host) for host in result.hosts]
-        command_output.print_output(runtime, kind, {"seconds": round(result.seconds, 3), "hosts": hosts}, str)
-    elif result.failed:
+        data = {"seconds": round(result.seconds, 3), "hosts": hosts}
+        command_output.print_output(
+            runtime, kind, {**data, "kept": result.kept} if result.kept else data, str
+        )
+        return 1 if result.failed else 0
+    for name, kept in sorted(result.kept.items()):
+        runtime.say("\n  ".join((f"left on {name} for other software:", *kept)))
+    if result.failed:
         names = ", ".join(host.host for host in result.failed)
         runtime.say(f"not finished: {names}; fix the cause, then run the same command again")
     return 1 if result.failed else 0

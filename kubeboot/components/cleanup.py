@@ -61,8 +61,18 @@ def paths_to_remove(view: HostView, path: str) -> tuple[str, ...]:
     return tuple(f"{path}/{name}" for name in files.list_content(view, path))
 
 
-def steps(host: str) -> tuple[Step, ...]:
-    """In order: the kubelet first, because it restarts the pods that are stopped while it runs."""
+def steps(host: str, *, keeps_containerd: bool = False, shares_cni_plugins: bool = False) -> tuple[Step, ...]:
+    """In order: the kubelet first, because it restarts the pods that are stopped while it runs.
+
+    `keeps_containerd` and `shares_cni_plugins` say what other software on the machine uses too.
+    """
+    runtime: Step = EnsureStopped(
+        id="sweep/containerd", title="Stop containerd", on=host, unit=containerd.UNIT
+    )
+    if keeps_containerd:
+        runtime = RemoveImages(id="sweep/images", title="Remove the pods' images", on=host)
+    roots = _POD_MOUNT_ROOTS if keeps_containerd else MOUNT_ROOTS
+    tables = _COMPONENT_TABLES if shares_cni_plugins else NFT_TABLES
     ordered: tuple[Step, ...] = (
         EnsureStopped(id="sweep/kubelet", title="Stop the kubelet", on=host, unit="kubelet.service"),
         ReleaseVirtualAddress(
@@ -70,12 +80,14 @@ def steps(host: str) -> tuple[Step, ...]:
         ),
         RemovePods(id="sweep/pods", title="Remove the pods' containers", on=host),
         EnsureStopped(id="sweep/slice", title="Stop the pods' slice", on=host, unit="kubepods.slice"),
-        EnsureStopped(id="sweep/containerd", title="Stop containerd", on=host, unit=containerd.UNIT),
+        runtime,
         EndShims(id="sweep/shims", title="End the containers' shims", on=host, settle=ShimsEnded()),
         RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host),
-        UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host),
+        UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
         DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
-        DeleteNftTables(id="sweep/nftables", title="Delete the pod network's nftables tables", on=host),
+        DeleteNftTables(
+            id="sweep/nftables", title="Delete the pod network's nftables tables", on=host, names=tables
+        ),
         RemoveIptablesRules(id="sweep/iptables", title="Remove the pods' iptables rules", on=host),
     )
     previous = (frozenset[str](), *(frozenset({step.id}) for step in ordered))
@@ -88,10 +100,8 @@ def steps(host: str) -> tuple[Step, ...]:
 # The network: the virtual IP, interfaces, nftables tables.
 
 LINKS = ("cni0", "flannel.1", "flannel-v6.1", "kube-ipvs0")
-NFT_TABLES = (
-    "kube-proxy", "flannel-ipv4", "flannel-ipv6", "kube-network-policies",
-    "cni_hostport", "cni_plugins_masquerade",
-)  # fmt: skip
+_COMPONENT_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "kube-network-policies")
+NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")
 """The last two are the CNI plugins', where there is no iptables."""
 
 
@@ -148,23 +158,31 @@ def _links(view: View) -> tuple[str, ...]:
 class DeleteNftTables(Step):
     """The nftables tables of the cluster's components and the CNI plugins do not exist; all others stay."""
 
+    names: tuple[str, ...] = NFT_TABLES
+
     def check(self, view: View, values: Values) -> Check:
-        tables = _tables(view)
+        tables = _tables(view, self.names)
         return Drift(f"delete {', '.join(' '.join(t) for t in tables)}", "remove") if tables else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        for family, name in _tables(target.view):
+        for family, name in _tables(target.view, self.names):
             target.host.delete_nft_table(family, name)
 
 
-def _tables(view: View) -> tuple[tuple[str, str], ...]:
-    return tuple(table for table in view.host.nft_tables() if table[1] in NFT_TABLES)
+def _tables(view: View, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    return tuple(table for table in view.host.nft_tables() if table[1] in names)
 
 
 # Pods: containers and their shims, control groups, mounts.
 
 NETNS = "/run/netns/cni-"
 MOUNT_ROOTS = ("/var/lib/kubelet/", f"{containerd.RUN_DIR}/", f"{containerd.DATA_DIR}/", NETNS)
+_POD_MOUNT_ROOTS = (
+    "/var/lib/kubelet/",
+    f"{containerd.RUN_DIR}/io.containerd.runtime.v2.task/{containerd.NAMESPACE}/",
+    f"{containerd.RUN_DIR}/io.containerd.grpc.v1.cri/",
+    NETNS,
+)
 CGROUPS = "/sys/fs/cgroup"
 ATTEMPTS = 3
 
@@ -205,22 +223,38 @@ def _pods(view: View) -> tuple[Container, ...]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveImages(Step):
+    """The kubelet's namespace has no images, in a containerd whose data directory stays."""
+
+    def check(self, view: View, values: Values) -> Check:
+        images = view.host.images()
+        return Drift(f"remove {len(images)} images", "remove") if images else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for image in target.host.images():
+            for reference in filter(None, (image.id, image.name)):
+                target.host.remove_image(reference)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class UnmountPods(Step):
     """Nothing is mounted below the kubelet's and containerd's directories, which may be mounts themselves."""
 
+    roots: tuple[str, ...] = MOUNT_ROOTS
+
     def check(self, view: View, values: Values) -> Check:
-        mounts = _mounts(view)
+        mounts = _mounts(view, self.roots)
         return Drift(f"unmount {len(mounts)} mounts", "remove") if mounts else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        for mount in sorted(_mounts(target.view), key=lambda m: m.point, reverse=True):
+        for mount in sorted(_mounts(target.view, self.roots), key=lambda m: m.point, reverse=True):
             target.host.unmount(mount.point)
             if mount.point.startswith(NETNS):
                 target.host.remove(mount.point)
 
 
-def _mounts(view: View) -> Sequence[Mount]:
-    return [m for m in view.host.mounts() if m.point.startswith(MOUNT_ROOTS)]
+def _mounts(view: View, roots: tuple[str, ...]) -> Sequence[Mount]:
+    return [m for m in view.host.mounts() if m.point.startswith(roots)]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -77,6 +77,8 @@ class FleetResult:
 
     hosts: tuple[HostFinished, ...]
     seconds: float
+    kept: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
+    """What `down` has left on each machine because other software owns or uses it."""
 
     @property
     def failed(self) -> tuple[HostFinished, ...]:

@@ -13,8 +13,9 @@ from kubeboot import errors
 from kubeboot.actions import membership
 from kubeboot.actions.run_plan import interruptible
 from kubeboot.components.etcd import local_member, snapshots
+from kubeboot.components.other_software import scope as reset_scope
+from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.config import syntax
-from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet import connect, discover, hooks, locks, login, machine_state, record
 from kubeboot.fleet.connect import ConnectedMachine, Connector
@@ -132,10 +133,9 @@ def remove_machines(
         reached = connected.get(machine.name)
         try:
             with locks.locked(reached, "up") if reached else contextlib.nullcontext():
-                if reached:
-                    _name_remaining_snapshots(reached, runner.emit)
+                reset = [reset_task(reached, hooks, _read_scope(reached, runner.emit))] if reached else []
                 tasks = _leave_tasks(cluster, etcd, machine, reached)
-                for task in (*tasks, *([reset_task(reached, hooks)] if reached else ())):
+                for task in (*tasks, *reset):
                     if results.is_good(machine.name):
                         result = runner.run(task, task.plan.title)
                         results.add(dataclasses.replace(result, host=machine.name), last=False)
@@ -204,20 +204,30 @@ def _leave_cluster(cluster: Cluster, machine: Machine, reached: ConnectedMachine
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 
 
-def reset_task(machine: ConnectedMachine, hooks: Hooks) -> Task:
+def reset_task(machine: ConnectedMachine, hooks: Hooks, scope: ResetScope) -> Task:
     """Undo all changes on a machine. The cluster must not need it any more."""
     host = machine.host
-    plan = leave.plan_reset(host.name, journal.read_undos(host), leave.has_kubeboot_files(host))
+    plan = leave.plan_reset(host.name, scope, leave.has_kubeboot_files(host))
     return Task(machine, host.name, hooks.add_to(plan, machine, host.name, before=(HOOK,)), NoApi())
 
 
-def _name_remaining_snapshots(machine: ConnectedMachine, emit: Emit) -> None:
-    remaining = snapshots.describe_remaining(machine.host, journal.read_undos(machine.host))
-    if remaining is not None:
-        emit(Notice("info", remaining, machine.host.name))
+def _read_scope(machine: ConnectedMachine, emit: Emit) -> ResetScope:
+    """Read what a reset may undo on the machine, and report what stays."""
+    scope = reset_scope.read(machine.host)
+    remaining = snapshots.describe_remaining(machine.host, scope.undo_list)
+    for message in filter(None, (remaining, *scope.kept)):
+        emit(Notice("info", message, machine.host.name))
+    return scope
 
 
 # `kubeboot down`
+
+
+def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> None:
+    """Report what `down` would leave on each machine. `down` itself reports those that cannot be read."""
+    machines = {machine.name: machine for machine in options.inventory.machines}
+    with Connector(emit, opener) as connector:
+        connect.map_parallel(machines, lambda machine: _read_scope(connector.connect(machine), emit))
 
 
 def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
@@ -232,6 +242,7 @@ def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
     playbooks = hooks.load(options.spec, options.inventory, emit, options.timeout_scale, (HOOK,))
     emit(run_started("down", options, machines))
     results = MachineResults(emit)
+    kept: dict[str, tuple[str, ...]] = {}
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
         _require_all_nodes(options.inventory, connector)
         runner = TaskRunner(emit, stop, options.timeout_scale)
@@ -239,14 +250,18 @@ def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         def reset(machine: Machine) -> HostFinished:
             reached = connector.connect(machine)
             with locks.locked(reached, "down"):
-                _name_remaining_snapshots(reached, emit)
-                return runner.run(reset_task(reached, playbooks), "resetting")
+                scope = _read_scope(reached, emit)
+                if scope.kept:
+                    kept[machine.name] = scope.kept
+                return runner.run(reset_task(reached, playbooks, scope), "resetting")
 
         finished, failed = connect.map_parallel({machine.name: machine for machine in machines}, reset)
         results.fail(failed)
         for result in finished.values():
             results.add(result)
-    total = FleetResult(results.in_order(machine.name for machine in machines), time.monotonic() - start)
+    total = FleetResult(
+        results.in_order(machine.name for machine in machines), time.monotonic() - start, kept
+    )
     emit(run_finished(total, interrupted=stop.is_set()))
     return total
 

@@ -27,6 +27,7 @@ from kubeboot.host.model import (
     Link,
     Listener,
     Mount,
+    PackagedFile,
     Process,
     Rule,
     StandaloneContainer,
@@ -94,6 +95,14 @@ class HostView(Protocol):
     def active_units(self) -> frozenset[str]: ...
     def installed_versions(self) -> Mapping[str, str]:
         """The versions of containerd, runc and iptables, of those that are installed."""
+        ...
+
+    def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
+        """What dpkg or rpm has installed at or below these paths."""
+        ...
+
+    def containerd_namespaces(self) -> tuple[str, ...]:
+        """containerd's namespaces that have containers or images."""
         ...
 
     def runtime_config(self) -> str:

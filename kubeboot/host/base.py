@@ -20,6 +20,7 @@ from kubeboot.host.model import (
     Image,
     IptablesTable,
     Link,
+    PackagedFile,
     Rule,
     StandaloneContainer,
     Unit,
@@ -114,6 +115,14 @@ class CommandView(abc.ABC):
     def installed_versions(self) -> Mapping[str, str]:
         """The versions of containerd, runc and iptables, of those that are installed."""
         return self._query(commands.installed_versions())
+
+    def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
+        """What dpkg or rpm has installed at or below these paths."""
+        return self._query(packages.list_files(paths))
+
+    def containerd_namespaces(self) -> tuple[str, ...]:
+        """containerd's namespaces that have containers or images."""
+        return self._query(containerd.list_namespaces())
 
     def runtime_config(self) -> str:
         """containerd's effective configuration."""

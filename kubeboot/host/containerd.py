@@ -43,6 +43,13 @@ for id in $ids; do {CTR} containers info "$id" 2>/dev/null; done
 echo "TASKS"
 exec {CTR} tasks ls
 """
+_NAMESPACES = f"""\
+{_LISTENING}names=$(ctr namespaces ls -q) || exit
+for name in $names; do
+    content=$(ctr -n "$name" containers ls -q && ctr -n "$name" images ls -q) || exit
+    [ -z "$content" ] || echo "$name"
+done
+"""
 _STOP_TASK = f"""\
 {CTR} tasks ls | while read -r id pid status; do
     [ "$id $status" = "$1 RUNNING" ] && kill -TERM "$pid" 2>/dev/null || continue
@@ -88,6 +95,16 @@ def _leaked_addresses(out: bytes) -> tuple[str, ...]:
     before, ids, after = out.decode(errors="replace").split("\nSANDBOXES\n")
     lasting, known = set(_RESERVATION.findall(before)) & set(_RESERVATION.findall(after)), set(ids.split())
     return tuple(sorted(name for name, owner in lasting if is_ip(name) and owner not in known))
+
+
+def list_namespaces() -> Query[tuple[str, ...]]:
+    """Namespaces that have containers or images; none without a running containerd."""
+    return Query(
+        sh("namespaces", _NAMESPACES),
+        lambda out: tuple(out.decode().split()),
+        if_absent=((),),
+        absent_statuses=_NO_CONTAINERD,
+    )
 
 
 def dump_config() -> Query[str]:

@@ -205,6 +205,15 @@ class Process:
 
 
 @dataclasses.dataclass(frozen=True)
+class PackagedFile:
+    """A file or directory of a package. `is_modified`: it is missing, or its content is not the package's."""
+
+    path: str
+    package: str
+    is_modified: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
 class FileSystemSpace:
     """Size and free space of a file system, in bytes and in inodes (0: it does not count them)."""
 

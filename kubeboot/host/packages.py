@@ -1,12 +1,14 @@
-"""The command that installs packages without questions."""
+"""The commands that install packages without questions, and that list their files."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 
-from kubeboot.host.command import Command
+from kubeboot.host.command import Command, Query
 from kubeboot.host.commands import sh
 from kubeboot.host.distributions import PackageManager
+from kubeboot.host.model import PackagedFile
 
 LOCK_SECONDS = 600
 """How long to wait for another program's lock, such as that of unattended-upgrades after the first boot."""
@@ -63,3 +65,32 @@ def install(manager: PackageManager, names: Iterable[str], lock_seconds: int = L
 def proxy_input(variables: Mapping[str, str]) -> bytes:
     """Proxy variables as lines, with names in lower case: apt and curl read only those."""
     return "".join(f"{name.lower()}={value}\n" for name, value in variables.items()).encode()
+
+
+_LIST_FILES = """\
+export LC_ALL=C
+patterns=$(printf ': %s/\\n' "$@")
+report() { # VERIFIER: reads lines "PACKAGE, PACKAGE: PATH"
+    owned=$(sed -e '/diversion .*: /d' -e 's|$|/|' | grep -F -e "$patterns") || return 0
+    printf '%s\\n' "$owned" | sed 's/^/owned /'
+    "$1" --verify $(printf '%s\\n' "$owned" | sed 's/[,:] .*//' | sort -u) 2>/dev/null
+}
+dpkg-query --search '/*' 2>/dev/null | report dpkg
+[ ! -d /var/lib/rpm ] ||
+    rpm --query --all --queryformat '[%{=NAME}: %{FILENAMES}\\n]' 2>/dev/null | report rpm
+exit 0
+"""
+"""PATH...: both verifiers print a line for each changed file, with a 5 in column 3 if its digest differs."""
+_OWNED = re.compile(r"^owned ([^\s,:]+).*?: (/.*)/$", re.MULTILINE)
+_MODIFIED = re.compile(r"^(?:missing|\S\S5\S+) [^/\n]*(/.*)$", re.MULTILINE)
+
+
+def list_files(paths: Iterable[str]) -> Query[tuple[PackagedFile, ...]]:
+    """What dpkg or rpm has installed at or below these paths."""
+    return Query(sh("packaged files", _LIST_FILES, *paths), _parse_files, deadline=300.0)
+
+
+def _parse_files(out: bytes) -> tuple[PackagedFile, ...]:
+    text = out.decode(errors="replace")
+    modified = set(_MODIFIED.findall(text))
+    return tuple(PackagedFile(path, package, path in modified) for package, path in _OWNED.findall(text))

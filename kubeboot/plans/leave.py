@@ -8,11 +8,12 @@ from kubeboot.components import cleanup, haproxy_kubeadm_nodes
 from kubeboot.components import drain as drain_component
 from kubeboot.components import leave as leave_component
 from kubeboot.components.local_volumes import RequireNoLocalVolumes
+from kubeboot.components.other_software.packages import InstallDeclined
+from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.config import syntax
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, StepRef
-from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostView
 from kubeboot.kube.machine_identity import MachineIdentity
 from kubeboot.steps import undo
@@ -159,7 +160,7 @@ def has_kubeboot_files(host: HostView) -> bool:
 
 def plan_reset(
     host: str,
-    undo_list: tuple[tuple[str, Undo], ...],
+    scope: ResetScope,
     has_leftovers: bool = False,
     leave: tuple[Step, ...] = (),
     force: bool = False,
@@ -170,10 +171,11 @@ def plan_reset(
     changed, unless by `force`. `has_leftovers`: the journal is empty, but a killed reset has left files.
     """
     title = f"{host}: remove kubeboot from this machine"
-    if not undo_list and not has_leftovers:
+    if not scope.undo_list and not has_leftovers:
         return Plan("reset", title, (), {host: "worker"})
-    clean_up = cleanup.steps(host) if undo_list else ()  # without a journal, what runs here is not kubeboot's
-    undo_changes = undo.undo_steps(host, undo_list, frozenset({step.id for step in clean_up[-1:]}))
+    # Without a journal, what runs here is not kubeboot's.
+    clean_up = _clean_up(host, scope) if scope.undo_list else ()
+    undo_changes = undo.undo_steps(host, scope.undo_list, frozenset({step.id for step in clean_up[-1:]}))
     remove_journal = cleanup.EnsureAbsent(
         id="reset/journal",
         title="Remove the journal",
@@ -191,6 +193,22 @@ def plan_reset(
     local = (*clean_up, *undo_changes, remove_journal, remove_lock)
     steps = (*leave, *(_after_leaving(step, leave, force) for step in local))
     return Plan("reset", title, steps, {host: "worker"})
+
+
+def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
+    steps = list(
+        cleanup.steps(
+            host, keeps_containerd=scope.keeps_containerd, shares_cni_plugins=scope.shares_cni_plugins
+        )
+    )
+    for path, source in scope.declined_files.items():
+        title, after = f"Install the package's {path}", frozenset({steps[-1].id})
+        steps.append(
+            InstallDeclined(
+                id=f"sweep/package{path}", title=title, on=host, after=after, path=path, source=source
+            )
+        )
+    return tuple(steps)
 
 
 def _after_leaving(step: Step, leave: tuple[Step, ...], force: bool) -> Step:

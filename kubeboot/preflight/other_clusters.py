@@ -98,7 +98,15 @@ def others(context: PreflightContext) -> Iterable[Finding]:
                 level: Level = "error" if unit in active | enabled else "warning"
                 yield Finding(name, message, f"if nobody needs it, remove it: {removal}", level)
     docker = next((unit for unit in DOCKER if unit in active | enabled), "")
-    if docker and not context.is_managed:
+    if docker and context.is_managed:
+        yield Finding(
+            "Service-docker",
+            f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker can share containerd "
+            "with the kubelet, and can set the forwarding policy to DROP",
+            f"`kubeboot reset` leaves what Docker needs; if nothing needs Docker: {DOCKER[docker]}",
+            "warning",
+        )
+    elif docker:
         yield Finding(
             "Service-docker",
             f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker sets the forwarding "

@@ -13,8 +13,8 @@ from kubeboot.actions import status
 from kubeboot.actions.doctor import cluster_checks, network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components import addons, other_pod_network, packet_rules, system_pods
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config import new_cluster
-from kubeboot.engine import journal
 from kubeboot.engine.step import Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Chain, Link, Unit
@@ -209,7 +209,7 @@ def test_a_reset_removes_its_own_and_names_what_the_other_network_leaves() -> No
         "your pod network has left the links cali0123456789a, the packet rules in cali-FORWARD, "
         "/var/lib/calico: a reboot removes links and packet rules; rm -r /var/lib/calico"
     )
-    plan = leave.plan_reset(host.name, journal.read_undos(host))
+    plan = leave.plan_reset(host.name, reset_scope.read(host))
     assert not any("cali" in step.title for step in plan.steps)
 
 

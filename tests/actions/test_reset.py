@@ -8,6 +8,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.components import cleanup, keepalived
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, LoadBalancer, VirtualIp
 from kubeboot.engine import journal
@@ -65,7 +66,7 @@ def journalled(host: FakeHost, *changes: Undo) -> None:
 
 
 def go(host: FakeHost) -> tuple[Outcome, list[str]]:
-    plan = leave.plan_reset("cp-1", journal.read_undos(host))
+    plan = leave.plan_reset("cp-1", reset_scope.read(host))
     events: list[Event] = []
 
     class Nothing:
@@ -143,7 +144,7 @@ def test_a_second_reset_has_nothing_to_do() -> None:
     host = FakeHost()
     journalled(host, RemovePath("/etc/new"))
     go(host)
-    assert leave.plan_reset("cp-1", journal.read_undos(host)).steps == ()
+    assert leave.plan_reset("cp-1", reset_scope.read(host)).steps == ()
 
 
 def test_a_disk_of_etcd_s_own_is_emptied_and_keeps_what_is_the_file_system_s() -> None:
@@ -168,7 +169,7 @@ def test_the_journal_may_have_a_disk_of_its_own() -> None:
     outcome, _ = go(host)
     assert outcome.failures == ()
     assert host.snapshot() == before
-    assert leave.plan_reset("cp-1", journal.read_undos(host), leave.has_kubeboot_files(host)).steps == ()
+    assert leave.plan_reset("cp-1", reset_scope.read(host), leave.has_kubeboot_files(host)).steps == ()
 
 
 def test_one_undo_that_fails_stops_no_other_and_keeps_the_journal() -> None:

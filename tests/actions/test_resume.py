@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import pytest
 
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.engine import journal, plan
 from kubeboot.engine.execute import RunContext, execute_step
 from kubeboot.engine.failpoints import FailpointCallback, LeavePartialState
@@ -203,7 +204,7 @@ def test_a_reset_killed_while_it_forgets_is_finished_by_the_next_one() -> None:
     world = a_machine()
     world.host.write(f"{journal.STATE_DIR}/before/0", b"")
     world.host.write(journal.LOCK, b"")
-    assert leave.plan_reset("cp-1", journal.read_undos(world.host)).steps == ()
+    assert leave.plan_reset("cp-1", reset_scope.read(world.host)).steps == ()
     assert go(reset_plan(world), world).failures == ()
     assert differing(INIT.before, bare(world)) == {}
 

@@ -10,6 +10,7 @@ import pytest
 from kubeboot import errors, render
 from kubeboot.components import containerd, kernel
 from kubeboot.components.kubelet import config, kubelet_service
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.engine import journal
@@ -82,7 +83,7 @@ def take_off(host: FakeHost) -> None:
     class Nothing:
         def record_undo(self, step: str, changes: tuple[object, ...]) -> None: ...
 
-    made = leave.plan_reset("cp-1", journal.read_undos(host))
+    made = leave.plan_reset("cp-1", reset_scope.read(host))
     run(made, {"cp-1": HostContext(Target(host, NoApi()), Nothing())}, lambda e: None).raise_for_failure()
 
 

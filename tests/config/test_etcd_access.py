@@ -10,6 +10,7 @@ import pytest
 from kubeboot import errors, render
 from kubeboot.components import control_plane
 from kubeboot.components.etcd import external_etcd
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config import etcd_access
 from kubeboot.config.etcd_access import EtcdAccess, EtcdInvitation
@@ -153,7 +154,9 @@ def test_a_control_plane_leaves_no_etcd_and_is_reset_all_the_same() -> None:
         "leave", leave_plan.LeavingMachine("cp-1", MachineIdentity("cp-1"), "192.0.2.12", b"", stacked=False)
     )
     assert [step.id for step in leave] == ["leave/endpoint", "leave/servers", "leave/node"]
-    plan = leave_plan.plan_reset("cp-1", (("a/b", RemovePath("/etc/a")),), leave=leave)
+    plan = leave_plan.plan_reset(
+        "cp-1", reset_scope.ResetScope((("a/b", RemovePath("/etc/a")),)), leave=leave
+    )
     hard = engine_plan.required_steps(plan)
     assert not any(n[0] == "@cluster" for name, before in hard.items() if name[0] == "cp-1" for n in before)
 

@@ -12,6 +12,7 @@ from typing import Any
 from kubeboot.actions import cluster_access
 from kubeboot.components import bootstrap_token, haproxy
 from kubeboot.components.etcd import local_member
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Event
@@ -103,7 +104,7 @@ def further_plan(world: World) -> Plan:
 def reset_plan(world: World) -> Plan:
     host = world.host
     touched = host.stat(journal.STATE_DIR) is not None
-    return leave_plan.plan_reset(host.name, journal.read_undos(host), touched, leave(world))
+    return leave_plan.plan_reset(host.name, reset_scope.read(host), touched, leave(world))
 
 
 def leave(world: World) -> tuple[Step, ...]:

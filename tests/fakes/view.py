@@ -22,6 +22,7 @@ from kubeboot.host.model import (
     Link,
     Listener,
     Mount,
+    PackagedFile,
     Process,
     Rule,
     Stat,
@@ -67,6 +68,9 @@ class FakeView:
         self.size = 200 << 30
         self.free_inodes = 1_000_000
         self.tool_versions: dict[str, str] = {}
+        self.packaged: dict[str, tuple[str, bytes | None]] = {}
+        """The package of each path, and the content that it ships; None for a directory."""
+        self.namespaces: tuple[str, ...] = ()
         self.containerd_config = ""
         self.chains: list[Chain] = []
         self.refusals: list[Rule] = []
@@ -247,6 +251,18 @@ class FakeView:
     def installed_versions(self) -> dict[str, str]:
         self._reach()
         return dict(self.tool_versions)
+
+    def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
+        self._reach()
+        return tuple(
+            PackagedFile(path, package, self.read(path) != data)
+            for path, (package, data) in self.packaged.items()
+            if below(path, paths)
+        )
+
+    def containerd_namespaces(self) -> tuple[str, ...]:
+        self._reach()
+        return self.namespaces
 
     def runtime_config(self) -> str:
         self._reach()

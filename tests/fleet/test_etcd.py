@@ -14,6 +14,7 @@ from kubeboot.actions import cluster_access
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.etcd_machine import DESCRIPTION
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.engine import journal
@@ -156,7 +157,9 @@ def test_a_member_leaves_etcd_by_its_name_before_it_is_reset(etcd: FakeEtcd) -> 
 def test_of_a_balancer_nobody_is_told() -> None:
     gone = Machine("lb-1", frozenset({"load_balancer"}))
     assert remove._leave_tasks(None, None, gone, None) == ()  # type: ignore[arg-type]
-    plan = remove.reset_task(machine("lb-1"), hooks.Hooks(INVENTORY, lambda event: None)).plan
+    plan = remove.reset_task(
+        machine("lb-1"), hooks.Hooks(INVENTORY, lambda event: None), reset_scope.ResetScope()
+    ).plan
     assert plan.command == "reset"
 
 

@@ -89,7 +89,7 @@ def test_a_machine_that_was_taken_out_leaves_first_if_it_is_dead_and_last_if_not
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
     monkeypatch.setattr(remove, "find_removed", lambda *_: (living, dead))
     monkeypatch.setattr(remove, "_leave_tasks", lambda cluster, etcd, machine, there: (leaving(machine),))
-    monkeypatch.setattr(remove, "reset_task", lambda who, hooks: world.task(who, command="reset"))
+    monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
 
     def leaving(machine: Machine) -> Task:
         return world.task(ConnectedMachine(machine, Silent(machine.name, world), Facts(machine.name)))  # type: ignore[arg-type]
@@ -125,7 +125,7 @@ def test_a_new_cluster_is_made_before_a_dead_machine_is_given_up(world: World) -
 def test_down_and_exec_wait_for_no_dead_machine(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.dead.add("w-1")
     world.slow["w-1"] = ("w-2", "resetting")
-    monkeypatch.setattr(remove, "reset_task", lambda who, hooks: world.task(who, command="reset"))
+    monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
     options = world.options(("cp-1", "w-1", "w-2"), ())
     assert world.states(remove.down(options, world.told.append, world._open))["w-2"] == "changed"
     world.slow["w-1"] = ("w-2", "command")

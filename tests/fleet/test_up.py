@@ -128,7 +128,7 @@ def test_no_second_cluster_is_made_beside_one_whose_control_plane_is_in_another_
 def test_down_leaves_no_part_of_a_living_cluster_behind(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(remove, "reset_task", lambda who, hooks: world.task(who, command="reset"))
+    monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
     world.members |= {"cp-1"}
     world.addresses = {"cp-1": "10.0.0.1", "cp-2": "10.0.0.2", "w-1": "10.0.0.3"}
     world.dead.add("w-1")

@@ -123,3 +123,10 @@ def test_fitness_is_told_and_nothing_is_left(real: HostTarget, tmp_path: Path) -
         rule.chain and ("drop" in rule.text or "reject" in rule.text) for rule in real.nft_blocking_rules()
     )
     assert isinstance(real.runtime_config(), str)
+
+
+@pytest.mark.skipif(not Path("/etc/dpkg/origins/debian").exists(), reason="needs Debian's package database")
+def test_files_of_packages_are_found_at_and_below_a_path(real: HostTarget, tmp_path: Path) -> None:
+    found = real.packaged_files(("/etc/dpkg/origins", "/etc/debian_v", str(tmp_path)))
+    assert ("/etc/dpkg/origins/debian", "base-files", False) in map(dataclasses.astuple, found)
+    assert all(file.path.startswith("/etc/dpkg/origins") for file in found)

@@ -8,6 +8,7 @@ import pytest
 
 from kubeboot import errors, render
 from kubeboot.components.leave import DeleteNode, MoveEndpoint
+from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as engine_plan
@@ -137,7 +138,7 @@ LEAVE = leave.leave_steps("leave", leave.LeavingMachine("cp-2", CP_2, "192.0.2.1
 
 
 def test_nothing_is_taken_back_before_etcd_is_left() -> None:
-    requires = engine_plan.required_steps(leave.plan_reset("cp-2", UNDO, leave=LEAVE))
+    requires = engine_plan.required_steps(leave.plan_reset("cp-2", reset_scope.ResetScope(UNDO), leave=LEAVE))
     ours = [n for n in requires if n[0] == "cp-2"]
     assert ours and all(("@cluster", "leave/etcd") in requires[n] for n in ours)
 
@@ -154,7 +155,7 @@ def test_the_node_is_forgotten_once_the_api_bears_fewer_members() -> None:
 
 
 def test_by_force_it_is_tried_first_and_does_not_matter() -> None:
-    plan = leave.plan_reset("cp-2", UNDO, leave=LEAVE, force=True)
+    plan = leave.plan_reset("cp-2", reset_scope.ResetScope(UNDO), leave=LEAVE, force=True)
     requires, order = engine_plan.required_steps(plan), engine_plan.predecessors(plan)
     for n in requires:
         if n[0] == "cp-2":
@@ -163,7 +164,7 @@ def test_by_force_it_is_tried_first_and_does_not_matter() -> None:
 
 
 def test_a_worker_has_nothing_to_leave() -> None:
-    assert all(step.on == "w-1" for step in leave.plan_reset("w-1", UNDO).steps)
+    assert all(step.on == "w-1" for step in leave.plan_reset("w-1", reset_scope.ResetScope(UNDO)).steps)
 
 
 def api(endpoint: str) -> FakeApi:

@@ -117,6 +117,9 @@ def format_reset_result(result: ResetResult, terminal: Terminal) -> str:
         return "\n".join(["", "could not be removed:", *(f"  {problem}" for problem in result.failures)])
     if not result.changed:
         return "there is nothing of kubeboot on this machine"
+    if result.kept:
+        headline = terminal.paint("bold", "kubeboot is removed, except for what other software needs:")
+        return "\n".join(["", headline, *(f"  {kept}" for kept in result.kept)])
     return "\n".join(["", terminal.paint("bold", "this machine is as it was before kubeboot")])
 
 
@@ -127,6 +130,7 @@ def reset_data(result: ResetResult) -> dict[str, Any]:
         "ok": result.ok,
         "seconds": round(result.seconds, 3),
         "left": list(result.failures),
+        "kept": list(result.kept),
     }
 
 

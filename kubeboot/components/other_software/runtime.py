@@ -1,0 +1,108 @@
+"""Other users of the machine's containerd: Docker, other namespaces, and the distribution's package."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+
+from kubeboot import errors
+from kubeboot.components.containerd import BINARIES, UNIT_FILE
+from kubeboot.components.other_software import packages
+from kubeboot.components.other_software.claims import Claim, UndoList
+from kubeboot.config import containerd
+from kubeboot.engine.undo import (
+    EmptyTree,
+    RemovePath,
+    RemoveTree,
+    RestoreFile,
+    RestoreLink,
+    RestoreUnit,
+    Undo,
+)
+from kubeboot.host.api import CommandFailed, HostView
+
+DOCKER = "docker.service"
+ORIGINAL = ".before-kubeboot"
+"""The suffix under which a replaced file is restored while kubeboot's own must stay."""
+_DATA = frozenset({containerd.DATA_DIR, containerd.RUN_DIR, containerd.OPT_DIR, "/run/nri"})
+_BINARY_STEPS = frozenset(f"runtime/binary-{name}" for name in BINARIES)
+_TASKS_DIR = f"{containerd.DATA_DIR}/io.containerd.runtime.v2.task"
+
+
+@dataclasses.dataclass(frozen=True)
+class SharedRuntime:
+    """What a reset does with containerd because of its other users."""
+
+    claims: tuple[Claim, ...] = ()
+    keeps_running: bool = False
+    """containerd is not stopped, and keeps its programs and its configuration."""
+    last_undos: tuple[Undo, ...] = ()
+    """What follows the undos of the journal."""
+
+
+def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
+    """Keep containerd for its other users, unless the one from before kubeboot can take over.
+
+    An older containerd may be unable to connect to newer shims, so it never takes over running containers.
+    """
+    undos, docker = [undo for _, undo in undo_list], host.unit(DOCKER)
+    names = [f"the containerd namespace {name}" for name in _other_namespaces(host)]
+    users = " and ".join(["Docker", *names] if docker.loaded else names)
+    if not users:
+        return _start_later_package(host, undos)
+    ran_before = any(RestoreUnit(containerd.UNIT, True, enabled) in undos for enabled in (True, False))
+    if not ran_before or _has_other_shims(host):
+        return _keep(undo_list, users)
+    # Stopping containerd also stops a Docker whose unit requires it.
+    restart = (RestoreUnit(DOCKER, True, docker.enabled),) if docker.active == "active" else ()
+    claim = Claim(f"{containerd.DATA_DIR} stays for {users}", _DATA)
+    return SharedRuntime((claim,), last_undos=restart)
+
+
+def _other_namespaces(host: HostView) -> list[str]:
+    """If containerd does not answer, its directory for each namespace that has run a container counts."""
+    names = host.listdir(_TASKS_DIR)
+    if host.unit(containerd.UNIT).active == "active":
+        with contextlib.suppress(CommandFailed, errors.TimedOut):
+            names = host.containerd_namespaces()
+    return [name for name in names if name != containerd.NAMESPACE]
+
+
+def _has_other_shims(host: HostView) -> bool:
+    return any(
+        process.name.startswith(containerd.SHIM)
+        and "-namespace" in process.cmdline
+        and containerd.NAMESPACE not in process.cmdline
+        for process in host.processes()
+    )
+
+
+def _keep(undo_list: UndoList, users: str) -> SharedRuntime:
+    files = [
+        undo
+        for step, undo in undo_list
+        if isinstance(undo, RemovePath | RestoreFile | RestoreLink)
+        and (step in _BINARY_STEPS or undo.path in (UNIT_FILE, containerd.CONFIG))
+    ]
+    paths = sorted(undo.path for undo in files)
+    originals = tuple(
+        dataclasses.replace(undo, path=undo.path + ORIGINAL)
+        for undo in files
+        if not isinstance(undo, RemovePath)
+    )
+    message = f"containerd stays for {users}, with {', '.join((containerd.DATA_DIR, *paths))}"
+    if originals:
+        message += f"; the files that kubeboot replaced are saved with the suffix {ORIGINAL}"
+    settings = (containerd.CONFIG, f"{containerd.CONFIG_DIR}/conf.d", f"{containerd.CONFIG_DIR}/certs.d")
+    claim = Claim(message, _DATA | {containerd.UNIT, *paths, *settings})
+    return SharedRuntime((claim,), keeps_running=True, last_undos=originals)
+
+
+def _start_later_package(host: HostView, undos: list[Undo]) -> SharedRuntime:
+    """kubeboot's unit has hidden that of a package which was installed later."""
+    had_no_data = RemoveTree(containerd.DATA_DIR) in undos or EmptyTree(containerd.DATA_DIR) in undos
+    was_absent = had_no_data and RemovePath(containerd.CONFIG) in undos
+    if not (was_absent and packages.has_vendor_unit(host, containerd.UNIT)):
+        return SharedRuntime()
+    claim = Claim("the containerd that was installed after kubeboot's stays, and runs in its place")
+    return SharedRuntime((claim,), last_undos=(RestoreUnit(containerd.UNIT, active=True, enabled=True),))

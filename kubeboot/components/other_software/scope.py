@@ -1,0 +1,55 @@
+"""What a reset may undo: the journal, compared with the machine as it is today.
+
+Every reset is planned from the result of `read`, so this is the one place that protects other software.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from kubeboot.components.other_software import networks, packages, runtime
+from kubeboot.components.other_software.claims import UndoList, narrow
+from kubeboot.engine import journal
+from kubeboot.host.api import HostView
+
+
+@dataclasses.dataclass(frozen=True)
+class ResetScope:
+    """What a reset undoes, and what it leaves to other software."""
+
+    undo_list: UndoList = ()
+    kept: tuple[str, ...] = ()
+    """One sentence for each thing that stays."""
+    keeps_containerd: bool = False
+    shares_cni_plugins: bool = False
+    declined_files: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The packages' versions of files that kubeboot created first, by the path where each belongs."""
+
+
+def read(host: HostView) -> ResetScope:
+    """Read the journal, and narrow it to what no other software owns or uses."""
+    undo_list = packages.without_removed(host, journal.read_undos(host))
+    if not undo_list:
+        return ResetScope()
+    undos = [undo for _, undo in undo_list]
+    shared, cni_networks = runtime.find(host, undo_list), networks.read_networks(host, undo_list)
+    in_use = (
+        *shared.claims,
+        *networks.cni_claims(host, undo_list, cni_networks),
+        *networks.namespace_claims(host, undos),
+        *networks.sysctl_claims(host, undos, cni_networks),
+    )
+    claimed = {subject for claim in in_use for subject in claim.subjects}
+    files = packages.read_files(host, undos)
+    owned = tuple(packages.find_claims(host, files, undos))
+    declined = packages.find_declined(host, [file for file in files if file.path not in claimed], undos)
+    claimed = claimed.union(declined, *(claim.subjects for claim in owned))
+    narrowed = ((step, part) for step, undo in undo_list for part in narrow(undo, claimed))
+    return ResetScope(
+        undo_list=(*narrowed, *(("runtime/shared", undo) for undo in shared.last_undos)),
+        kept=tuple(claim.message for claim in (*in_use, *owned)),
+        keeps_containerd=shared.keeps_running,
+        shares_cni_plugins=bool(cni_networks),
+        declined_files=declined,
+    )
