@@ -12,6 +12,7 @@ import pytest
 from kubeboot.actions import reset
 from kubeboot.actions.leave_cluster import LeavePlan
 from kubeboot.actions.options import ResetOptions, ResetResult
+from kubeboot.components import cni_config
 from kubeboot.components.containerd import UNIT_FILE
 from kubeboot.components.other_software import scope
 from kubeboot.components.other_software.claims import is_below, narrow
@@ -19,7 +20,7 @@ from kubeboot.config.containerd import CONFIG, DATA_DIR, RUN_DIR, UNIT
 from kubeboot.engine import journal
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.step import Target
-from kubeboot.engine.undo import EmptyTree, RemoveTree
+from kubeboot.engine.undo import EmptyTree, RemovePath, RemoveTree
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Link, Mount, Process
 from kubeboot.kube.api import NoApi
@@ -198,6 +199,14 @@ def test_a_saved_file_is_not_lost_when_containerd_must_keep_running() -> None:
     before = probe()
     run_reset(host)
     assert (probe(), host.read(f"{CONFIG}.before-kubeboot")) == (before, b"old")
+
+
+def test_flannels_file_is_removed_from_a_directory_that_stays() -> None:
+    host = FakeHost()
+    add_files(host, cni_config.PATH, "/etc/cni/net.d/cni.lock")
+    journal.Journal(host).record_undo("runtime/cni-flannel", (RemovePath("/opt/cni/bin/flannel"),))
+    run_reset(host)
+    assert host.listdir("/etc/cni/net.d") == ("cni.lock",)
 
 
 def test_a_purged_package_needs_no_undo() -> None:

@@ -68,8 +68,15 @@ def test_a_removed_worker_stays_out_until_it_joins(lab: Lab, join_command: list[
     worker.run("systemctl", "start", "kubelet")
     invocation = worker.run("systemctl", "show", "--value", "--property=InvocationID", "kubelet").out.strip()
     log = ("journalctl", f"_SYSTEMD_INVOCATION_ID={invocation}", "--grep=Unable to register node")
-    eventually("a refused registration", 30, lambda: REFUSAL in worker.run(*log, check=False).out)
+    # The kubelet does not log a 403. It looks for an existing Node instead, and logs that there is none.
+    eventually(
+        "a refused registration",
+        30,
+        lambda: "error getting existing node" in worker.run(*log, check=False).out,
+    )
     assert "worker-1" not in kubectl(lab["cp-1"], "get", "nodes")
+    diagnosis = worker.run("kubeboot", "doctor", check=False)
+    assert diagnosis.code == 1 and "--print-join-command" in diagnosis.out, diagnosis
     if command == "join":
         worker.run(*join_command)
     else:

@@ -6,10 +6,10 @@ import posixpath
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot.components import cleanup, other_pod_network
+from kubeboot.components import cleanup, cni_config, other_pod_network
 from kubeboot.components.other_software.claims import Claim, UndoList
 from kubeboot.components.other_software.runtime import DOCKER
-from kubeboot.engine.undo import EmptyTree, RemovePath, RemoveTree, RestoreSysctl, Undo
+from kubeboot.engine.undo import EmptyTree, RemovePath, RemoveTree, RestoreSysctl, Undo, subject
 from kubeboot.host.api import HostView
 from kubeboot.kube.names import shortened
 
@@ -28,6 +28,15 @@ _SYSCTL_DIR = "/etc/sysctl.d"
 def _has_flannel(undo_list: UndoList) -> bool:
     """Without flannel, a CNI file of unknown origin belongs to the cluster's own pod network."""
     return any(step == "runtime/cni-flannel" for step, _ in undo_list)
+
+
+def with_flannel_config(undo_list: UndoList) -> UndoList:
+    """flannel's pod writes its CNI file, so the journal lacks it if the directory had other files before."""
+    undos = [undo for _, undo in undo_list]
+    is_recorded = any(subject(undo) == subject(RemovePath(cni_config.PATH)) for undo in undos)
+    if is_recorded or _is_emptied(_CONFIG_DIR, undos) or not _has_flannel(undo_list):
+        return undo_list
+    return (("network/cni-config", RemovePath(cni_config.PATH)), *undo_list)
 
 
 def read_networks(host: HostView, undo_list: UndoList) -> Mapping[str, str]:

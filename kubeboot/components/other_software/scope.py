@@ -29,7 +29,7 @@ class ResetScope:
 
 def read(host: HostView) -> ResetScope:
     """Read the journal, and narrow it to what no other software owns or uses."""
-    undo_list = packages.without_removed(host, journal.read_undos(host))
+    undo_list = packages.without_removed(host, networks.with_flannel_config(journal.read_undos(host)))
     if not undo_list:
         return ResetScope()
     undos = [undo for _, undo in undo_list]
