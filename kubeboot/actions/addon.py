@@ -106,7 +106,8 @@ def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
     spec = spec.model_copy(update={"addon_templates": templates})
     typed = addons.find(spec, name).typed_values(options.values)
     given: dict[str, Any] = {}
-    for layer in (existing.addons.get(name, {}), requested.addons.get(name, {}), typed):
+    kept = existing_cluster.without_removed(existing, requested)
+    for layer in (kept.addons.get(name, {}), requested.addons.get(name, {}), typed):
         given = derived.deep_merge(given, dict(layer))
     given.pop(addons.ENABLED, None)
     spec = spec.model_copy(update={"addons": {**existing.addons, name: given}})

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, TypedDict
+from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.actions.membership import Member
@@ -15,8 +14,7 @@ from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.haproxy import BASE_CONFIG, read_api_servers
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kubeadm_flags
-from kubeboot.config import endpoint, existing_cluster
-from kubeboot.config.node import Role
+from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -25,7 +23,7 @@ from kubeboot.kube import cluster
 from kubeboot.kube.api import Api
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.pki import addresses, profiles
-from kubeboot.plans.node_settings import CONTROL_PLANE_TAINT
+from kubeboot.plans.settings import ExistingNode
 from kubeboot.steps import restarts
 
 _BIND = re.compile(rb"^\s*bind\s+\S*?:(\d+)(?:\s|$)", re.MULTILINE)
@@ -74,19 +72,6 @@ def former_addresses(host: HostView, facts: Facts, nodes: Iterable[NodeInfo] = (
     announced = {addresses.host_of(server.partition("://")[2])} if server else set[str]()
     listed = {address for address, _ in read_api_servers(host)} if nodes else set[str]()
     return frozenset((announced | listed) - current)
-
-
-def with_current_endpoint(existing: ClusterSpec, moved: Mapping[str, str | None]) -> ClusterSpec:
-    """The cluster's spec with a default endpoint that follows its control plane.
-
-    `moved`: current addresses of control planes by their former ones; None is this machine's, the default.
-    """
-    host, port = addresses.split(existing.control_plane_endpoint or "", 0)
-    if host not in moved or port != endpoint.default_port(existing):
-        return existing
-    current = moved[host]
-    updated = addresses.join(current, port) if current else None
-    return existing.model_copy(update={"control_plane_endpoint": updated})
 
 
 def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
@@ -163,50 +148,13 @@ def _version(manifest: bytes | None) -> str | None:
     return tag if re.fullmatch(r"v\d+\.\d+\.\d+", tag) else None
 
 
-class TaintOptions(TypedDict, total=False):
-    """Arguments of `node_settings.settings`: keep all taints, or replace those that kubeboot set before."""
-
-    keeps_taints: bool
-    former_taints: tuple[tuple[str, str, str], ...]
-
-
-@dataclasses.dataclass(frozen=True)
-class MergedSpec:
-    """The spec for a machine that may already be a Node, and how to treat that Node's taints."""
-
-    spec: ClusterSpec
-    taints: TaintOptions = dataclasses.field(default_factory=TaintOptions)
-
-
-def merge_existing_node(
-    host: HostView, facts: Facts, member: Member | None, role: Role, spec: ClusterSpec, *, single: bool
-) -> MergedSpec:
-    """The spec, with this machine's current kubelet options where the spec does not set them.
-
-    `single`: the cluster's current value; changing it changes the default taint as well.
-    """
-    existing = (
-        batch_reads.fetch_and_read(host, lambda: _node_options(host))
-        if member is not None and member.node
-        else None
-    )
-    if member is None or existing is None:
-        return MergedSpec(spec)
-    old_taints = tuple((taint.key, taint.value, taint.effect) for taint in existing.taints or ())
-    single_changed = spec.single != single and set(old_taints) <= {CONTROL_PLANE_TAINT}
-    has_new_taints = spec.node.taints is not None or single_changed or member.role != role
-    has_address = existing.advertise_address in _addresses(facts)
-    updates = {
-        "advertise_address": existing.advertise_address if has_address else None,
-        "ipv6_address": existing.ipv6_address if existing.ipv6_address in _addresses(facts) else None,
-        "taints": None if has_new_taints else existing.taints,
-    }
-    node = existing_cluster.merge(existing.model_copy(update=updates), spec.node).model_copy(
-        update={"name": member.node}
-    )
-    settings = TaintOptions(former_taints=old_taints) if spec.node.taints is not None else TaintOptions()
-    taints = settings if has_new_taints else TaintOptions(keeps_taints=True)
-    return MergedSpec(spec.model_copy(update={"node": node}), taints)
+def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] = ()) -> ExistingNode | None:
+    """The Node that this machine is, with its kubelet's options; None before it has joined."""
+    if member is None or not member.node:
+        return None
+    options = batch_reads.fetch_and_read(host, lambda: _node_options(host))
+    reported = next((node.addresses for node in nodes if node.name == member.node), ())
+    return ExistingNode(member.node, member.role, options, reported)
 
 
 def _addresses(facts: Facts) -> frozenset[str]:
@@ -225,13 +173,14 @@ def _node_options(host: HostView) -> NodeOptions | None:
     own_flags, extra_flags = parse_flags(text) if config is not None else parse_kubeadm_flags(text)
     labels = dict(pair.partition("=")[::2] for pair in own_flags.get("node-labels", "").split(",") if pair)
     labels.pop(LOCAL_LB[0], None)
+    drop_in = read_fields(config)
     return NodeOptions.model_validate(
         {
             "name": own_flags.get("hostname-override"),
             "advertiseAddress": own_flags.get("node-ip"),
             "ipv6Address": own_flags.get("ipv6-node-ip"),
             "labels": labels,
-            "taints": tuple(read_fields(config or b"").get("registerWithTaints") or ()),
+            "taints": tuple(drop_in.get("registerWithTaints") or ()) if "kind" in drop_in else None,
             "kubeletExtraArgs": tuple({"name": name, "value": value} for name, value in extra_flags),
         }
     )

@@ -24,8 +24,9 @@ from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components import bootstrap_token, other_pod_network
 from kubeboot.components.etcd import local_member
-from kubeboot.config import endpoint, existing_cluster, new_cluster
+from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import Outcome
@@ -37,7 +38,7 @@ from kubeboot.kube import bootstrap_tokens, cluster, unfinished_changes
 from kubeboot.kube.api import Api
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.pki import addresses, sealed, tokens
-from kubeboot.plans import first_start, node_settings
+from kubeboot.plans import first_start, settings
 from kubeboot.plans import init as init_plan
 from kubeboot.preflight.model import PreflightContext
 from kubeboot.steps import restarts
@@ -55,13 +56,12 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     scale = options.timeout_scale
     host = LocalView(timeout_scale=scale)
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
-    merged = _merge_existing_settings(options, host, facts, emit)
-    options = dataclasses.replace(options, spec=merged.spec)
-    node = node_settings.derive(merged.spec, facts, "control_plane", timeout_scale=scale, **merged.taints)
-    source = artifact_source.select(merged.spec, facts.arch, emit, dry=options.dry_run)
+    spec, node = _resolve_settings(options, host, facts, emit)
+    options = dataclasses.replace(options, spec=spec)
+    source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
     installation = _run_preflight(options, node, host, facts, emit)
     plan = _plan(options, node, source)
-    own_server = addresses.url(node.address, merged.spec.api_server.bind_port)
+    own_server = addresses.url(node.address, spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server, scale)
     access = _connect_member(host, facts, api, scale)
     if access is not None:
@@ -71,7 +71,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
-        return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(merged.spec, node.address))
+        return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
     target = LocalHost(node.name, scale)
     outcome = run_plan(plan, target, api, emit, timeout_scale=scale, cluster=access)
     if options.certificate_key is not None:
@@ -89,13 +89,14 @@ def _connect_member(host: LocalView, facts: Facts, api: Api, scale: float) -> Cl
         return None
 
 
-def _merge_existing_settings(
+def _resolve_settings(
     options: InitOptions, host: LocalView, facts: Facts, emit: Emit
-) -> existing_settings.MergedSpec:
+) -> tuple[ClusterSpec, NodeSettings]:
     """The requested settings on top of those that this machine and its cluster have."""
+    request = settings.Request(options.spec, options.skip, options.doubts)
     if facts.uid != 0:  # only root can read either; preflight reports that
-        existing_cluster.require_no_default_conflicts(options.doubts)
-        return existing_settings.MergedSpec(new_cluster.with_defaults(options.spec, options.skip))
+        spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
+        return settings.resolve_machine(spec, settings.Machine(facts, "control_plane"))
     etcd_local.require_data(host)
     member = membership.find(host)
     membership.require_init_allowed(member)
@@ -105,7 +106,7 @@ def _merge_existing_settings(
         cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, options.timeout_scale) for server in servers
     ]
     existing = existing_settings.read_cluster_spec(host, apis)
-    spec = options.spec
+    nodes: tuple[NodeInfo, ...] = ()
     if existing:
         for api in _ready(apis):
             unfinished_changes.require_allowed("init", unfinished_changes.read(api))
@@ -113,19 +114,17 @@ def _merge_existing_settings(
         former = existing_settings.former_addresses(host, facts, nodes)
         if member is not None and member.node:
             moved_machine.require_original(host, member.node, former, member.authority)
-        spec = existing_cluster.apply_changes(
-            existing_settings.with_current_endpoint(existing, dict.fromkeys(former)), spec
+        spec = settings.resolve_cluster(
+            request, settings.ExistingCluster(existing, nodes, dict.fromkeys(former))
         )
-        existing_cluster.require_no_new_problems(existing, spec)
         own_node = member.node if member else None
         spec = kubelet_verification.decide(spec, host, own_node, nodes, emit)
     else:
-        existing_cluster.require_no_default_conflicts(options.doubts)
-        new_cluster.require_version(spec, lambda: existing_settings.has_authority(host))
-        spec = new_cluster.with_defaults(spec, options.skip)
+        spec = settings.resolve_cluster(request, settings.NoCluster(existing_settings.has_authority(host)))
     membership.require_same_name(member, options.spec.node.name)
-    single = existing.single if existing else spec.single
-    return existing_settings.merge_existing_node(host, facts, member, "control_plane", spec, single=single)
+    node = existing_settings.read_node(host, member, nodes)
+    machine = settings.Machine(facts, "control_plane", node, is_running=bool(nodes))
+    return settings.resolve_machine(spec, machine, stored=existing, timeout_scale=options.timeout_scale)
 
 
 def _nodes(apis: Iterable[Api]) -> tuple[NodeInfo, ...]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import os
 from collections.abc import Mapping
 
@@ -24,7 +23,7 @@ from kubeboot.actions.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components import other_pod_network
-from kubeboot.config import endpoint, existing_cluster
+from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
@@ -37,7 +36,7 @@ from kubeboot.kube import cluster as kube_cluster
 from kubeboot.kube.api import Api
 from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
-from kubeboot.plans import node_settings
+from kubeboot.plans import settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 
 
@@ -97,13 +96,9 @@ class _Machine:
     host: LocalView
     facts: Facts
     cluster: kube_cluster.ClusterFacts
+    surroundings: ClusterToJoin
     api: client.Client
     shared_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
-
-    @functools.cached_property
-    def surroundings(self) -> ClusterToJoin:
-        """The cluster's Nodes and clock, read once."""
-        return preflight.load_join_context(self.api, self.cluster)
 
     @property
     def former_addresses(self) -> tuple[str, ...]:
@@ -138,9 +133,8 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, em
     cluster = kube_cluster.read_facts(api, authority)
     command = "join --control-plane" if options.role == "control_plane" else "join"
     unfinished_changes.require_allowed(command, cluster.changes)
-    existing_cluster.apply_changes(cluster.spec, options.spec)  # raises if the options contradict the cluster
-    spec = join_plan.cluster_spec(options.spec, cluster)
-    existing_cluster.require_no_new_problems(cluster.spec, spec)
+    request = settings.Request(options.spec, changes_cluster=False)
+    spec = settings.resolve_cluster(request, settings.ExistingCluster(cluster.spec))
     if options.role == "load_balancer" and not endpoint.runs_haproxy(spec, "load_balancer"):
         raise errors.UsageProblem(
             f"this cluster cannot use --role lb: its loadBalancer.mode is `{spec.load_balancer.mode}`",
@@ -149,16 +143,15 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, em
         )
     membership.require_same_name(member, options.spec.node.name)
     facts = preflight.require_ip(spec, options.role, facts, host, options, emit)
-    merged = existing_settings.merge_existing_node(
-        host, facts, member, options.role, spec, single=spec.single
-    )
-    address = host.route_source(options.host)
-    node = node_settings.derive(
-        merged.spec, facts, options.role, address, options.timeout_scale, **merged.taints
-    )
+    surroundings = preflight.load_join_context(api, cluster)
+    existing = existing_settings.read_node(host, member, surroundings.peers)
+    has_node = existing is not None and any(peer.name == existing.name for peer in surroundings.peers)
+    is_running = has_node or (member is not None and member.role == "load_balancer")
+    machine = settings.Machine(facts, options.role, existing, host.route_source(options.host), is_running)
+    spec, node = settings.resolve_machine(spec, machine, timeout_scale=options.timeout_scale)
     if options.role != "load_balancer":
         kube_cluster.require_free_name(api, node.name, facts.machine_id)
-    return _Machine(options, merged.spec, node, host, facts, cluster, api)
+    return _Machine(options, spec, node, host, facts, cluster, surroundings, api)
 
 
 def _fetch_shared_files(machine: _Machine) -> _Machine:

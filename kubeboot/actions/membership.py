@@ -124,12 +124,7 @@ def require_joinable(member: Member | None, role: Role, authority: bytes) -> Non
     """Occupied unless this machine is new, or may join this cluster again in this role."""
     if member is None:
         return
-    if not is_of_cluster(member, authority):
-        raise errors.Occupied(
-            f"this machine is {member}, but not of the one to join: nothing was changed",
-            hint="check the address; to move this machine to another cluster, run `kubeboot reset` first",
-            reason="KB_OTHER_CLUSTER",
-        )
+    require_same_cluster(member, authority)
     if member.founded:
         raise errors.Occupied(
             f"this machine is {member}, and `kubeboot init` was run here: nothing was changed",
@@ -141,6 +136,16 @@ def require_joinable(member: Member | None, role: Role, authority: bytes) -> Non
             f"this machine is {member}, and cannot become {_ROLES[role]}: nothing was changed",
             hint="run this command on another machine, or run `kubeboot reset` here first",
             reason="KB_MEMBER",
+        )
+
+
+def require_same_cluster(member: Member | None, authority: bytes) -> None:
+    """Occupied if this machine belongs to a cluster with another CA."""
+    if member is not None and not is_of_cluster(member, authority):
+        raise errors.Occupied(
+            f"this machine is {member}, but not of the one to join: nothing was changed",
+            hint="check the address; to move this machine to another cluster, run `kubeboot reset` first",
+            reason="KB_OTHER_CLUSTER",
         )
 
 

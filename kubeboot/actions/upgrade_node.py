@@ -23,7 +23,7 @@ from kubeboot.kube.cluster import ClusterFacts
 from kubeboot.kube.upgrade_record import Upgrade
 from kubeboot.pki import addresses
 from kubeboot.plans import join as join_plan
-from kubeboot.plans import node_settings
+from kubeboot.plans import settings
 from kubeboot.plans import upgrade as plans
 
 
@@ -120,11 +120,13 @@ def _plan(
 ) -> tuple[NodeSettings, Plan]:
     facts, member = host.facts(), membership.find(host)
     spec = join_plan.cluster_spec(local_spec, cluster).model_copy(update={"kubernetes_version": version})
-    merged = existing_settings.merge_existing_node(host, facts, member, "worker", spec, single=spec.single)
     address = host.route_source(cluster.control_planes[0][0]) if cluster.control_planes else None
-    node = node_settings.derive(merged.spec, facts, "worker", address, timeout_scale, **merged.taints)
-    source = artifact_source.select(merged.spec, facts.arch, emit, role="worker")
-    plan = join_plan.plan_worker(merged.spec, node, source, cluster)
+    machine = settings.Machine(
+        facts, "worker", existing_settings.read_node(host, member), address, is_running=True
+    )
+    spec, node = settings.resolve_machine(spec, machine, timeout_scale=timeout_scale)
+    source = artifact_source.select(spec, facts.arch, emit, role="worker")
+    plan = join_plan.plan_worker(spec, node, source, cluster)
     return node, plans.plan_machine(plan, node, version)
 
 

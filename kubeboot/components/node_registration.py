@@ -174,7 +174,7 @@ def steps(
         taints=node.taints,
         keeps_taints=node.keeps_taints,
         former_taints=node.former_taints,
-        unwanted_labels=(NO_EXTERNAL_BALANCER,) if spec.single else (),
+        unwanted_labels=(*node.former_labels, *((NO_EXTERNAL_BALANCER,) if spec.single else ())),
     )
     return (
         _wait_for_registration(spec, node, requires),

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 from kubeboot import errors
-from kubeboot.config import derived, versions
+from kubeboot.config import addons, derived, new_cluster, removals, versions
 from kubeboot.config.problems import ConfigProblems, Problem
 from kubeboot.config.rules import all_rules
-from kubeboot.config.spec import ClusterSpec, Model
+from kubeboot.config.spec import ClusterSpec, Model, Networking
 
 M = TypeVar("M", bound=Model)
 
@@ -81,8 +81,8 @@ _OVERRIDABLE = ("artifacts", "patches", "containerd", "open_firewall")
 def apply_changes(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
     """The cluster's spec with the requested changes; ConfigInvalid (KB_IMMUTABLE) if one is not possible.
 
-    Only fields that were set count. Mappings are merged and lists replaced, so a setting is undone by its
-    default value, not by leaving it out. A Kubernetes minor without a patch means the cluster's own patch.
+    Only fields that were set count. Mappings are merged and lists replaced, so a setting is undone by
+    `null`, not by leaving it out. A Kubernetes minor without a patch means the cluster's own patch.
     """
     is_same_minor = not versions.is_other_minor(existing.kubernetes_version, requested.kubernetes_version)
     if requested.leaves_patch_open and is_same_minor:
@@ -95,7 +95,38 @@ def apply_changes(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
 
 
 def _merge_with_local(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    return merge(existing, requested).model_copy(update={name: getattr(requested, name) for name in _LOCAL})
+    """The result still names the removed settings, so that it can be applied again."""
+    merged = merge(without_removed(existing, requested), requested).removing(requested.removed)
+    return merged.model_copy(update={name: getattr(requested, name) for name in _LOCAL})
+
+
+def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
+    """The cluster's spec in which the settings that are `null` in the request are those of a new cluster.
+
+    A removed section keeps its fixed fields. A removed addon is disabled, so that its objects are deleted.
+    """
+    paths = requested.removed
+    if not paths:
+        return existing
+    spec = removals.apply(existing, paths, _defaults(existing))
+    for fixed in FIXED:
+        section = fixed.field.partition(".")[0]
+        if section != fixed.field and (section,) in paths:
+            name, _, field = fixed.attribute.partition(".")
+            kept = {field: getattr(getattr(existing, name), field)}
+            spec = spec.model_copy(update={name: getattr(spec, name).model_copy(update=kept)})
+    disabled = {name: {addons.ENABLED: False} for name in existing.addons if name not in spec.addons}
+    return spec.model_copy(update={"addons": {**spec.addons, **disabled}})
+
+
+def _defaults(existing: ClusterSpec) -> ClusterSpec:
+    """A new cluster's settings. Kubelets are verified only once they are known to have certificates."""
+    networking = Networking(pod_network=existing.networking.pod_network)
+    spec = new_cluster.with_defaults(
+        ClusterSpec(kubernetes_version=existing.kubernetes_version, networking=networking)
+    )
+    verification = {"verify_kubelets": existing.api_server.verify_kubelets or None}
+    return spec.model_copy(update={"api_server": spec.api_server.model_copy(update=verification)})
 
 
 def _keep_notation(spec: M, existing: M, attribute: str) -> M:
@@ -142,7 +173,7 @@ def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> Clus
 def without_version(requested: ClusterSpec) -> ClusterSpec:
     """The spec as if no Kubernetes version had been set in it."""
     fields = requested.model_fields_set - {"kubernetes_version"}
-    return ClusterSpec.model_construct(_fields_set=fields, **dict(requested))
+    return ClusterSpec.model_construct(_fields_set=fields, **dict(requested)).removing(requested.removed)
 
 
 def with_open_patch(requested: ClusterSpec, version: str) -> ClusterSpec:
@@ -169,7 +200,8 @@ def require_no_new_problems(existing: ClusterSpec, merged: ClusterSpec) -> None:
 def joining_spec(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
     """The spec for a joining machine: the cluster's, with the fields that a machine may set itself."""
     merged = _merge_with_local(existing, requested)
-    return existing.model_copy(update={name: getattr(merged, name) for name in (*_LOCAL, *_OVERRIDABLE)})
+    own = {name: getattr(merged, name) for name in (*_LOCAL, *_OVERRIDABLE)}
+    return existing.model_copy(update=own).removing(requested.removed)
 
 
 def merge(lower: M, upper: M) -> M:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, BinaryIO
 
 from kubeboot import user_files
-from kubeboot.config import derived, included_files, layers, syntax, versions, yaml_document
+from kubeboot.config import derived, included_files, layers, removals, syntax, versions, yaml_document
 from kubeboot.config.kubeadm import convert, kubeadm_documents
 from kubeboot.config.layers import INSPECT, Layer, Purpose, RunSettings, Setting
 from kubeboot.config.problems import (
@@ -67,7 +67,8 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     base = _read_all(default, None, purpose.ignored_kinds)
     named = _read_all(sources.files, sources.stdin, purpose.ignored_kinds, sources.texts)
     environment, flags = layers.from_settings(sources.environment), layers.from_settings(sources.flags)
-    merged, ignored = _ignore_kubeadm_mode(layers.merge(base.layer, environment, named.layer, flags))
+    merged, removed = removals.extract(layers.merge(base.layer, environment, named.layer, flags))
+    merged, ignored = _ignore_kubeadm_mode(merged)
     spec, invalid = validate(_canonical(merged.data), merged.origins)
     joins = purpose.joins_cluster or named.run.endpoint is not None
     may_exist = joins or purpose.cluster_may_exist
@@ -92,7 +93,11 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     warnings = (*base.warnings, *named.warnings, *ignored, *notes)
     names = (*base.sources, *named.sources)
     return LoadedConfig(
-        spec, named.run.merged_over(base.run), warnings, names, () if joins else tuple(doubts)
+        spec.removing(removed),
+        named.run.merged_over(base.run),
+        warnings,
+        names,
+        () if joins else tuple(doubts),
     )
 
 

@@ -7,7 +7,7 @@ later version changes it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 from kubeboot import errors
 from kubeboot.config import derived, versions
@@ -48,13 +48,13 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     return spec.model_copy(update=updates)
 
 
-def require_version(spec: ClusterSpec, has_authority: Callable[[], bool]) -> None:
+def require_version(spec: ClusterSpec, *, has_ca: bool) -> None:
     """ConfigInvalid (KB_VERSION) for a version that only existing clusters can have.
 
-    `has_authority`: whether the first machine was given a cluster's keys, as it is for a restore.
+    `has_ca`: whether the first machine was given a cluster's keys, as it is for a restore.
     """
     oldest = versions.OLDEST_FOR_NEW_CLUSTER
-    if versions.is_before(spec.kubernetes_version, oldest) and not has_authority():
+    if versions.is_before(spec.kubernetes_version, oldest) and not has_ca:
         raise errors.ConfigInvalid(
             f"a new cluster cannot have Kubernetes {spec.kubernetes_version}: kubeboot has that version only"
             " for clusters that exist, to adopt and upgrade them",

@@ -399,6 +399,7 @@ class _Notation:
     """How a configuration was written, which makes no difference when two are compared."""
 
     minor_only: bool = dataclasses.field(default=False, compare=False)
+    removed: tuple[tuple[str | int, ...], ...] = dataclasses.field(default=(), compare=False)
 
 
 class ClusterSpec(Model):
@@ -445,7 +446,18 @@ class ClusterSpec(Model):
     def naming_minor_only(self) -> ClusterSpec:
         """The spec as if its Kubernetes version had been written without the patch."""
         copy = self.model_copy()
-        copy._notation = _Notation(minor_only=True)
+        copy._notation = dataclasses.replace(self._notation, minor_only=True)
+        return copy
+
+    @property
+    def removed(self) -> tuple[tuple[str | int, ...], ...]:
+        """The paths of the settings that the configuration removes with `null`."""
+        return self._notation.removed
+
+    def removing(self, paths: tuple[tuple[str | int, ...], ...]) -> ClusterSpec:
+        """The spec as if it had been written with `null` at these paths, and no others."""
+        copy = self.model_copy()
+        copy._notation = dataclasses.replace(self._notation, removed=paths)
         return copy
 
     @property

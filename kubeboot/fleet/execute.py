@@ -7,8 +7,6 @@ import dataclasses
 import os
 import threading
 import time
-from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from kubeboot import errors
 from kubeboot.actions.run_plan import publish_progress, without_frame
@@ -23,15 +21,12 @@ from kubeboot.engine.events import (
 )
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target, View
-from kubeboot.fleet.connect import ConnectedMachine, map_parallel
+from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.results import failure
 from kubeboot.fleet.tasks import Task
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.batch_reads import BatchedView
-from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.kube.cached import CachedApi, CachedEtcd, ReadCache
-
-K = TypeVar("K")
 
 ATTEMPTS = 3
 """Runs of one task, if the connection is lost each time."""
@@ -43,6 +38,8 @@ class Preview:
 
     task: Task
     steps: tuple[StepFinished, ...]
+    refusal: errors.PreflightFailed | None = None
+    """Why the task may not run."""
 
     @property
     def clean(self) -> bool:
@@ -71,20 +68,6 @@ def preview(task: Task, answers: ReadCache) -> Preview:
     with task.machine.keep_connected():
         dry_run.preview(task.plan, views, events.append, fetch)
     return Preview(task, tuple(event for event in events if isinstance(event, StepFinished)))
-
-
-def preview_all(
-    items: Mapping[str, K], make: Callable[[K], Task], emit: Emit
-) -> tuple[dict[str, Preview], dict[str, errors.KubebootError]]:
-    """Preview the tasks of many machines at once; each API request is made only once for all."""
-
-    def preview_item(item: K) -> Preview:
-        task = make(item)
-        emit(HostStage(task.name, "checking"))
-        return preview(task, answers)
-
-    with ReadCache() as answers:
-        return map_parallel(items, preview_item, MAX_CONNECTIONS)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from kubeboot import errors
 from kubeboot.config.node import Role
-from kubeboot.engine.events import Emit, HostFinished, StepFinished
-from kubeboot.fleet import connect, execute, login, moves, remove, update, workers
+from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
+from kubeboot.fleet import connect, login, remove, update, workers
 from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.discover import Cluster
 from kubeboot.fleet.execute import Preview, TaskRunner
@@ -22,11 +22,14 @@ from kubeboot.fleet.purpose import PLAN
 from kubeboot.fleet.results import run_finished, run_started
 from kubeboot.fleet.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.tasks import Task
+from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
+from kubeboot.kube.cached import ReadCache
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.steps import playbooks
 
 _REMOVED = "would be removed from the cluster"
+_REFUSED = "`kubeboot up` would refuse this machine, because it fails preflight"
 _DEMOTED = "would leave etcd and the control plane, be reset, and join again in its new role"
 
 
@@ -84,12 +87,13 @@ def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
         )
         joining = [task.node.address for task in tasks.values() if task.node and not task.is_member]
         run.factory = run.factory.with_etcd_members(etcd, run.factory.spec, joining)
+    etcd_is_later = etcd is not None and etcd.invitation is None
     given = etcd.client_files if etcd else {}
     others = {name: machine for name, machine in run.selected.items() if name not in members}
 
     def make(machine: ConnectedMachine) -> Task:
         return (
-            run.factory.create_cluster(machine, given)
+            dataclasses.replace(run.factory.create_cluster(machine, given), etcd_is_later=etcd_is_later)
             if machine.name == run.lead.name
             else run.factory.prepare(machine)
         )
@@ -97,32 +101,37 @@ def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
     return {**tasks, **run.plan_tasks(others, make)}
 
 
-def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> Iterator[Preview]:
+def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> Iterable[Preview]:
     """Of all machines, in their order. Those that are connected only now delay nobody but themselves.
 
-    A machine that `up` refuses has failed. One may have the address of another that is `leaving`.
+    A machine may have the address of another that is `leaving`.
     """
-    left = {peer.name for machine in leaving for peer in _nodes_of(run, machine)}
+    cluster = _without_nodes(
+        run.cluster, {peer.name for machine in leaving for peer in _nodes_of(run, machine)}
+    )
     machines = {m.name: m for m in run.machines if m.name in tasks or m in run.pending}
+    for task in tasks.values():
+        if not task.is_member:
+            run.arrivals.add(task)
 
-    def make(machine: Machine) -> Task:
+    def examine(machine: Machine) -> Preview:
         task = tasks.get(machine.name) or make_task(run.connector.connect(machine))
-        run.check_identity(task, left)
-        return run.with_missing_packages(task)
+        return run.examine(task, answers, cluster)
 
     def make_task(reached: ConnectedMachine) -> Task:
         return run.join_task(reached, run.cluster) if run.cluster else workers.preparation_task(run, reached)
 
-    previews, failed = execute.preview_all(machines, make, run.runner.emit)
+    with ReadCache() as answers:
+        previews, failed = connect.map_parallel(machines, examine, MAX_CONNECTIONS)
     run.results.fail(failed)
-    for preview in previews.values():
-        try:
-            if preview.task.former_addresses:
-                moves.require_no_conflict(preview.steps)
-        except errors.Occupied as error:
-            run.results.fail({preview.task.name: error})
-        else:
-            yield preview
+    return previews.values()
+
+
+def _without_nodes(cluster: Cluster | None, names: set[str]) -> Cluster | None:
+    if cluster is None:
+        return None
+    peers = tuple(peer for peer in cluster.surroundings.peers if peer.name not in names)
+    return dataclasses.replace(cluster, surroundings=dataclasses.replace(cluster.surroundings, peers=peers))
 
 
 def _nodes_of(run: FleetRun, machine: Machine) -> Iterator[NodeInfo]:
@@ -143,7 +152,11 @@ def _report(run: FleetRun, preview: Preview) -> None:
         run.runner.emit(step)
     changes = sum(step.state != "ok" for step in preview.steps) + len(later)
     ok = len(preview.steps) + len(later) - changes
-    run.results.add(HostFinished(preview.task.name, "drift" if changes else "ok", ok, changes))
+    result = HostFinished(preview.task.name, "drift" if changes else "ok", ok, changes)
+    if (error := preview.refusal) is not None:
+        run.runner.emit(Notice("warning", f"{_REFUSED}; {error.hint}", result.host))
+        result = dataclasses.replace(result, message=_REFUSED, hint=error.hint, reason=error.reason)
+    run.results.add(result)
 
 
 def _is_preparation(task: Task) -> bool:

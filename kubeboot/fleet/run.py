@@ -5,16 +5,27 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import threading
-from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.actions import existing_settings, kubelet_verification, packages, preflight
 from kubeboot.artifacts import sources
-from kubeboot.config import endpoint, existing_cluster, new_cluster
+from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice
 from kubeboot.engine.step import Step
-from kubeboot.fleet import connect, discover, etcd, execute, hooks, moves, record, remove, topology
+from kubeboot.fleet import (
+    connect,
+    discover,
+    etcd,
+    execute,
+    hooks,
+    machine_state,
+    moves,
+    record,
+    remove,
+    topology,
+)
 from kubeboot.fleet.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.delivery import ArtifactSources
 from kubeboot.fleet.discover import Cluster, Discovery
@@ -31,6 +42,7 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube import unfinished_changes
 from kubeboot.kube.cached import ReadCache
 from kubeboot.kube.cluster import NodeInfo
+from kubeboot.plans import settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.joining import CLONE_CHECKS
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
@@ -82,12 +94,15 @@ def discover_cluster(
     if found.cluster is not None:
         unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
     remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
-    options = _merge_settings(request, found, adds_ipv6=purpose.changes_settings)
+    spec = _resolve_settings(request, found, adds_ipv6=purpose.changes_settings)
+    options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
         options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
     artifacts = ArtifactSources(options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs)
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
-    factory = dataclasses.replace(factory, signs_kubelets=_signs_kubelets(options, found.cluster))
+    factory = dataclasses.replace(
+        factory, signs_kubelets=_signs_kubelets(options, found.cluster), timeout_scale=options.timeout_scale
+    )
     return FleetRun(
         options,
         request.machines,
@@ -102,30 +117,35 @@ def discover_cluster(
     )
 
 
-def _merge_settings(request: Request, found: Discovery, *, adds_ipv6: bool) -> FleetOptions:
-    """The options over the existing cluster's settings; ConfigInvalid for a change of a fixed field.
+def _resolve_settings(request: Request, found: Discovery, *, adds_ipv6: bool) -> ClusterSpec:
+    """The request over the existing cluster's settings; ConfigInvalid for a change of a fixed field.
 
-    An endpoint that only follows from the inventory is for a new cluster. `adds_ipv6`: IPv6 ranges beside
-    those of IPv4 are no such change.
+    `adds_ipv6`: IPv6 ranges beside those of IPv4 are no such change.
     """
-    options, cluster = request.options, found.cluster
-    existing = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(found.lead.host, ())
-    if existing is None:
-        existing_cluster.require_no_default_conflicts(options.doubts)
-        new_cluster.require_version(options.spec, lambda: existing_settings.has_authority(found.lead.host))
-        return dataclasses.replace(options, spec=new_cluster.with_defaults(options.spec, options.skip))
+    options, cluster, host = request.options, found.cluster, found.lead.host
+    is_inferred = not request.given.spec.control_plane_endpoint
+    wanted = settings.Request(options.spec, options.skip, options.doubts, has_inferred_endpoint=is_inferred)
+    stored = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(host, ())
+    if stored is None:
+        return settings.resolve_cluster(wanted, settings.NoCluster(existing_settings.has_authority(host)))
     if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
-        existing = existing_cluster.with_adoption_choices(existing, options.spec)
-    existing = existing_settings.with_current_endpoint(existing, moves.current_addresses(existing, found))
-    base = _with_ipv6(existing, options.spec, cluster) if cluster and adds_ipv6 else existing
-    spec = existing_cluster.apply_changes(base, options.spec)
-    existing_cluster.require_no_new_problems(existing, spec)
-    kept: dict[str, object] = {}
-    if cluster:
-        kept["node"] = existing_cluster.merge(record.read_node_options(cluster.api), options.spec.node)
-    if existing.control_plane_endpoint and not request.given.spec.control_plane_endpoint:
-        kept["control_plane_endpoint"] = existing.control_plane_endpoint
-    return dataclasses.replace(options, spec=spec.model_copy(update=kept))
+        stored = existing_cluster.with_adoption_choices(stored, options.spec)
+    existing = settings.ExistingCluster(
+        stored,
+        nodes=cluster.surroundings.peers if cluster else (),
+        moved=moves.current_addresses(stored, found),
+        primary_address=_primary_address(found),
+        node_options=record.read_node_options(cluster.api) if cluster else None,
+        with_ipv6=_with_ipv6(stored, options.spec, cluster) if cluster and adds_ipv6 else None,
+    )
+    return settings.resolve_cluster(wanted, existing)
+
+
+def _primary_address(found: Discovery) -> str:
+    """The primary control plane's address in the inventory, else that of its Node."""
+    lead = found.lead
+    node = found.cluster.node_of(lead.facts) if found.cluster else None
+    return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))
 
 
 def _with_ipv6(existing: ClusterSpec, requested: ClusterSpec, cluster: Cluster) -> ClusterSpec:
@@ -303,47 +323,57 @@ class FleetRun:
 
     def _find_problems(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         self.runner.emit(HostStage(task.name, "preflight"))
-        earlier, findings = self.arrivals.add(task), self.factory.run_preflight(task, cluster)
+        earlier = () if task.is_member else self.arrivals.add(task)
+        findings = self.factory.run_preflight(task, cluster)
         if "preflight" not in self.factory.skip:
             findings += check_new_machines(task, earlier, self.factory.ignored)
         return findings
 
-    def find_changes(self, members: Mapping[str, Task], answers: ReadCache) -> dict[str, Task]:
+    def find_changes(
+        self, members: Mapping[str, Task], answers: ReadCache, cluster: Cluster
+    ) -> dict[str, Task]:
         """Tasks that would change something; the other machines are finished."""
         changes, failed = connect.map_parallel(
-            members, lambda task: self.find_change(task, answers), MAX_CONNECTIONS
+            members, lambda task: self.find_change(task, answers, cluster), MAX_CONNECTIONS
         )
         self.results.fail(failed)
         return {name: task for name, task in changes.items() if task is not None}
 
-    def find_change(self, task: Task, answers: ReadCache) -> Task | None:
+    def find_change(self, task: Task, answers: ReadCache, cluster: Cluster) -> Task | None:
         """The task if it would change something; else the machine is finished."""
-        self.runner.emit(HostStage(task.name, "checking"))
-        self.check_move(task)
-        task = self.with_missing_packages(task)
-        preview = execute.preview(task, answers)
-        if task.former_addresses:
-            moves.require_no_conflict(preview.steps)
+        preview = self.examine(task, answers, cluster)
+        if preview.refusal is not None:
+            raise preview.refusal
         if not preview.clean:
-            return dataclasses.replace(task, lacks_images=preview.imports_images)
+            return dataclasses.replace(preview.task, lacks_images=preview.imports_images)
         self.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
         return None
 
-    def check_move(self, task: Task) -> None:
-        """Refuse a member with another address if it is a copy, or the address is another machine's."""
-        if task.former_addresses and self.cluster is not None:
-            known = moves.require_possible(task, self.cluster, self.options.inventory, self.connector)
-            self.check_machine(task, known)
+    def examine(self, task: Task, answers: ReadCache, cluster: Cluster | None) -> execute.Preview:
+        """What the task would change, and whether preflight allows that.
 
-    def check_identity(self, task: Task, leaving: Container[str]) -> None:
-        """Refuse a copy of a Node's machine and an address that another one has, as preflight does.
-
-        `leaving`: Nodes that will not exist any more.
+        Raises for a copy of a Node's machine, and for an address that another machine has: the plan for such
+        a machine would be wrong.
         """
-        self.check_move(task)
-        if not task.is_member and self.cluster is not None:
-            peers = tuple(p for p in self.cluster.surroundings.peers if p.name not in leaving)
-            findings = _find_duplicates(task, ClusterToJoin(peers), self.factory.ignored)
+        self.runner.emit(HostStage(task.name, "checking"))
+        self._check_identity(task, cluster)
+        with task.machine.keep_connected():
+            preview = execute.preview(self.with_missing_packages(task), answers)
+            if task.former_addresses:
+                moves.require_no_conflict(preview.steps)
+            elif not preview.clean:
+                try:
+                    self.check_machine(task, cluster)
+                except errors.PreflightFailed as error:
+                    return dataclasses.replace(preview, refusal=error)
+        return preview
+
+    def _check_identity(self, task: Task, cluster: Cluster | None) -> None:
+        if cluster is not None and task.former_addresses:
+            known = moves.require_possible(task, cluster, self.options.inventory, self.connector)
+            self.check_machine(task, known)
+        elif cluster is not None and not task.is_member:
+            findings = _find_duplicates(task, ClusterToJoin(cluster.surroundings.peers), self.factory.ignored)
             preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
 
     def run_tasks(self, tasks: Mapping[str, Task], stage: Stage, last: Collection[str] | None = None) -> None:

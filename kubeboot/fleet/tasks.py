@@ -12,7 +12,7 @@ from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.run_plan import ClusterAccess
 from kubeboot.components.etcd import local_member
 from kubeboot.config.node import NodeSettings, Role
-from kubeboot.config.spec import ClusterSpec, Taint
+from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.delivery import ArtifactSources
@@ -20,13 +20,12 @@ from kubeboot.fleet.discover import Cluster
 from kubeboot.fleet.etcd import EtcdMachines
 from kubeboot.fleet.hooks import Hooks
 from kubeboot.fleet.machine_state import SUPER_ADMIN
-from kubeboot.host import model
 from kubeboot.kube import cluster as kube_cluster
 from kubeboot.kube.api import Api, NoApi
 from kubeboot.kube.etcd import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.plans import init as init_plan
-from kubeboot.plans import node_settings, up
+from kubeboot.plans import settings, up
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
 from kubeboot.steps import artifacts
 
@@ -87,6 +86,7 @@ class TaskFactory:
     """The machines get another Kubernetes version."""
     signs_kubelets: bool = True
     """Control planes approve kubelets' serving certificates, or will after this run."""
+    timeout_scale: float = 1.0
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
@@ -109,14 +109,14 @@ class TaskFactory:
     def set_up_etcd(self, machine: ConnectedMachine, etcd: EtcdMachines) -> Task:
         """Create etcd on its first dedicated machine, or join it."""
         hosts = etcd_member.member_hosts(etcd.invitation)
-        spec, node = self._settings(machine, None, hosts[0] if hosts else None)
+        is_member = machine.name in etcd.members and etcd.invitation is not None
+        spec, node = self._settings(machine, None, hosts[0] if hosts else None, is_running=is_member)
         spec = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
         plan = self._complete(
             machine,
             node,
             up.plan_etcd_machine(spec, node, self.sources.source_for(machine), etcd.invitation),
         )
-        is_member = machine.name in etcd.members and etcd.invitation is not None
         former = tuple(old for old, new in etcd.moved.items() if is_member and new == node.address)
         members = tuple((host, CLIENT_PORT) for host in hosts)
         return Task(
@@ -133,10 +133,11 @@ class TaskFactory:
 
     def join(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
         """Join an existing cluster, or bring a member to its described state."""
-        spec, node = self._settings(machine, cluster)
+        is_member = _is_member(machine, cluster, machine.role)
+        spec, node = self._settings(machine, cluster, is_running=is_member)
         source = self.sources.source_for(machine)
         wanted = up.with_requested_spec(spec, cluster.facts, signs_kubelets=self.signs_kubelets)
-        others, is_member = cluster.access(node.name), _is_member(machine, cluster, node.role)
+        others = cluster.access(node.name)
         former = cluster.former_addresses(machine.facts) if is_member else ()
         if node.role != "control_plane":
             plan = _PLANS[node.role](wanted.spec, node, source, wanted)
@@ -178,13 +179,27 @@ class TaskFactory:
 
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         """Run all preflight checks of a machine."""
+        machine = task.machine
+        if cluster is not None and task.is_member and machine.role != "etcd":
+            # the Node may be left over from before the machine was reset and joined another cluster
+            membership.require_same_cluster(membership.find(machine.view()), cluster.shared_files["ca.crt"])
         if "preflight" in self.skip or task.node is None:
             return ()
-        machine = task.machine
         if cluster is not None and task.node.role in ("control_plane", "worker"):
             kube_cluster.require_free_name(cluster.api, task.node.name, machine.facts.machine_id)
         findings = preflight.run_checks(self.preflight_context(task, task.node, cluster), self.ignored)
+        if task.is_member and (machine.facts.joined or machine.role in ("etcd", "load_balancer")):
+            findings = tuple(map(self._tolerate_peer, findings))
         return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
+
+    def _tolerate_peer(self, finding: Finding) -> Finding:
+        """A finding about another machine of the fleet is a warning, because this run may repair it.
+
+        The health check before each control plane and etcd machine stops the run if it does not.
+        """
+        is_own_etcd = finding.name.startswith("ExternalEtcd") and self.hooks.inventory.with_role("etcd")
+        is_peer = is_own_etcd or finding.name.startswith("PeerUnreachable")
+        return dataclasses.replace(finding, level="warning") if is_peer else finding
 
     def preflight_context(self, task: Task, node: NodeSettings, cluster: Cluster | None) -> PreflightContext:
         """The input of a machine's preflight checks."""
@@ -215,31 +230,26 @@ class TaskFactory:
         return len(inventory.with_role("control_plane")) + len(inventory.with_role("worker"))
 
     def _settings(
-        self, machine: ConnectedMachine, cluster: Cluster | None, peer: str | None = None
+        self,
+        machine: ConnectedMachine,
+        cluster: Cluster | None,
+        peer: str | None = None,
+        *,
+        is_running: bool = False,
     ) -> tuple[ClusterSpec, NodeSettings]:
         """The machine's spec and settings. An existing Node keeps its name and address.
 
         `peer`: an address that the machine must reach; by default that of a control plane.
         """
         spec = up.machine_spec(self.spec, machine.entry)
-        role, taints = machine.role, existing_settings.TaintOptions()
-        member, node_addresses = _find_member(machine, cluster)
-        if member is not None and member.node is not None:
-            single = cluster.facts.spec.single if cluster else spec.single
-            kept = existing_settings.merge_existing_node(
-                machine.view(), machine.facts, member, role, spec, single=single
-            )
-            own = model.machine_addresses(machine.facts)
-            staying = (address for address in node_addresses if address in own)
-            address = kept.spec.node.advertise_address or next(staying, None)
-            node = kept.spec.node.model_copy(update={"name": member.node, "advertise_address": address})
-            if cluster is not None and cluster.facts.adoption is not None and node.taints is None:
-                node = node.model_copy(update={"taints": _read_taints(machine, cluster)})
-            spec, taints = kept.spec.model_copy(update={"node": node}), kept.taints
         if peer is None and cluster is not None and cluster.facts.control_planes:
             peer = cluster.facts.control_planes[0][0]
         source = machine.host.route_source(peer) if peer and not machine.entry.address else None
-        return spec, node_settings.derive(spec, machine.facts, role, source, **taints)
+        found = settings.Machine(
+            machine.facts, machine.role, _read_node(machine, cluster), source, is_running
+        )
+        stored = cluster.facts.spec if cluster else None
+        return settings.resolve_machine(spec, found, stored=stored, timeout_scale=self.timeout_scale)
 
     def _own_api(self, machine: ConnectedMachine, node: NodeSettings) -> Api:
         server = addresses.url(node.address, self.spec.api_server.bind_port)
@@ -248,26 +258,23 @@ class TaskFactory:
         )
 
 
-def _find_member(
-    machine: ConnectedMachine, cluster: Cluster | None
-) -> tuple[membership.Member | None, tuple[str, ...]]:
-    """The machine's role and Node, and the Node's addresses; without a cluster from the machine's files."""
+def _read_node(machine: ConnectedMachine, cluster: Cluster | None) -> settings.ExistingNode | None:
+    """The Node that the machine is; without a cluster, by the machine's files."""
+    view = machine.view()
     if cluster is None:
-        return membership.find(machine.view()), ()
+        return existing_settings.read_node(view, membership.find(view))
     node = cluster.node_of(machine.facts)
     if node is None:
-        return None, ()
+        return None
     role: Role = "control_plane" if node.control_plane else "worker"
-    return membership.Member(role, False, node.name), tuple(node.addresses)
-
-
-def _read_taints(machine: ConnectedMachine, cluster: Cluster) -> tuple[Taint, ...]:
-    """The taints of a Node that kubeadm has made: it has no other record of them."""
-    node = cluster.node_of(machine.facts)
-    fields = (
-        ({"key": key, "value": value, "effect": effect} for key, value, effect in node.taints) if node else ()
-    )
-    return tuple(map(Taint.model_validate, fields))
+    found = existing_settings.read_node(view, membership.Member(role, False, node.name), (node,))
+    if found is None or cluster.facts.adoption is None:
+        return found
+    # kubeadm keeps no record of a Node's taints on its machine
+    fields = ({"key": key, "value": value, "effect": effect} for key, value, effect in node.taints)
+    taints = tuple(map(Taint.model_validate, fields))
+    options = (found.options or NodeOptions()).model_copy(update={"taints": taints})
+    return dataclasses.replace(found, options=options)
 
 
 def _own_member(machine: ConnectedMachine) -> ClusterAccess | None:

@@ -95,7 +95,7 @@ class ClusterUpdate:
         self._run.run_preflight(unchecked, self._cluster)
         turns.wait()
         members = {name: task for name, task in self._tasks.items() if task.is_member}
-        self._changes = self._run.find_changes(members, answers)
+        self._changes = self._run.find_changes(members, answers, self._cluster)
 
     def lock_machines(self) -> None:
         """Lock the machines that will change against other runs."""
@@ -115,7 +115,7 @@ class ClusterUpdate:
         waves = _waves(
             self._cluster, run.results.without_failed(self._changes), run.results.without_failed(new_members)
         )
-        problem = self._import_images()
+        problem = self._refused_member() or self._import_images()
         moved = {task.on for task in self._changes.values() if task.former_addresses}
         for wave in waves:
             if problem is None and _is_vital(wave[0]):
@@ -126,6 +126,15 @@ class ClusterUpdate:
                 continue
             run.run_tasks({task.name: task for task in wave}, _stage)
             problem = _failure_of(run, wave)
+
+    def _refused_member(self) -> str | None:
+        """The reason to skip the rollout if a control plane or an etcd member has failed preflight.
+
+        The other machines would otherwise get settings that this one, or the stored configuration, lacks.
+        """
+        members = (task for task in self._tasks.values() if task.is_member and _is_vital(task))
+        reason_of, preflight = self._run.results.failure_reason, errors.PreflightFailed.reason
+        return _failure_of(self._run, (task for task in members if reason_of(task.name) == preflight))
 
     def _import_images(self) -> str | None:
         """Import new images on the other machines if the primary control plane gets any.

@@ -79,7 +79,7 @@ def join(
     def join_or_compare(machine: ConnectedMachine) -> Task | None:
         task = run.join_task(machine, cluster)
         if task.is_member:
-            return run.find_change(task, answers)
+            return run.find_change(task, answers, cluster)
         new.add(machine.name)
         run.check_machine(task, cluster)
         if task.is_control_plane or (workers_need_balancer and machine.role == "worker"):

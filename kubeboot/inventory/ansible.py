@@ -419,7 +419,7 @@ def _file(text: str, folder: Path) -> str:
 def _taints(value: object, roles: frozenset[Role]) -> tuple[tuple[str, str, str], ...] | None:
     """kubespray's `node_taints`. As with kubespray, a control plane in kube_node runs pods."""
     taints = _from_yaml(value)
-    if taints:
+    if taints or isinstance(taints, list | tuple):
         texts = taints if isinstance(taints, list | tuple) else (taints,)
         return tuple(_taint(str(text)) for text in texts)
     return () if {"control_plane", "worker"} <= roles else None

@@ -30,9 +30,6 @@ def derive(
     role: Role,
     address: str | None = None,
     timeout_scale: float = 1.0,
-    *,
-    keeps_taints: bool = False,
-    former_taints: tuple[tuple[str, str, str], ...] = (),
 ) -> NodeSettings:
     """The settings of one machine. `address`: the one from which a joining machine reaches the cluster."""
     chosen = spec.node.advertise_address or _own(spec, facts, address) or _default(spec, facts)
@@ -57,8 +54,6 @@ def derive(
         can_lower_oom_score=facts.may_lower_oom_score,
         labels=tuple(sorted(spec.node.labels.items())),
         taints=_taints(spec, role),
-        keeps_taints=keeps_taints,
-        former_taints=former_taints,
         runs_haproxy=endpoint.runs_haproxy(spec, role),
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),

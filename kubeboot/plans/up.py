@@ -103,7 +103,7 @@ def _address_step(node: NodeSettings) -> Step:
 
 def _label_steps(node: NodeSettings) -> tuple[Step, ...]:
     labels = (*config.load_balancer_labels(node), *node.labels)
-    if not (labels or node.taints or node.former_taints):
+    if not (labels or node.taints or node.former_taints or node.former_labels):
         return ()
     step = node_registration.MarkNode(
         id="node/mark",
@@ -115,6 +115,7 @@ def _label_steps(node: NodeSettings) -> tuple[Step, ...]:
         taints=node.taints,
         keeps_taints=node.keeps_taints,
         former_taints=node.former_taints,
+        unwanted_labels=node.former_labels,
     )
     return (step,)
 

@@ -19,6 +19,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.host.model import Facts, Nic
 from kubeboot.kube.cluster import NodeInfo
+from kubeboot.plans import settings
 from kubeboot.steps.restarts import API_SERVER
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
@@ -93,4 +94,4 @@ def test_former_addresses_are_those_that_nobody_has() -> None:
 )
 def test_only_a_default_endpoint_follows_its_machine(endpoint: str | None, current: str | None) -> None:
     spec = ClusterSpec(control_plane_endpoint=endpoint)
-    assert existing_settings.with_current_endpoint(spec, {OLD: NEW}).control_plane_endpoint == current
+    assert settings.with_current_endpoint(spec, {OLD: NEW}).control_plane_endpoint == current

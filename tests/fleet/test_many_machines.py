@@ -42,7 +42,8 @@ def patient(machine: Machine) -> HostTarget:
 
 def wanted(path: Path) -> FleetOptions:
     spec = load(Sources(files=[str(path)])).spec
-    return FleetOptions(spec, model.from_cluster_file(spec, str(path)))
+    # preflight would examine the computer that runs the tests, once for each machine
+    return FleetOptions(spec, model.from_cluster_file(spec, str(path)), skip=frozenset({"preflight"}))
 
 
 def test_all_that_live_are_planned_for_by_few_connections(

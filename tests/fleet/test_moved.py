@@ -179,7 +179,7 @@ def test_a_conflict_in_etcd_is_refused_before_other_steps_run() -> None:
 
 
 def test_the_address_of_a_copy_is_not_stored(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(run: FleetRun, task: Task) -> None:
+    def refuse(run: FleetRun, task: Task, cluster: object) -> None:
         if task.name == "w-1":
             raise errors.Occupied("it is a copy", reason=moved_machine.IS_COPY)
 
@@ -188,6 +188,6 @@ def test_the_address_of_a_copy_is_not_stored(world: World, monkeypatch: pytest.M
     world.up(*PLANES, "w-1", "w-2")
     assert ("kept", "finishing") in world.worked
     world.worked.clear()
-    monkeypatch.setattr(FleetRun, "check_move", refuse)
+    monkeypatch.setattr(FleetRun, "_check_identity", refuse)
     assert world.states(world.up(*PLANES, "w-1", "w-2"))["w-1"] == "failed"
     assert ("kept", "finishing") not in world.worked

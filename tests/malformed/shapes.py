@@ -83,7 +83,7 @@ READINGS = (
     "clusterName: 1_000",
     "clusterName: .inf",
     "clusterName: .nan",
-    "clusterName: ~",
+    "clusterName: # none",
     "clusterName: 2026-11-21",
     "clusterName: 2026-13-45",
     "clusterName: 2026-11-21T01:02:03Z",

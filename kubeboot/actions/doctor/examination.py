@@ -27,7 +27,7 @@ from kubeboot.kube import kubeconfig as kube_kubeconfig
 from kubeboot.kube.client import Client
 from kubeboot.kube.cluster import ClusterFacts
 from kubeboot.pki import profiles
-from kubeboot.plans import init, join, node_settings
+from kubeboot.plans import init, join, settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import ClusterToJoin, Finding
 
@@ -109,10 +109,10 @@ def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _
     if role == "worker" and cluster and cluster.control_planes:
         address = host.route_source(cluster.control_planes[0][0])
     member = membership.find(host) if facts.uid == 0 else None
-    merged = existing_settings.merge_existing_node(host, facts, member, role, spec, single=spec.single)
-    node = node_settings.derive(merged.spec, facts, role, address, **merged.taints)
+    machine = settings.Machine(facts, role, existing_settings.read_node(host, member), address)
+    spec, node = settings.resolve_machine(spec, machine)
     runs = [entry["run"] for entry in journal.read_entries(host) if entry.get("run") in ("init", "join")]
-    return _Machine(host, facts, api, merged.spec, node, cluster, runs[-1] if runs else "")
+    return _Machine(host, facts, api, spec, node, cluster, runs[-1] if runs else "")
 
 
 def _recorded_spec(host: HostView) -> ClusterSpec | None:

@@ -29,7 +29,7 @@ from kubeboot.kube.api import NoApi
 from kubeboot.kube.etcd import EtcdView
 from kubeboot.kube.machine_identity import MachineIdentity
 from kubeboot.pki import build, pem, profiles
-from kubeboot.plans import etcd_plans, init, node_settings
+from kubeboot.plans import etcd_plans, init, settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 
 
@@ -84,7 +84,9 @@ def _settings(
         spec = spec.model_copy(update={"node": spec.node.model_copy(update=options)})
     routes = (host.route_source(member) for member in member_hosts(invited))
     address = next(filter(None, routes), None)
-    return spec, node_settings.derive(spec, facts, "etcd", address, timeout_scale)
+    is_member = facts.uid == 0 and _find_member(host) is not None
+    machine = settings.Machine(facts, "etcd", route_source=address, is_running=is_member)
+    return settings.resolve_machine(spec, machine, timeout_scale=timeout_scale)
 
 
 def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: bool = False) -> ClusterSpec:

@@ -30,7 +30,7 @@ from kubeboot.kube.api import ApiView, NoApi
 from kubeboot.kube.etcd import Member
 from kubeboot.kube.stored_objects import StoredCluster
 from kubeboot.pki import pem, profiles, stored_secret
-from kubeboot.plans import etcd_plans, node_settings
+from kubeboot.plans import etcd_plans, settings
 from kubeboot.plans.etcd_plans import RestoredControlPlane
 
 RESTORE = "restore"
@@ -188,10 +188,10 @@ def _control_plane(
         require_same_settings(own, spec)
     spec = spec.model_copy(update={"kubernetes_version": own.kubernetes_version})
     facts, found = host.facts(), membership.find(host)
-    merged = existing_settings.merge_existing_node(
-        host, facts, found, "control_plane", spec, single=own.single
+    machine = settings.Machine(
+        facts, "control_plane", existing_settings.read_node(host, found), member.address
     )
-    node = node_settings.derive(merged.spec, facts, "control_plane", member.address, scale, **merged.taints)
+    _, node = settings.resolve_machine(spec, machine, stored=own, timeout_scale=scale)
     authority = cluster_access.read_shared_files(host)["ca.crt"]
     return RestoredControlPlane(encryption, spec, node, authority, frozenset(others))
 

@@ -72,6 +72,7 @@ def print_(
 @click.pass_context
 def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]) -> int:
     """Print the document, and on stderr the flags for settings that it cannot hold."""
+    from kubeboot.config import removals
     from kubeboot.config import schema as config_schema
 
     runtime = current_runtime(ctx)
@@ -81,7 +82,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
     loaded = config_flags.load_config(ctx, files, layers.PRINT, default_file=False)
     for line in config_schema.suggest_flags(loaded.run):
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {line}")
-    _print_document(runtime, config_schema.to_document(loaded.spec))
+    _print_document(runtime, removals.insert(config_schema.to_document(loaded.spec), loaded.spec.removed))
     return 0
 
 

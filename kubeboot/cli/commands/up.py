@@ -67,6 +67,8 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @options.network_policies_option
 @options.open_firewall_option
 @options.install_packages_option
+@options.ignore_preflight_errors_option
+@options.timeout_scale_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan; exit code 0: no changes; 10: changes; 1: a machine could not be examined."""

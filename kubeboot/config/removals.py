@@ -1,0 +1,88 @@
+"""`null` in a configuration, which removes a setting from an existing cluster."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, TypeVar
+
+from pydantic import BaseModel
+
+from kubeboot.config.layers import Layer
+from kubeboot.config.problems import FieldPath
+from kubeboot.config.validate import field_names
+
+M = TypeVar("M", bound=BaseModel)
+
+_INCLUDED: Mapping[FieldPath, FieldPath] = {
+    ("audit", "policyFile"): ("audit", "policy"),
+    ("admission", "configFile"): ("admission", "config"),
+    ("patches", "directory"): ("patches", "inline"),
+    ("addonTemplates", "directory"): ("addonTemplates", "inline"),
+}
+"""Fields that name a file or directory, and the fields in which the cluster stores its content."""
+
+
+def extract(layer: Layer) -> tuple[Layer, tuple[FieldPath, ...]]:
+    """The layer without its `null` values, and their paths.
+
+    An unknown field stays, so that validation reports it. So does a key without any value: YAML reads it as
+    null too, but it is usually a section whose lines were commented out.
+    """
+
+    def find(data: Mapping[str, Any], at: FieldPath) -> Iterator[FieldPath]:
+        for key, value in data.items():
+            path = (*at, key)
+            if isinstance(value, dict):
+                yield from find(value, path)
+            elif value is None:
+                origin, known = layer.origins.get(path), field_names(at)
+                if not (origin and origin.raw == "") and (not known or key in known):
+                    yield path
+
+    def strip(data: Mapping[str, Any], at: FieldPath) -> dict[str, Any]:
+        kept = ((key, value) for key, value in data.items() if (*at, key) not in found)
+        return {key: strip(value, (*at, key)) if isinstance(value, dict) else value for key, value in kept}
+
+    found = dict.fromkeys(find(layer.data, ()))
+    origins = {path: origin for path, origin in layer.origins.items() if path not in found}
+    return Layer(strip(layer.data, ()), origins), tuple(found)
+
+
+def insert(document: Mapping[str, Any], paths: Iterable[FieldPath]) -> dict[str, Any]:
+    """The document with `null` at these paths, as it was before `extract`."""
+    result = copy.deepcopy(dict(document))
+    for *parents, name in paths:
+        section = result
+        for parent in parents:
+            section = section.setdefault(str(parent), {})
+        section[str(name)] = None
+    return result
+
+
+def covers(paths: Iterable[FieldPath], *field: str) -> bool:
+    """Whether the field is removed, by itself or with its section."""
+    return any(path == field[: len(path)] for path in paths)
+
+
+def apply(model: M, paths: Iterable[FieldPath], defaults: M) -> M:
+    """The model without these settings: a field gets its value in `defaults`, and a mapping loses the key."""
+    for path in paths:
+        model = _remove(model, _INCLUDED.get(path, path), defaults)
+    return model
+
+
+def _remove(value: Any, path: FieldPath, defaults: object) -> Any:  # noqa: ANN401 - any part of a spec
+    key, rest = path[0], path[1:]
+    if isinstance(value, BaseModel):
+        for name, field in type(value).model_fields.items():
+            if (field.alias or name) == key and (rest or not field.is_required()):
+                default = getattr(defaults, name, field.default)
+                inner = _remove(getattr(value, name), rest, default) if rest else default
+                return value.model_copy(update={name: inner})
+    # A null that an earlier version has stored stays: without it a component would restart for nothing.
+    if not isinstance(value, dict) or value.get(key) is None:
+        return value
+    if rest:
+        return {**value, key: _remove(value[key], rest, None)}
+    return {name: inner for name, inner in value.items() if name != key}

@@ -1,0 +1,186 @@
+"""Resolves the settings of a cluster and of one machine from a request and from what exists.
+
+Every command uses these pure functions, and differs only in how it reads their inputs. This is why `init`,
+`join` and `up` plan the same for one configuration.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Mapping, Sequence
+
+from kubeboot.config import endpoint, existing_cluster, new_cluster, removals
+from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.problems import Problem
+from kubeboot.config.spec import ClusterSpec, NodeOptions
+from kubeboot.host.model import Facts, machine_addresses
+from kubeboot.kube.cluster import NodeInfo
+from kubeboot.pki import addresses
+from kubeboot.plans import node_settings
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    """What the user asks for. Fields that are not set in `spec` keep their value in an existing cluster."""
+
+    spec: ClusterSpec
+    skipped_phases: Collection[str] = ()
+    default_conflicts: Sequence[Problem] = ()
+    """Conflicts with default values, which are errors only for a new cluster."""
+    changes_cluster: bool = True
+    """False for `join`, which sets only what belongs to its machine."""
+    has_inferred_endpoint: bool = False
+    """The endpoint in `spec` follows from the inventory, so it does not replace a stored one."""
+
+
+@dataclasses.dataclass(frozen=True)
+class NoCluster:
+    """There is no cluster yet. `has_ca`: the first machine was given a cluster's CA, as for a restore."""
+
+    has_ca: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class ExistingCluster:
+    """The stored settings of a cluster, and where its machines are."""
+
+    spec: ClusterSpec
+    nodes: Sequence[NodeInfo] = ()
+    moved: Mapping[str, str | None] = dataclasses.field(default_factory=dict)
+    """The current addresses of control planes by their former ones; None is the local machine's."""
+    primary_address: str | None = None
+    """The address of the control plane that stores the settings; None is the local machine's."""
+    node_options: NodeOptions | None = None
+    """The section `node` that `up` has stored for all machines."""
+    with_ipv6: ClusterSpec | None = None
+    """`spec` with the IPv6 ranges that this run may add, although address ranges are fixed."""
+
+
+def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
+    """The settings that the cluster will have; ConfigInvalid if it cannot have them."""
+    if isinstance(cluster, NoCluster):
+        existing_cluster.require_no_default_conflicts(request.default_conflicts)
+        new_cluster.require_version(request.spec, has_ca=cluster.has_ca)
+        return new_cluster.with_defaults(request.spec, request.skipped_phases)
+    stored = with_current_endpoint(cluster.with_ipv6 or cluster.spec, cluster.moved)
+    spec = existing_cluster.apply_changes(stored, request.spec)
+    if request.changes_cluster:
+        spec = _with_endpoint(spec, _choose_endpoint(request, stored, spec, cluster.nodes))
+    else:
+        spec = existing_cluster.joining_spec(stored, request.spec)
+    existing_cluster.require_no_new_problems(with_current_endpoint(cluster.spec, cluster.moved), spec)
+    if stored.control_plane_endpoint and not spec.control_plane_endpoint and cluster.primary_address:
+        spec = _with_endpoint(spec, endpoint.control_plane_endpoint(spec, cluster.primary_address))
+    return spec if cluster.node_options is None else _over_node_options(spec, cluster.node_options)
+
+
+def with_current_endpoint(existing: ClusterSpec, moved: Mapping[str, str | None]) -> ClusterSpec:
+    """The cluster's spec with a default endpoint that follows its control plane to a new address."""
+    host, port = addresses.split(existing.control_plane_endpoint or "", 0)
+    if host not in moved or port != endpoint.default_port(existing):
+        return existing
+    current = moved[host]
+    return _with_endpoint(existing, addresses.join(current, port) if current else None)
+
+
+def _with_endpoint(spec: ClusterSpec, value: str | None) -> ClusterSpec:
+    is_same = value == spec.control_plane_endpoint
+    return spec if is_same else spec.model_copy(update={"control_plane_endpoint": value})
+
+
+def _choose_endpoint(
+    request: Request, stored: ClusterSpec, merged: ClusterSpec, nodes: Sequence[NodeInfo]
+) -> str | None:
+    """The requested endpoint, else the stored one unless it is taken back; None stands for the default."""
+    requested, current = request.spec.control_plane_endpoint, stored.control_plane_endpoint
+    if not current or (requested and not request.has_inferred_endpoint):
+        return requested
+    host, port = addresses.split(current, 0)
+    virtual_ip = endpoint.virtual_ip(merged)
+    is_control_plane = any(node.control_plane and host in node.addresses for node in nodes)
+    is_default = is_control_plane and port == endpoint.default_port(stored) and not virtual_ip
+    is_removed = removals.covers(merged.removed, "controlPlaneEndpoint") and not is_default
+    if is_removed or host == endpoint.virtual_ip(stored) != virtual_ip:
+        return None if virtual_ip else requested
+    return current
+
+
+def _over_node_options(spec: ClusterSpec, existing: NodeOptions) -> ClusterSpec:
+    """The spec with existing node options where it neither sets nor removes them."""
+    kept = removals.apply(ClusterSpec(node=existing), spec.removed, ClusterSpec()).node
+    given = {name for name in spec.node.model_fields_set if getattr(spec.node, name) is not None}
+    node = existing_cluster.merge(kept, NodeOptions.model_construct(given, **dict(spec.node)))
+    labels = (("node", "labels", name) for name in existing.labels if name not in node.labels)
+    return spec.model_copy(update={"node": node}).removing((*spec.removed, *labels))
+
+
+@dataclasses.dataclass(frozen=True)
+class ExistingNode:
+    """The Node that a machine already is."""
+
+    name: str
+    role: Role
+    options: NodeOptions | None
+    """As the kubelet's files have them; None if these are gone, as after a reset."""
+    addresses: Sequence[str] = ()
+    """As the Node reports them."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Machine:
+    """A machine, and the role that it is to have."""
+
+    facts: Facts
+    role: Role
+    node: ExistingNode | None = None
+    route_source: str | None = None
+    """The address from which it reaches the cluster."""
+    is_running: bool = False
+    """It is already part of a cluster that answers."""
+
+
+def resolve_machine(
+    spec: ClusterSpec, machine: Machine, *, stored: ClusterSpec | None = None, timeout_scale: float = 1.0
+) -> tuple[ClusterSpec, NodeSettings]:
+    """The spec with this machine's node options, and the settings that follow from both.
+
+    `spec` is the result of `resolve_cluster`. `stored`: the cluster's settings, if this run may change them.
+    """
+    existing, keeps_taints = machine.node, False
+    former_taints: tuple[tuple[str, str, str], ...] = ()
+    if existing is not None:
+        options = existing.options or NodeOptions()
+        taints = tuple((taint.key, taint.value, taint.effect) for taint in options.taints or ())
+        sets_taints = spec.node.taints is not None or removals.covers(spec.removed, "node", "taints")
+        has_default_taints = set(taints) <= {node_settings.CONTROL_PLANE_TAINT}
+        changes_single = spec.single != (stored or spec).single and has_default_taints
+        has_new_taints = sets_taints or changes_single or existing.role != machine.role
+        keeps_taints = existing.options is not None and not has_new_taints
+        former_taints = taints if sets_taints else ()
+        options = options.model_copy(update={"taints": options.taints if keeps_taints else None})
+        spec = _as_existing_node(spec, existing, options, machine.facts)
+    node = node_settings.derive(spec, machine.facts, machine.role, machine.route_source, timeout_scale)
+    labels = {str(path[2]) for path in spec.removed if path[:-1] == ("node", "labels")}
+    return spec, dataclasses.replace(
+        node,
+        keeps_taints=keeps_taints,
+        former_taints=former_taints,
+        former_labels=tuple(sorted(labels)),
+        keeps_timeouts=machine.is_running,
+    )
+
+
+def _as_existing_node(
+    spec: ClusterSpec, node: ExistingNode, options: NodeOptions, facts: Facts
+) -> ClusterSpec:
+    """A Node keeps its name, and those of its addresses that the machine still has."""
+    own = machine_addresses(facts)
+    address = next((each for each in (options.advertise_address, *node.addresses) if each in own), None)
+    ipv6_address = options.ipv6_address if options.ipv6_address in own else None
+    identity = {
+        "name": node.name,
+        "advertise_address": spec.node.advertise_address or address,
+        "ipv6_address": spec.node.ipv6_address or ipv6_address,
+    }
+    merged = _over_node_options(spec, options)
+    return merged.model_copy(update={"node": merged.node.model_copy(update=identity)})
