@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from kubeboot.actions.options import ResetResult
-from tests.cli.actions import Actions
+from kubeboot.components.other_software import scope
+from kubeboot.fleet import remove
+from kubeboot.fleet.options import FleetResult
+from tests.cli.actions import Actions, replaced
 from tests.cli.support import run
 
 
@@ -56,3 +61,27 @@ def test_reset_on_a_clean_machine_is_happy(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(0, 0, 0.1)
     ran = run("reset", "--yes")
     assert (ran.code, ran.err) == (0, "there is nothing of kubeboot on this machine\n")
+
+
+KEPT = "containerd stays for Docker"
+
+
+def test_the_result_of_reset_names_what_stays(acts: Actions) -> None:
+    acts.answers["reset"] = ResetResult(5, 0, 3.0, kept=(KEPT,))
+    ran = run("reset", "--yes")
+    assert ran.code == 0 and KEPT in ran.err and "as it was before" not in ran.err
+    assert json.loads(run("reset", "--yes", "-o", "json").out)["kept"] == [KEPT]
+
+
+def test_down_names_what_stays_before_its_question_and_in_its_result(tmp_path: Path) -> None:
+    inventory = tmp_path / "hosts.ini"
+    inventory.write_text("[kube_control_plane]\ncp-1\n")
+    with (
+        mock.patch.object(remove, "Connector") as connector,
+        mock.patch.object(scope, "read", return_value=scope.ResetScope(kept=(KEPT,))),
+        replaced("down", return_value=FleetResult((), 1.0, {"cp-1": (KEPT,)})),
+    ):
+        connector().__enter__().connect().host.name = "cp-1"
+        ran = run("down", "-i", str(inventory), stdin="yes\n", tty=True)
+    before, _, after = ran.err.partition("type `yes`")
+    assert f"cp-1: {KEPT}" in before and KEPT in after

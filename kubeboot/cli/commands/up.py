@@ -98,10 +98,14 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     names = ", ".join(machine.name for machine in run_options.inventory.machines)
     consequence = f"`down` removes the cluster from {names}"
     question = f"lose the cluster and its data on {names}?"
-    if not params["yes"] and not prompt.confirm_data_loss(runtime, consequence, question):
-        return 0
+    from kubeboot.cli.output import reporters
     from kubeboot.fleet import remove
 
+    if not params["yes"] and prompt.is_interactive(runtime):
+        with reporters.open_preview(runtime) as emit:
+            remove.preview_down(run_options, emit, prompter)
+    if not params["yes"] and not prompt.confirm_data_loss(runtime, consequence, question):
+        return 0
     with command_output.open_output(ctx) as emit:
         result = remove.down(run_options, emit, prompter)
     return fleet_options.print_result(runtime, "DownResult", result)
