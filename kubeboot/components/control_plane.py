@@ -14,7 +14,7 @@ from kubeboot.components.static_pod import PKI, RUNS, EnsureStaticPod, PodReader
 from kubeboot.config import derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Impact, Step, StepRef, View
+from kubeboot.engine.step import Impact, Part, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.api import ApiAccessDenied, ApiUnavailable, Object
@@ -65,6 +65,7 @@ def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: Ste
         on=node.name,
         requires=frozenset(requires),
         triggered_by=frozenset(r for r in requires if r.startswith("kubeconfig/") or r in CONFIG_STEPS),
+        part=Part.API_SERVER if pod.name == _API_SERVER else Part.CONTROLLERS,
         impact=impact,
         pod=pod,
         timeout_scale=node.timeout_scale,
@@ -109,6 +110,7 @@ def _wait_for_component(node: NodeSettings, component: str) -> Step:
         title=f"Wait for {component}",
         on=node.name,
         requires=frozenset({f"control-plane/{component}", READY}),
+        part=Part.CONTROLLERS,
         condition=restarts.StaticPodReady(node.name, component),
         rollback_on_failure=True,
         cost=2.0,

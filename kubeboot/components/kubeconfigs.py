@@ -12,7 +12,7 @@ from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Later, Ok, Part, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.pki import addresses, build, inspect, kubeconfig, pem, profiles
@@ -244,6 +244,7 @@ def _component_steps(
         title=f"Write kube-{row.name}'s kubeconfig",
         on=node.name,
         requires=frozenset({f"pki/{certificate.name}"}),
+        part=Part.CONTROLLERS,  # it may name files that only the new pod can see
         consumes=frozenset({certificates.CA}),
         identity=row,
         pair=certificates.pair_files(certificate.file),

@@ -30,6 +30,22 @@ class Impact(enum.StrEnum):
     API_GAP = "api-gap"
 
 
+class Part(enum.StrEnum):
+    """The parts of a member, which upgrades and other staged runs replace one after the other."""
+
+    PREPARATION = "preparation"
+    """Images and executables: nothing that runs is disturbed."""
+    PREREQUISITES = "prerequisites"
+    """Directories, certificates and timers: they come with both the API server and the machine."""
+    API_SERVER = "api-server"
+    CONTROLLERS = "controllers"
+    """The controller manager and the scheduler, which are never newer than an API server."""
+    CLUSTER_OBJECTS = "cluster-objects"
+    MACHINE = "machine"
+    """The kubelet, containerd and everything else for which a Node is drained."""
+    ETCD = "etcd"
+
+
 @dataclasses.dataclass(frozen=True)
 class Semaphore:
     """Limits how many steps run at the same time, in the whole cluster or on each host."""
@@ -173,6 +189,8 @@ class Step:
     """Values that other steps produce. Those steps must succeed first."""
     produces: frozenset[Key[Any]] = frozenset()
     """Values that this step produces, with `read`."""
+    part: Part | None = None
+    """Set if it differs from the part of the step's group (`plans.parts`)."""
     impact: Impact = Impact.NONE
     configures: ConfiguredUnit | None = None
     """Set if the step's file is part of a unit's configuration."""

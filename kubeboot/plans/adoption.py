@@ -34,7 +34,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step
+from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostView
 from kubeboot.kube import configmaps
@@ -95,7 +95,8 @@ class AdoptedMachine:
     def replace_kubelet(self) -> Plan:
         """Replace the kubelet under running pods, and everything else but the static pods."""
         version, port = self.spec.kubernetes_version, self._port
-        plan = self.plan.without({*upgrade.CLIENT_STEPS, haproxy_stand_in.START})
+        controllers = (step.id for step in self.plan.steps if step.part is Part.CONTROLLERS)
+        plan = self.plan.without({*controllers, haproxy_stand_in.START})
         part = upgrade.plan_machine(plan, self.node, version, port, phase=PHASE)
         steps = with_order(
             part.steps, dict.fromkeys(("kubelet/unit", "kubeconfig/kubelet"), self.first_steps)

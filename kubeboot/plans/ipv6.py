@@ -10,7 +10,7 @@ from kubeboot.components.node_ranges import AddRange, PodRanges
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.kube.ipv6_record import Ipv6Addition
-from kubeboot.plans import upgrade
+from kubeboot.plans import parts, upgrade
 from kubeboot.steps import waits
 from kubeboot.steps.change_record import RecordChange
 
@@ -25,7 +25,7 @@ def plan_record(host: str, record: Ipv6Addition) -> Plan:
 
 def plan_machine(plan: Plan) -> Plan:
     """Change everything on the machine, and nothing that all Nodes share."""
-    return plan.only(lambda step: not upgrade.is_cluster_object(step))
+    return plan.only(lambda step: not parts.is_cluster_object(step))
 
 
 def plan_range(host: str, node: str, ranges: PodRanges) -> Plan:

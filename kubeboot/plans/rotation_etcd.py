@@ -13,6 +13,8 @@ from kubeboot.components.rotation_steps import Use
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Part
+from kubeboot.plans.parts import part_of
 from kubeboot.plans.pause import Pause, static_pod, with_order
 from kubeboot.plans.rotation import COMMAND, install_steps, node_ready
 
@@ -21,7 +23,7 @@ def plan_accept(plan: Plan, node: NodeSettings, spec: ClusterSpec, use: Use) -> 
     """Let a control plane's etcd accept these authorities, and then its API server."""
     installed = install_steps(node, spec, rotation_steps.ETCD, use)
     kept = plan.only(
-        lambda step: step.id.startswith("etcd/") or step.id in {control_plane.API_SERVER, control_plane.READY}
+        lambda step: part_of(step) is Part.ETCD or step.id in {control_plane.API_SERVER, control_plane.READY}
     )
     pause = Pause("rotation", node, spec.api_server.bind_port)
     replaced = static_pod(plan, stacked_etcd.MANIFEST)

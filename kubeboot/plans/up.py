@@ -14,10 +14,11 @@ from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Taint
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step
+from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.cluster import ClusterFacts
 from kubeboot.plans import etcd_plans, every_machine, init, join, step_order
+from kubeboot.plans.parts import part_of
 from kubeboot.steps import artifacts
 
 _VERIFIED_ON_TRANSFER = frozenset({artifacts.VERIFY_STEP})
@@ -78,7 +79,7 @@ def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> P
 
 def plan_images(plan: Plan) -> Plan:
     """The steps of a member's plan that import its images, which disturbs nothing that runs."""
-    return plan.only(lambda step: step.id.startswith(("images/", "artifacts/")))
+    return plan.only(lambda step: part_of(step) is Part.PREPARATION)
 
 
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
@@ -130,11 +131,11 @@ def plan_control_plane(
 ) -> Plan:
     """As `kubeboot join --control-plane`. `lead`: it also runs the steps that the cluster needs once."""
     plan = join.plan_control_plane(spec, node, source, cluster, shared_files)
-    cluster_steps = _cluster_steps(spec, node, source, plan) if lead else ()
-    return dataclasses.replace(plan, steps=(*plan.steps, *cluster_steps)).without(_VERIFIED_ON_TRANSFER)
+    shared = cluster_steps(spec, node, source, plan) if lead else ()
+    return dataclasses.replace(plan, steps=(*plan.steps, *shared)).without(_VERIFIED_ON_TRANSFER)
 
 
-def _cluster_steps(spec: ClusterSpec, node: NodeSettings, source: Source, joined: Plan) -> tuple[Step, ...]:
+def cluster_steps(spec: ClusterSpec, node: NodeSettings, source: Source, joined: Plan) -> tuple[Step, ...]:
     """The steps that `init` runs once for the whole cluster: its objects and the addons."""
     addon_ids = {step.id for step in addons.steps(spec, node, source.catalog())}
     addon_ids -= {step.id for step in joined.steps}

@@ -13,43 +13,19 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components import addons, control_plane, drain, upgrade_steps
 from kubeboot.components.etcd import etcd_version, snapshots, stacked_etcd, upgrade_snapshot
 from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step
+from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.kube.upgrade_record import CORDONED, Upgrade
+from kubeboot.plans.parts import is_cluster_object, part_of
 from kubeboot.plans.pause import Pause, restored_on_failure, static_pod, with_order
 from kubeboot.steps import waits
 from kubeboot.steps.artifacts import EnsureBinary
 from kubeboot.steps.change_record import RecordChange
 
 PHASE = "upgrade"
-PREPARED = frozenset({"images", "artifacts"})
-"""Groups of steps that disturb nothing that runs."""
-MACHINE = frozenset(
-    {"firewall", "hook", "kernel", "kubelet", "load-balancer", "node", "runtime", "virtual-ip"}
-)
-"""Groups for which a control plane's pods should be elsewhere."""
-ETCD = "etcd"
 KUBELET = "kubelet/binary"
-CLIENTS = tuple(f"control-plane/{name}" for name in ("kube-controller-manager", "kube-scheduler"))
-"""They are never newer than an API server."""
-CLIENT_STEPS = frozenset(
-    {
-        *CLIENTS,
-        *(f"{name}-ready" for name in CLIENTS),
-        "kubeconfig/controller-manager",
-        "kubeconfig/scheduler",
-    }
-)
-"""A kubeconfig may name files that only the new pod can see."""
-
-
-def _group(step: Step) -> str:
-    return step.id.partition("/")[0]
-
-
-def is_cluster_object(step: Step) -> bool:
-    return step.on == CLUSTER or _group(step) in {*addons.PHASES} - {"load-balancer"}
 
 
 def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Container[str] = ()) -> Plan:
@@ -59,7 +35,7 @@ def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Conta
         for step in plan.steps
         if isinstance(step, EnsureBinary) and not step.is_shared and step.id not in also
     )
-    kept = plan.only(lambda step: _group(step) in PREPARED or step.id in also)
+    kept = plan.only(lambda step: part_of(step) is Part.PREPARATION or step.id in also)
     stage = upgrade_steps.StageBinaries(
         id="upgrade/binaries",
         title="Copy the executables beside the old ones",
@@ -73,19 +49,16 @@ def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Conta
 
 
 def plan_clients(plan: Plan) -> Plan:
-    """Replace the controller manager and the scheduler: on the way back they come first."""
-    return _upgrade(plan.only(lambda step: step.id in CLIENT_STEPS))
+    """Replace the controller manager and the scheduler: in a rollback they come first."""
+    return _upgrade(plan.only(lambda step: part_of(step) is Part.CONTROLLERS))
 
 
 def plan_control_plane(
     plan: Plan, node: NodeSettings, port: int, *, has_clients: bool = True, phase: str = PHASE
 ) -> Plan:
     """Replace the API server, then with `has_clients` the controller manager and the scheduler."""
-    others = PREPARED | MACHINE | {ETCD}
-    clients = set() if has_clients else CLIENT_STEPS
-    kept = plan.only(
-        lambda step: _group(step) not in others and not is_cluster_object(step) and step.id not in clients
-    )
+    parts = {Part.PREREQUISITES, Part.API_SERVER, *((Part.CONTROLLERS,) if has_clients else ())}
+    kept = plan.only(lambda step: step.on != CLUSTER and part_of(step) in parts)
     pause = Pause(phase, node, port)
     stop = pause.stop(static_pod(plan, control_plane.API_SERVER), after={"pki/"})
     steps = with_order(kept.steps, {control_plane.API_SERVER: stop})
@@ -122,7 +95,8 @@ def plan_machine(
     """
     kept = plan.only(
         lambda step: (
-            _is_machine_step(step) or (restarts_pods and (step.id in CLIENTS or _group(step) == ETCD))
+            _is_machine_step(step)
+            or (restarts_pods and (_is_controller_pod(step) or part_of(step) is Part.ETCD))
         )
     )
     if node.role not in ("control_plane", "worker"):
@@ -153,12 +127,13 @@ def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pod
     resume = pause.resume(kubelet.id, *(step.id for step in back))
     waited = {control_plane.READY, control_plane.RBAC_READY}
     steps = tuple(
-        dataclasses.replace(step, requires=step.requires - waited) if step.id in CLIENTS else step
+        dataclasses.replace(step, requires=step.requires - waited) if _is_controller_pod(step) else step
         for step in steps
     )
-    clients = tuple(step for step in steps if step.id in CLIENTS)
+    clients = tuple(step for step in steps if _is_controller_pod(step))
     after = {
-        **dict.fromkeys((stacked_etcd.MANIFEST, KUBELET, "kubelet/inputs", *CLIENTS), before),
+        **dict.fromkeys((stacked_etcd.MANIFEST, KUBELET, "kubelet/inputs"), before),
+        **{step.id: before for step in clients},
         "kubelet/service": (*before, *clients),
         control_plane.READY: (resume,),
     }
@@ -181,13 +156,19 @@ def _kubelet_step(plan: Plan) -> EnsureBinary:
 
 def _is_machine_step(step: Step) -> bool:
     """All but etcd and the control plane's pods, for which the machine only waits."""
-    is_pod = _group(step) == "control-plane" and not isinstance(step, waits.Await)
-    return _group(step) != ETCD and step.on != CLUSTER and not is_pod
+    if step.on == CLUSTER or _is_controller_pod(step):
+        return False
+    part = part_of(step)
+    return isinstance(step, waits.Await) if part is Part.API_SERVER else part is not Part.ETCD
+
+
+def _is_controller_pod(step: Step) -> bool:
+    return step.part is Part.CONTROLLERS and isinstance(step, EnsureStaticPod)
 
 
 def plan_etcd(plan: Plan, node: NodeSettings, port: int, *, phase: str = PHASE) -> Plan:
     """Replace etcd on a control plane, whose API server ends before and comes back after it."""
-    kept = plan.only(lambda step: _group(step) == ETCD or step.id == control_plane.READY)
+    kept = plan.only(lambda step: part_of(step) is Part.ETCD or step.id == control_plane.READY)
     pause, replaced = Pause(phase, node, port), static_pod(plan, stacked_etcd.MANIFEST)
     lead, back = pause.move_leader(replaced), pause.etcd_runs()
     before, resume = (lead, *pause.stop(replaced, after={lead.id})), pause.resume(back.id)

@@ -1,0 +1,35 @@
+"""The part of a member that each step belongs to. Staged runs select their steps by it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kubeboot.components import addons
+from kubeboot.engine.step import CLUSTER, Part, Step
+
+GROUPS: Mapping[str, Part] = {
+    **dict.fromkeys(addons.PHASES, Part.CLUSTER_OBJECTS),
+    **dict.fromkeys(("addons", "cluster", "token"), Part.CLUSTER_OBJECTS),
+    **dict.fromkeys(("artifacts", "images"), Part.PREPARATION),
+    **dict.fromkeys(
+        ("approver", "kubeconfig", "packages", "packet-rules", "pki", "renewal", "snapshots", "trees"),
+        Part.PREREQUISITES,
+    ),
+    **dict.fromkeys(
+        ("firewall", "hook", "kernel", "kubelet", "load-balancer", "node", "runtime", "virtual-ip"),
+        Part.MACHINE,
+    ),
+    "control-plane": Part.API_SERVER,
+    "etcd": Part.ETCD,
+}
+"""The part of the steps that declare none. There is no default: a new group needs its row."""
+
+
+def part_of(step: Step) -> Part:
+    """The part that the step declares, or else that of its group."""
+    return step.part or GROUPS[step.id.partition("/")[0]]
+
+
+def is_cluster_object(step: Step) -> bool:
+    """Whether the step changes, or waits for, something that all Nodes share."""
+    return step.on == CLUSTER or part_of(step) is Part.CLUSTER_OBJECTS
