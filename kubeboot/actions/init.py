@@ -11,6 +11,7 @@ from kubeboot.actions import (
     artifact_source,
     cluster_access,
     existing_settings,
+    joined_control_plane,
     kubelet_verification,
     membership,
     moved_machine,
@@ -60,14 +61,9 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     options = dataclasses.replace(options, spec=spec)
     source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
     installation = _run_preflight(options, node, host, facts, emit)
-    plan = _plan(options, node, source)
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server, scale)
-    access = _connect_member(host, facts, api, scale)
-    if access is not None:
-        plan = init_plan.with_member(plan, node)
-    elif facts.uid == 0 and host.stat(restarts.API_SERVER) is None:
-        plan = first_start.reorder(plan)
+    plan, access = _plan(options, node, source, host, facts, api)
     plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
@@ -101,7 +97,7 @@ def _resolve_settings(
     member = membership.find(host)
     membership.require_init_allowed(member)
     own_server = existing_settings.local_api_server(host)
-    servers = (own_server, None) if own_server else ()
+    servers = (own_server, None) if own_server else (None,) if member else ()
     apis = [
         cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, options.timeout_scale) for server in servers
     ]
@@ -151,11 +147,26 @@ def _etcd_client_files(options: InitOptions) -> Mapping[str, bytes]:
     return dict(zip(sealed.EXTERNAL_ETCD_FILES, options.etcd.files, strict=True)) if options.etcd else {}
 
 
-def _plan(options: InitOptions, node: NodeSettings, source: Source) -> Plan:
+def _plan(
+    options: InitOptions, node: NodeSettings, source: Source, host: LocalView, facts: Facts, api: Api
+) -> tuple[Plan, ClusterAccess | None]:
+    """For a new cluster, for its first control plane, or for a control plane that joined."""
+    spec, scale = options.spec, options.timeout_scale
     token = Secret(tokens.parse(options.token.reveal())) if options.token else None
     token_steps = bootstrap_token.steps(node, token, options.token_ttl)
-    plan = init_plan.plan(options.spec, node, source, token_steps, _etcd_client_files(options))
-    return plan.without(options.skip, strict=True)
+    member = membership.find(host) if facts.uid == 0 else None
+    if member is not None and not member.founded:
+        balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, None, scale)
+        any_server = next(_ready((balanced,)), api)
+        plan, others = joined_control_plane.plan(spec, node, source, host, any_server, scale)
+        plan = dataclasses.replace(plan, steps=(*plan.steps, *token_steps))
+        return plan.without(options.skip, strict=True), others
+    plan = init_plan.plan(spec, node, source, token_steps, _etcd_client_files(options))
+    plan = plan.without(options.skip, strict=True)
+    if (access := _connect_member(host, facts, api, scale)) is not None:
+        return init_plan.with_member(plan, node), access
+    is_new = facts.uid == 0 and host.stat(restarts.API_SERVER) is None
+    return first_start.reorder(plan) if is_new else plan, None
 
 
 def _result(options: InitOptions, node: NodeSettings, outcome: Outcome, api: Api) -> InitResult:

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.components import foreign_cluster, haproxy_machine
+from kubeboot.components import control_plane, foreign_cluster, haproxy_machine
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service
 from kubeboot.components.kubelet.config import parse_flags
@@ -75,7 +75,9 @@ def _find(host: HostView) -> Member | None:
             )
         )
     )
-    runs = {entry["run"] for entry in journal.read_entries(host) if "run" in entry}
+    entries = journal.read_entries(host)
+    had_api_server = any(entry.get("step") == control_plane.API_SERVER for entry in entries)
+    runs = {entry["run"] for entry in entries if "run" in entry}
     founded = "init" in runs
     if etcd_description is not None:
         return Member("etcd", founded="etcd-init" in runs)
@@ -84,9 +86,11 @@ def _find(host: HostView) -> Member | None:
     if runs.isdisjoint(foreign_cluster.SETUP_RUNS):  # preflight finds what other installers left
         foreign_cluster.require_none(host)
         return None
+    if authority is None and had_api_server and not founded:
+        authority = b""  # `init` must not take this control plane for a new machine
     if authority is None or (kubelet_conf is None and (founded or "join" not in runs)):
         return None
-    role: Role = "control_plane" if manifest is not None or founded else "worker"
+    role: Role = "control_plane" if manifest is not None or had_api_server or founded else "worker"
     node = inspect.node_name(credentials or b"")
     if node is None and host.stat(certificate.CURRENT_LINK):  # it is damaged, as by a power loss
         node = parse_flags((flags or b"").decode(errors="replace"))[0].get("hostname-override")
@@ -94,11 +98,10 @@ def _find(host: HostView) -> Member | None:
 
 
 def require_init_allowed(member: Member | None) -> None:
-    """Occupied unless this machine is new, or `kubeboot init` was run on it before."""
-    if member is None or (member.role == "control_plane" and member.founded):
+    """Occupied unless this machine is new, or a control plane."""
+    if member is None or member.role == "control_plane":
         return
     command = {
-        "control_plane": "`kubeboot join ... --control-plane`",
         "worker": "`kubeboot join ...`",
         "load_balancer": "`kubeboot join ... --role lb`",
         "etcd": "`kubeboot etcd init` or `kubeboot etcd join`",

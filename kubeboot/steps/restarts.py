@@ -136,8 +136,10 @@ class UnitRuns:
 @functools.lru_cache(16)
 def manifest_inputs(manifest: bytes) -> str | None:
     """The digest of its inputs in a static pod's manifest; a wait asks for it ten times a second."""
-    inputs = (render.load(manifest)["metadata"].get("annotations") or {}).get(INPUTS_ANNOTATION)
-    return None if inputs is None else str(inputs)
+    try:
+        return str(render.load_untrusted(manifest)["metadata"]["annotations"][INPUTS_ANNOTATION])
+    except (ValueError, LookupError, TypeError):
+        return None  # another installer wrote it, or it is damaged
 
 
 def is_outdated(mirror_pod: Object, manifest: bytes) -> bool:

@@ -1,49 +1,156 @@
-"""What doctor calls drift: what a rerun would change, by what the rerun would know."""
+"""`doctor` and `status` miss whatever a plan has made, and the printed fix brings it back.
+
+The cases are generated from the plans. Each round damages several things at once, to keep the test quick.
+"""
 
 from __future__ import annotations
 
-from typing import Any
+import contextlib
+import dataclasses
+import datetime
+import functools
+import random
+from collections.abc import Callable, Iterator
+from unittest import mock
 
 import pytest
 
-from kubeboot.actions import artifact_source, cluster_access
-from kubeboot.actions.doctor import examination
-from kubeboot.config.node import NodeSettings
+from kubeboot import errors
+from kubeboot.actions import cluster_access, joined_control_plane, status
+from kubeboot.actions.doctor import drift, examination
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.components import addons
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.host.model import Facts
-from kubeboot.kube.cluster import ClusterFacts
-from kubeboot.plans import join
-from tests.fakes.api import FakeApi
-from tests.fakes.host import FakeHost
+from kubeboot.engine import journal
+from kubeboot.engine.edits import fingerprints
+from kubeboot.kube.api import describe_object
+from kubeboot.pki import profiles, sealed
+from kubeboot.plans import node_settings
+from kubeboot.preflight.model import Finding
+from kubeboot.steps.objects import object_key
+from tests.every import every
+from tests.fakes import products, typed
+from tests.fakes.commands import FURTHER, INIT, JOIN, SPEC, Command, after
+from tests.fakes.world import World
 
 pytestmark = pytest.mark.sim
 
-
-class Api(FakeApi):
-    def clock(self) -> float | None:
-        return None
-
-
-def _plane(name: str, address: str) -> dict[str, Any]:
-    labels = {"node-role.kubernetes.io/control-plane": ""}
-    addresses = [{"type": "InternalIP", "address": address}]
-    return {
-        "apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
-        "status": {"addresses": addresses},
-    }  # fmt: skip
+NOW = datetime.datetime(2026, 11, 20, tzinfo=datetime.UTC)
+ROUNDS = 4
+IRREPLACEABLE = {f"{profiles.PKI_DIRECTORY}/{name}" for name in sealed.shared_files(False)}
+NOT_BY_INIT = {*IRREPLACEABLE, "/var/lib/etcd/kubeboot-marker", "/etc/kubernetes/super-admin.conf"}
+"""Keys and etcd's data come from a backup, and super-admin.conf is optional."""
 
 
-def test_a_dead_control_plane_is_known_to_it_as_to_the_rerun(monkeypatch: pytest.MonkeyPatch) -> None:
-    api, planned = Api(), []
-    for name, address in (("cp-1", "192.0.2.11"), ("cp-2", "192.0.2.12")):
-        api.apply(_plane(name, address))
-    cluster = ClusterFacts(b"", ClusterSpec(), "", (("192.0.2.12", 6443),), "v1.37.3")
-    node = NodeSettings("cp-2", "192.0.2.12", "control_plane")
-    home = examination._Machine(FakeHost("cp-2"), Facts("cp-2"), api, ClusterSpec(), node, cluster, "join")  # type: ignore[arg-type]
-    monkeypatch.setattr(artifact_source, "select", lambda *given, **more: None)
-    monkeypatch.setattr(cluster_access, "read_shared_files", lambda see, external: {})
-    monkeypatch.setattr(
-        join, "plan_control_plane", lambda spec, node, source, heard, given: planned.append(heard)
-    )
-    examination._plan(home, cluster)
-    assert [known.unavailable for known in planned] == [frozenset({"192.0.2.11"})]
+@contextlib.contextmanager
+def on(world: World) -> Iterator[None]:
+    with (
+        typed._here(world),
+        mock.patch.object(examination, "_api", lambda *_: world.api),
+        mock.patch.object(cluster_access, "connect_etcd", lambda *_: world.target(world.host.name).etcd),
+    ):
+        yield
+
+
+def findings(world: World) -> list[Finding]:
+    return list(examination._drift(examination._read_machine(ClusterSpec(), world.host, ADMIN_CONF)))
+
+
+def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str, ...], Callable[[], object]]:
+    """Each damage, by the words of which a finding must have one."""
+    host, found = world.host, dict[tuple[str, ...], Callable[[], object]]()
+    for path, step in products.files(command).items():
+        if path not in NOT_BY_INIT:
+            emptied = {path: dataclasses.replace(host.files[path], data=b"")}
+            act = functools.partial(*((host.files.update, emptied) if empties else (host.files.pop, path)))
+            found[path, f"Drift-{step} "] = act
+    for unit in products.units(command):
+        found[unit,] = functools.partial(host.systemd.enable, unit, enabled=False)
+    for step, obj in products.objects(INIT).items():
+        if obj["kind"] != "Namespace" or step.startswith("network/"):
+            found[f"Drift-{step} ",] = functools.partial(world.api.delete, *object_key(obj))
+    return found
+
+
+@pytest.mark.parametrize("command", [INIT, FURTHER], ids=["first", "joined"])
+@every(("empties", "number"), [(empties, number) for empties in (False, True) for number in range(ROUNDS)])
+def test_doctor_names_each_damage_and_its_fix_repairs_it(
+    command: Command, empties: bool, number: int
+) -> None:
+    world = after(command)()
+    journal.Journal(world.host).begin("join")  # as `up` records its run
+    cases = sorted(damages(command, world, empties=empties).items())
+    random.Random(46 + empties).shuffle(cases)  # noqa: S311 - a seeded order
+    for _, damage in cases[number::ROUNDS]:
+        damage()
+    with on(world):
+        found = findings(world)
+        text = "\n".join(f"{each.name} {each.message}" for each in found if each.level == "error")
+        assert [words for words, _ in cases[number::ROUNDS] if not any(word in text for word in words)] == []
+        assert {each.hint.partition(":")[0] for each in found} == {"sudo kubeboot init"}
+        typed.type_init(world)
+        assert findings(world) == []
+
+
+@every("command", (INIT, JOIN), lambda command: command.name)
+def test_without_an_api_the_journal_names_missing_files(command: Command) -> None:
+    world = after(command)()
+    assert list(drift.by_journal(world.host, "repeat")) == []
+    paths = {path for path in products.files(command) if fingerprints.is_tracked(path)}
+    paths -= NOT_BY_INIT - IRREPLACEABLE
+    for path in paths:
+        del world.host.files[path]
+    found = drift.by_journal(world.host, "repeat")
+    assert {each.message for each in found} == {f"{path} is missing" for path in paths}
+
+
+def test_status_misses_each_object_of_the_system() -> None:
+    make = after(INIT)
+    assert status.read_status(make().host, make().api, NOW).missing == ()
+    objects = [obj for step, obj in products.objects(INIT).items() if step.startswith(addons.PHASES)]
+    for obj in objects:
+        world = make()
+        world.api.delete(*object_key(obj))
+        missing = status.read_status(world.host, world.api, NOW).missing
+        assert f"{describe_object(obj)} does not exist" in [part.problem for part in missing]
+        assert not status.Status(missing=missing).healthy
+    assert len(objects) > 20
+
+
+def test_status_misses_a_static_pod_of_a_ready_control_plane() -> None:
+    world = after(INIT)()
+    node = dict(world.api.get("v1", "Node", "cp-1") or {})
+    node["status"]["conditions"][0]["lastTransitionTime"] = NOW.isoformat()
+    world.api.put(node)
+    world.api.delete("v1", "Pod", "kube-scheduler-cp-1", "kube-system")
+    assert [part.name for part in status.read_status(world.host, world.api, NOW).missing] == [
+        "kube-scheduler-cp-1"
+    ]
+
+
+@every(
+    ("damage", "reason"),
+    (
+        (lambda world: world.api.delete("v1", "Node", "cp-2"), "KB_MEMBER"),
+        (lambda world: world.host.files.pop("/etc/kubernetes/pki/ca.crt"), "KB_NO_CERTIFICATES"),
+    ),
+)
+def test_init_neither_joins_a_control_plane_nor_gives_it_a_new_ca(
+    damage: Callable[[World], object], reason: str
+) -> None:
+    world = after(FURTHER)()
+    damage(world)
+    before = world.host.snapshot()
+    with on(world), pytest.raises(errors.KubebootError) as raised:
+        typed.type_init(world)
+    assert raised.value.reason == reason and world.host.snapshot() == before
+
+
+def test_a_dead_control_plane_is_known_as_unavailable() -> None:
+    world = after(FURTHER)()
+    node = dict(world.api.get("v1", "Node", "cp-1") or {})
+    node["status"]["addresses"] = [{"type": "InternalIP", "address": "192.0.2.11"}]
+    world.api.put(node)
+    own = node_settings.derive(SPEC, world.host.facts(), "control_plane")
+    facts = joined_control_plane._cluster_facts(SPEC, own, b"", world.host, world.api)
+    assert facts.unavailable == frozenset({"192.0.2.11"})

@@ -20,9 +20,10 @@ def files(command: Command) -> dict[str, str]:
 
 
 def units(command: Command) -> list[str]:
-    """The units that it starts."""
-    undos = journal.read_undos(command.clean[0].host)
-    return sorted(undo.unit for _, undo in undos if isinstance(undo, RestoreUnit))
+    """The units that it enables."""
+    host = command.clean[0].host
+    names = (undo.unit for _, undo in journal.read_undos(host) if isinstance(undo, RestoreUnit))
+    return sorted(name for name in names if host.unit(name).enabled)
 
 
 def objects(command: Command) -> dict[str, Object]:

@@ -33,6 +33,7 @@ from kubeboot.steps import waits
 UNITS = (containerd.UNIT, "kubelet.service")
 PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 RESTARTS = 10
+_NEEDED_FOR_DNS = ("coredns", "kube-dns", "kube-proxy", "kube-flannel-ds")
 _ROTATE = "kubeboot certs rotate-ca {}, with -i INVENTORY if there are more machines"
 _ROTATE_BY_HAND = (
     "kubeboot cannot rotate this authority; follow "
@@ -217,6 +218,12 @@ def pods(context: DoctorContext) -> Iterable[Finding]:
             )
 
 
+def missing_parts(context: DoctorContext) -> Iterable[Finding]:
+    """Objects and static pods that the configuration describes, and that do not exist."""
+    for part in context.status.missing:
+        yield Finding(f"Missing-{part.kind}-{part.name}", part.problem, part.hint)
+
+
 def refused_pods(context: DoctorContext) -> Iterable[Finding]:
     """System components whose pods cannot be created: a webhook, a quota or the like refuses them."""
     failures = [
@@ -262,11 +269,9 @@ def names(context: DoctorContext) -> Iterable[Finding]:
     if problem is not None:
         pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
         details = "".join(f"; {coredns.describe_pod(pod)}" for pod in pods)
-        yield Finding(
-            "DNS",
-            f"cluster DNS does not answer: {problem}{details}",
-            "kubectl -n kube-system logs -l k8s-app=kube-dns; kubectl -n kube-system get pods -o wide",
-        )
+        causes = (part.hint for part in context.status.missing if part.name in _NEEDED_FOR_DNS)
+        logs = "kubectl -n kube-system logs -l k8s-app=kube-dns; kubectl -n kube-system get pods -o wide"
+        yield Finding("DNS", f"cluster DNS does not answer: {problem}{details}", next(causes, logs))
 
 
 CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
@@ -275,7 +280,7 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     network.former_address, network.balancer, network.virtual_address, names, network.flannel,
     network.overlay, network.across, network.removed_packet_rules, network.network_policies, skew,
     control_plane.encryption, control_plane.signing, extensions.aggregated_apis, extensions.ending_namespaces,
-    addons.enabled_addons,
+    addons.enabled_addons, missing_parts,
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
     stale_inputs.changed_files, stale_inputs.changed_memory,
 )  # fmt: skip

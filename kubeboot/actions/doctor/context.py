@@ -4,24 +4,17 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 
-from kubeboot import errors
-from kubeboot.actions.run_plan import ClusterAccess, dry_run
 from kubeboot.actions.status import Status
-from kubeboot.components import containerd, pod_addresses
-from kubeboot.components.etcd import data
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import Failure
-from kubeboot.engine.events import Event, StepFinished
-from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.kube.api import ApiAccessDenied, ApiView, Object, whole
 from kubeboot.kube.cluster import without_images
-from kubeboot.preflight.model import Finding
 
 _JOIN = "sudo kubeboot token create --print-join-command"
 RERUN_COMMANDS: Mapping[str, str] = MappingProxyType(
@@ -94,44 +87,3 @@ class DoctorContext:
         nodes = self.list_objects("Node", keep=without_images)
         own = self.api.get("v1", "Node", self.name) if self.api_ready and not nodes else None
         return nodes or ((own,) if own else ())
-
-
-# Drift: what a rerun of the command that set this machine up would change.
-
-_IGNORED_STEPS = (
-    "token/",
-    "artifacts/verify",
-    pod_addresses.STEP_ID,
-    *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
-)
-"""Steps whose drift is not reported: join tokens expire, a source is verified by who installs from it, and
-the kubelet may remove images that are not pinned. Leaked pod addresses have a finding of their own."""
-
-
-def drift_findings(
-    make_plan: Callable[[], tuple[Plan, ClusterAccess]], name: str, host: HostView, api: ApiView, rerun: str
-) -> Iterable[Finding]:
-    """A finding for each step that a dry run of the plan would change, and for an error that stops it.
-
-    None while etcd's data is missing: no command is to be repeated before it is there.
-    """
-    if data.find_missing(host) is not None:
-        return
-    events: list[Event] = []
-    try:
-        plan, access = make_plan()
-        dry_run(plan, name, host, api, events.append, cluster=access)
-    except errors.KubebootError as error:
-        hint = error.hint or f"this shows where: {rerun}"
-        yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, "warning")
-    for event in events:
-        if (
-            isinstance(event, StepFinished)
-            and event.state != "ok"
-            and not event.step.startswith(_IGNORED_STEPS)
-        ):
-            yield Finding(
-                f"Drift-{event.step}",
-                f"{event.title}: {event.summary}",
-                f"{rerun}: it changes only what is reported as Drift here",
-            )

@@ -7,8 +7,8 @@ import datetime
 from collections.abc import Callable, Iterable
 
 from kubeboot.actions import artifact_source, preflight, status
-from kubeboot.actions.doctor import cluster_checks, control_plane, stale_inputs
-from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, drift_findings
+from kubeboot.actions.doctor import cluster_checks, control_plane, drift, stale_inputs
+from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.actions.etcd import member
 from kubeboot.actions.run_plan import ClusterAccess
 from kubeboot.components.etcd import etcd_machine, local_member
@@ -121,7 +121,7 @@ def _drift(machine: _Machine) -> Iterable[Finding]:
         plan = etcd_plans.plan(spec, node, source, machine.invited)
         return plan, ClusterAccess(etcd=member.connect(host, member.read_authority(host)))
 
-    return drift_findings(make_plan, node.name, host, NoApi(), machine.rerun_command)
+    return drift.by_plan(make_plan, node.name, host, NoApi(), machine.rerun_command)
 
 
 def _stale_inputs(machine: _Machine) -> Iterable[Finding]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import functools
@@ -9,10 +10,19 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
-from kubeboot.actions import artifact_source, cluster_access, existing_settings, membership, preflight, status
-from kubeboot.actions.doctor import cluster_checks, etcd_machine, load_balancer_machine
-from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, drift_findings
+from kubeboot.actions import (
+    artifact_source,
+    cluster_access,
+    existing_settings,
+    joined_control_plane,
+    membership,
+    preflight,
+    status,
+)
+from kubeboot.actions.doctor import cluster_checks, drift, etcd_machine, load_balancer_machine
+from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.actions.run_plan import ClusterAccess
+from kubeboot.components import cluster_description
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -49,7 +59,7 @@ class Diagnosis:
 
 @dataclasses.dataclass(frozen=True)
 class _Machine:
-    """This machine and its cluster. `command`: the last run that set it up, `init` or `join`."""
+    """This machine and its cluster. `command`: `init` if the cluster was created here, else `join`."""
 
     host: HostView
     facts: Facts
@@ -101,9 +111,10 @@ def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _
         cluster = kube_cluster.read_facts(api, authority)
     except errors.KubebootError:
         cluster = None
-    role: Role = "control_plane" if host.stat(f"{profiles.PKI_DIRECTORY}/apiserver.crt") else "worker"
+    signs = host.stats((f"{profiles.PKI_DIRECTORY}/apiserver.crt", cluster_description.PATH))
+    role: Role = "control_plane" if any(signs.values()) else "worker"
     can_read = facts.uid == 0 and role == "control_plane"
-    existing = cluster.spec if cluster else _recorded_spec(host) if can_read else None
+    existing = cluster.spec if cluster else _recorded_spec(host, api) if can_read else None
     spec = existing_cluster.joining_spec(existing, local_spec) if existing else local_spec
     address = None
     if role == "worker" and cluster and cluster.control_planes:
@@ -111,16 +122,17 @@ def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _
     member = membership.find(host) if facts.uid == 0 else None
     machine = settings.Machine(facts, role, existing_settings.read_node(host, member), address)
     spec, node = settings.resolve_machine(spec, machine)
-    runs = [entry["run"] for entry in journal.read_entries(host) if entry.get("run") in ("init", "join")]
-    return _Machine(host, facts, api, spec, node, cluster, runs[-1] if runs else "")
+    runs = {entry.get("run") for entry in journal.read_entries(host)}
+    command = next((name for name in ("init", "join") if name in runs), "")
+    return _Machine(host, facts, api, spec, node, cluster, command)
 
 
-def _recorded_spec(host: HostView) -> ClusterSpec | None:
-    """The cluster's configuration as this control plane has it; None if that is damaged."""
-    try:
-        return existing_settings.read_cluster_spec(host, ())
-    except errors.ConfigInvalid:
-        return None
+def _recorded_spec(host: HostView, api: Client) -> ClusterSpec | None:
+    """The cluster's configuration, or else this control plane's copy; None if that is damaged."""
+    for apis in ((api,), ()):
+        with contextlib.suppress(errors.ConfigInvalid, errors.Unreachable):
+            return existing_settings.read_cluster_spec(host, apis)
+    return None
 
 
 def _api(host: HostView, kubeconfig: str) -> Client:
@@ -172,37 +184,30 @@ def _run_check(
 
 
 def _drift(machine: _Machine) -> Iterable[Finding]:
-    """What a rerun of the command that set this machine up would change."""
-    cluster, host = machine.cluster, machine.host
-    if cluster is None or not machine.command:
+    """What the command that repairs this machine would change: on every control plane that is `init`."""
+    host, is_control_plane = machine.host, machine.node.role == "control_plane"
+    if not machine.command:
         return ()
-    return drift_findings(
-        lambda: (_plan(machine, cluster), _others(machine, cluster)),
-        machine.node.name,
-        host,
-        machine.api,
-        machine.rerun_command,
+    repair = machine.rerun_command
+    if is_control_plane and _has_shared_files(machine):
+        repair = RERUN_COMMANDS["init"]
+    if machine.cluster is None and not (is_control_plane and machine.api.readiness_problem() is None):
+        return drift.by_journal(host, repair)
+    return drift.by_plan(lambda: _plan(machine), machine.node.name, host, machine.api, repair)
+
+
+def _has_shared_files(machine: _Machine) -> bool:
+    external = machine.spec.etcd.external
+    return cluster_access.has_all_shared_files(
+        cluster_access.read_shared_files(machine.host, external), external
     )
 
 
-def _others(machine: _Machine, cluster: ClusterFacts) -> ClusterAccess:
-    """What the plan of a further control plane uses beside this machine."""
-    external = machine.spec.etcd.external
-    if machine.command == "init" or machine.node.role == "worker" or external is not None:
-        return ClusterAccess()
-    hosts = [address for address, _ in cluster.control_planes]
-    shared_files = cluster_access.read_shared_files(machine.host, external)
-    return ClusterAccess(machine.api, cluster_access.connect_etcd(shared_files, hosts))
-
-
-def _plan(machine: _Machine, cluster: ClusterFacts) -> Plan:
+def _plan(machine: _Machine) -> tuple[Plan, ClusterAccess]:
     spec, node = machine.spec, machine.node
-    source = artifact_source.select(spec, machine.facts.arch, lambda event: None, dry=True)
+    source = artifact_source.select(spec, machine.facts.arch, lambda event: None, role=node.role, dry=True)
     if machine.command == "init":
-        return init.plan(spec, node, source, ())
-    if node.role == "control_plane":
-        shared_files = cluster_access.read_shared_files(machine.host, spec.etcd.external)
-        peers = machine.surroundings.peers if machine.surroundings else ()
-        cluster = kube_cluster.with_unavailable(cluster, peers)
-        return join.plan_control_plane(spec, node, source, cluster, shared_files)
-    return join.plan_worker(spec, node, source, cluster)
+        return init.plan(spec, node, source, ()), ClusterAccess()
+    if node.role == "worker" and machine.cluster:
+        return join.plan_worker(spec, node, source, machine.cluster), ClusterAccess()
+    return joined_control_plane.plan(spec, node, source, machine.host, machine.api)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 from kubeboot import errors
 from kubeboot.actions import preflight
-from kubeboot.actions.doctor import cluster_checks, network
+from kubeboot.actions.doctor import cluster_checks, drift, network
 from kubeboot.components import haproxy, haproxy_machine
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
 from kubeboot.host.api import HostView
@@ -88,6 +88,10 @@ def _current(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding
         )
 
 
+def _files(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
+    return drift.by_journal(host, _RERUN)
+
+
 CHECKS: tuple[Callable[[HostView, ClusterSpec, Client], Iterable[Finding]], ...] = (
-    _preflight, _units, _haproxy, _token, _current,
+    _preflight, _units, _haproxy, _token, _current, _files,
 )  # fmt: skip

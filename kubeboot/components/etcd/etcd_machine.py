@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import render
-from kubeboot.components import certificates, shared_certs
+from kubeboot.components import certificates, shared_certs, static_pod
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.config import etcd_access
 from kubeboot.config.etcd_access import EtcdInvitation
@@ -63,7 +63,7 @@ def read_description(view: HostView) -> ClusterSpec | None:
 def initial_peers(view: HostView) -> tuple[str, ...]:
     """The addresses of all members at the first start of this machine's member."""
     data = view.read(f"{MANIFEST_DIR}/etcd.yaml")
-    command = render.load(data)["spec"]["containers"][0]["command"] if data else ()
+    command = static_pod.read_container(data).get("command", ())
     initial_cluster = next(
         (str(word).partition("=")[2] for word in command if str(word).startswith("--initial-cluster=")), ""
     )

@@ -85,7 +85,7 @@ class CopyData(Step):
 def copy_container(view: HostView, manifest: str) -> StandaloneContainer | None:
     """The manifest's container; None without a manifest, or where a patch adds what only a kubelet can do."""
     data = view.read(manifest)
-    spec: dict[str, Any] = render.load(data)["spec"] if data else {}
+    spec: dict[str, Any] = render.load(data)["spec"] if data and static_pod.read_container(data) else {}
     if not data or not _is_supported(spec):
         return None
     etcd = spec["containers"][0]

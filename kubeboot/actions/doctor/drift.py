@@ -1,0 +1,76 @@
+"""Compares a machine and its cluster with their description: by a dry run, or else by the journal."""
+
+from __future__ import annotations
+
+import fnmatch
+from collections.abc import Callable, Iterator
+
+from kubeboot import errors
+from kubeboot.actions.run_plan import ClusterAccess, dry_run
+from kubeboot.components import containerd, pod_addresses
+from kubeboot.components.etcd import data
+from kubeboot.engine import journal
+from kubeboot.engine.edits import detect, fingerprints
+from kubeboot.engine.events import Event, StepFinished
+from kubeboot.engine.plan import Plan
+from kubeboot.host.api import HostView
+from kubeboot.kube.api import ApiAccessDenied, ApiView
+from kubeboot.preflight.model import Finding
+
+_IGNORED_STEPS = (
+    "token/",
+    "artifacts/verify",
+    pod_addresses.STEP_ID,
+    *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
+)
+"""Steps whose drift is not reported: join tokens expire, a source is verified by who installs from it, and
+the kubelet may remove images that are not pinned. Leaked pod addresses have a finding of their own."""
+_OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*")
+"""An administrator may put the first away, and a script moves the others."""
+
+
+def by_plan(
+    make_plan: Callable[[], tuple[Plan, ClusterAccess]], name: str, host: HostView, api: ApiView, rerun: str
+) -> Iterator[Finding]:
+    """A finding for each step that a dry run of the plan would change, and for an error that stops it.
+
+    There are none while etcd's data is missing: no command must be repeated before it is back.
+    """
+    if data.find_missing(host) is not None:
+        return
+    events: list[Event] = []
+    try:
+        plan, access = make_plan()
+        dry_run(plan, name, host, api, events.append, cluster=access)
+    except errors.KubebootError as error:
+        hint = error.hint or f"this shows where: {rerun}"
+        yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, "warning")
+        yield from by_journal(host, rerun)
+    steps = (event for event in events if isinstance(event, StepFinished) and event.state != "ok")
+    refused = None
+    for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):
+        if step.reason == ApiAccessDenied.reason:
+            refused = step
+        else:
+            hint = step.hint or f"{rerun}: it changes only what is reported as Drift here"
+            yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
+    if refused is not None:
+        yield Finding(
+            "Drift", f"the cluster's objects cannot be read: {refused.summary}", refused.hint or rerun
+        )
+
+
+def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:
+    """Files that are not as kubeboot wrote them. This needs neither the API nor the configuration."""
+    if host.facts().uid != 0 or data.find_missing(host) is not None:
+        return
+    for path, versions in sorted(journal.read_written(host).items()):
+        is_optional = any(fnmatch.fnmatchcase(path, pattern) for pattern in _OPTIONAL_FILES)
+        if is_optional or not (path.startswith("/") and versions):
+            continue
+        name, stat = f"File{path.replace('/', '-')}", host.stat(path)
+        had_content = versions[-1].fingerprint != fingerprints.of_content(path, b"")
+        if stat is None or (stat.kind == "file" and had_content and not stat.size):
+            yield Finding(name, f"{path} is {'empty' if stat else 'missing'}", rerun)
+        elif edit := detect.in_file(host, path, versions):
+            yield Finding(name, edit.description, f"to restore it, {rerun}; {edit.advice}", "warning")
