@@ -28,6 +28,8 @@ PATH = "/etc/cni/net.d/10-flannel.conflist"
 SAVED = f"{RUN_DIR}/10-flannel.conflist"
 """Where the file is from a boot until flannel runs. Earlier versions kept it there, behind a link."""
 UNIT = "kubeboot-cni-config.service"
+_VERSIONS = ("0.3.1", "0.4.0", "1.0.0")
+"""Versions of the CNI specification that stay: an adopted cluster or a chained plugin may use a later one."""
 
 
 def _parse(data: bytes | None) -> dict[str, Any] | None:
@@ -46,6 +48,8 @@ def content(host: HostView) -> bytes:
     own, current = json.loads(template), _parse(data)
     if data is None or current is None:
         return template
+    if current.get("cniVersion") in _VERSIONS:
+        own["cniVersion"] = current["cniVersion"]
     own_types = {plugin["type"] for plugin in own["plugins"]}
     chained = [plugin for plugin in current["plugins"] if plugin["type"] not in own_types]
     if own == {**current, "plugins": [plugin for plugin in current["plugins"] if plugin not in chained]}:

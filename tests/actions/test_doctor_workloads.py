@@ -67,6 +67,8 @@ def test_a_silent_node_is_an_error_unless_it_is_off_or_only_filters_icmp() -> No
     assert found(context, checks) == ["error:NodeUnreachable"]
     api_of(context).put(a_node("worker-1", 1, Ready="Unknown"))
     assert found(dataclasses.replace(context), checks) == []
+    api_of(context).delete("v1", "Node", "worker-1")  # a worker cannot read it
+    assert found(dataclasses.replace(context), checks) == ["warning:NodeUnreachable"]
 
 
 @pytest.mark.parametrize(

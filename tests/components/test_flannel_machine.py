@@ -45,6 +45,7 @@ def run(step: Step, host: FakeHost) -> Check:
     ("before", "after"),
     [
         (CHAINED, CHAINED),
+        ({**OWN, "cniVersion": "1.0.0"},) * 2,
         ({**CHAINED, "name": "other"}, CHAINED),
         ({"plugins": [1]}, OWN),
         ([], OWN),

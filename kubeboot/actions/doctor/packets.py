@@ -33,6 +33,8 @@ class _Peer:
     name: str
     address: str
     mtu: int
+    is_ready: bool = False
+    """False if this machine may not read the Node, which may just be switched off."""
 
 
 def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
@@ -55,7 +57,8 @@ def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
         yield Finding(
             "NodeUnreachable",
             f"nothing answers through the pod network on {_names(unreachable)}",
-            "check that flannel runs there, and open UDP 8472 between the machines in both directions",
+            "check that the machine and its flannel run, and open UDP 8472 in both directions",
+            "error" if any(peer.is_ready for peer in unreachable) else "warning",
         )
     if filtered := [peer for peer in silent if connects[peer]]:
         reason = f"ICMP echo requests get no reply from {_names(filtered)}"
@@ -79,7 +82,7 @@ def _peers(context: DoctorContext) -> Iterator[_Peer]:
         for address in sorted(routes[link.name](context.host) - own):
             if address in nodes:
                 if waits.is_ready(nodes[address]):
-                    yield _Peer(nodes[address]["metadata"]["name"], address, link.mtu)
+                    yield _Peer(nodes[address]["metadata"]["name"], address, link.mtu, is_ready=True)
             elif not address.startswith(("fe80:", "ff00:")):
                 yield _Peer(f"the Node with the pod range {address}", address, link.mtu)
 

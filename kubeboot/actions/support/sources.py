@@ -137,6 +137,7 @@ UNITS = (
     containerd.UNIT, "kubelet.service", "kubeboot-backends.service", "kubeboot-backends.timer",
     snapshots.SERVICE, snapshots.TIMER,
     "kubeboot-certificates.service", "kubeboot-certificates.timer", "kubeboot-packet-rules.service",
+    "kubeboot-cni-config.service",
 )  # fmt: skip
 _MAX_LINES = 2000
 """How much of a unit's journal is packed."""
