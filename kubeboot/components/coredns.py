@@ -210,7 +210,29 @@ def _has_other_node(api: ApiView, pods: Sequence[Object]) -> bool:
     others = (
         node for node in api.list("v1", "Node", keep=without_images) if node["metadata"]["name"] != current
     )
-    return any(step_waits.is_ready(node) and not node["spec"].get("unschedulable") for node in others)
+    return any(_accepts(node, pods[0]["spec"]) for node in others)
+
+
+def _accepts(node: Object, pod: Object) -> bool:
+    """Whether the scheduler would choose the Node. Otherwise every run would delete a pod in vain.
+
+    A Node that has just become Ready is about to lose its taint `not-ready`.
+    """
+    labels, tolerations = node["metadata"].get("labels") or {}, pod.get("tolerations") or ()
+    taints = (taint for taint in node["spec"].get("taints") or () if taint["key"] != _NOT_READY)
+    return (
+        step_waits.is_ready(node)
+        and not node["spec"].get("unschedulable")
+        and (pod.get("nodeSelector") or {}).items() <= labels.items()
+        and all(any(_tolerates(each, taint) for each in tolerations) for taint in taints)
+    )
+
+
+def _tolerates(toleration: Object, taint: Object) -> bool:
+    has_value = toleration.get("operator") == "Exists" or toleration.get("value", "") == taint.get(
+        "value", ""
+    )
+    return has_value and all(toleration.get(field, "") in ("", taint[field]) for field in ("key", "effect"))
 
 
 def _last(pods: Sequence[Object]) -> str:

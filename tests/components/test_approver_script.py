@@ -29,6 +29,8 @@ cd {place}
 case "$*" in
   *--watch*) cat pending ;;
   *" get certificatesigningrequests "*) cat request ;;
+  *" get pods "*) [ ! -e pods ] || cat pods ;;
+  *" get nodes -l "*) cat readiness ;;
   *" get nodes "*) cat nodes ;;
   *" get validatingadmissionpolicies/"*) cat policy ;;
   *" replace "*) echo "$*" >>calls; cat >>approval ;;
@@ -129,6 +131,7 @@ class Cluster:
         settings = {
             "KUBEBOOT_APPROVER_PATH": f"{self.place}:{self.path}",
             "KUBEBOOT_APPROVER_ONCE": "yes",
+            "KUBEBOOT_APPROVER_DNS_TRIES": "1",
             "KUBEBOOT_APPROVER_PATIENCE": "1",
             "KUBEBOOT_APPROVER_RESERVED": "kubernetes kubernetes.default cp-1 10.0.0.11 10.0.0.100 fd00::100",
             "KUBEBOOT_APPROVER_RANGES": self.ranges,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,7 +11,10 @@ import pytest
 from kubeboot.components import coredns
 from kubeboot.engine.step import Drift, Ok
 from kubeboot.engine.values import Values
+from kubeboot.pki import build, profiles
+from tests.components.test_approver_script import KEY, Cluster, Request
 from tests.fakes import cluster as clusters
+from tests.fakes import tls
 from tests.fakes.api import FakeApi
 
 pytestmark = pytest.mark.sim
@@ -27,7 +32,7 @@ def pod(name: str, node: str | None = "cp-1", **meta: str) -> dict[str, Any]:
     }
 
 
-def node(name: str, ready: str = "True", **spec: bool) -> dict[str, Any]:
+def node(name: str, ready: str = "True", **spec: object) -> dict[str, Any]:
     made = clusters.a_node(ready=ready)
     return {**made, "metadata": {"name": name}, "spec": spec}
 
@@ -75,3 +80,34 @@ def test_where_nobody_else_takes_them_they_stay() -> None:
     assert found(node("cp-1"), *pods) == Ok()
     assert found(node("cp-1"), node("cp-2", "Unknown"), *pods) == Ok()
     assert found(node("cp-1"), node("cp-2", unschedulable=True), *pods) == Ok()
+
+
+def test_a_tainted_node_counts_only_if_the_pods_tolerate_it() -> None:
+    nodes = (node("cp-1"), node("w-1", taints=[{"key": "gpu", "value": "a", "effect": "NoSchedule"}]))
+    pods = (pod("coredns-a"), pod("coredns-b"))
+    assert found(*nodes, *pods) == Ok()
+    for each in pods:
+        each["spec"]["tolerations"] = [{"key": "gpu", "operator": "Exists"}]
+    assert isinstance(found(*nodes, *pods), Drift)
+
+
+@pytest.mark.parametrize(
+    ("pods", "worker", "moves"),
+    [
+        ("b cp-1\na cp-1\n", "True", True),
+        ("a cp-1\nb cp-1\n", "False", False),
+        ("a cp-1\nb cp-1\n", "True tainted", False),
+        ("a cp-1\nb w-1\n", "True", False),
+        ("a \nb \n", "True", False),
+        ("b cp-1\n", "True", False),
+    ],
+)
+def test_a_control_plane_moves_one_after_a_join(tmp_path: Path, pods: str, worker: str, moves: bool) -> None:
+    cluster = Cluster(tmp_path)
+    for name, text in (("policy", ""), ("pods", pods), ("readiness", f"cp-1 True\nw-1 {worker}\n")):
+        (tmp_path / name).write_text(text)
+    issued = build.certificate(
+        profiles.kubelet_profile("w-1"), KEY.public_key(), tls.authority(), days=1, at=build.utc_now()
+    )
+    cluster.review(Request(), f"/joined 1 2026-03-01T10:00:00Z {base64.b64encode(issued).decode()}")
+    assert [" delete pod b " in call for call in cluster.calls] == ([True] if moves else [])
