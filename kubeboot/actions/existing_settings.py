@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping
@@ -154,7 +155,11 @@ def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] =
         return None
     options = batch_reads.fetch_and_read(host, lambda: _node_options(host))
     reported = next((node.addresses for node in nodes if node.name == member.node), ())
-    return ExistingNode(member.node, member.role, options, reported)
+    applied = None
+    if member.role == "control_plane":
+        with contextlib.suppress(errors.ConfigInvalid, UnicodeDecodeError):  # the run repairs a damaged file
+            applied = batch_reads.fetch_and_read(host, lambda: cluster_description.read_description(host))
+    return ExistingNode(member.node, member.role, options, reported, applied)
 
 
 def _addresses(facts: Facts) -> frozenset[str]:

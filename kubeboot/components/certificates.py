@@ -133,6 +133,7 @@ def site(spec: ClusterSpec, node: NodeSettings) -> profiles.CertificateSettings:
         etcd_server_sans=(*node.other_addresses, *spec.etcd.server_cert_sans),
         etcd_peer_sans=(*node.other_addresses, *spec.etcd.peer_cert_sans),
         kubelet_sans=node.other_addresses,
+        former_sans=node.former_sans,
     )
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot.components.certificates import CA
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Check, Drift, Step, StepRef, View
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube import configmaps, environment, rbac
 from kubeboot.kube.api import Object
@@ -19,6 +19,7 @@ NAMESPACES = ("default", rbac.KUBE_PUBLIC, rbac.KUBE_SYSTEM)
 
 PROVEN = ("node/ready", "control-plane/kube-controller-manager-ready", "control-plane/kube-scheduler-ready")
 """Settings are recorded once they work: a setting that a component refuses is not written to a ConfigMap."""
+_ENVIRONMENT = ("v1", "Secret", environment.ENVIRONMENT_SECRET, rbac.KUBE_SYSTEM)
 _IDS = {
     configmaps.KUBEADM: "cluster/kubeadm-config",
     configmaps.KUBELET: "cluster/kubelet-config",
@@ -62,6 +63,18 @@ class EnsureAdministrators(objects.EnsureObject):
         return self.obj["subjects"][0] not in (live.get("subjects") or ())
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveEnvironment(Step):
+    """The Secret with the values of `extraEnvs` does not outlast the last variable."""
+
+    def check(self, view: View, values: Values) -> Check:
+        drift = Drift(f"delete Secret {rbac.KUBE_SYSTEM}/{environment.ENVIRONMENT_SECRET}", "remove")
+        return objects.check_api(view, lambda: drift if view.api.get(*_ENVIRONMENT) else Ok())
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.delete(*_ENVIRONMENT)
+
+
 def steps(
     spec: ClusterSpec,
     control_plane: str,
@@ -79,11 +92,17 @@ def steps(
         configmaps.kubeboot_config(spec, control_plane),
     )
     environment_steps = tuple(_object_step(obj, (*requires, *proven)) for obj in environment.objects(spec))
+    no_environment = RemoveEnvironment(
+        id="cluster/no-environment",
+        title="Remove the values of removed environment variables",
+        on=CLUSTER,
+        requires=frozenset({*requires, _IDS[configmaps.KUBEBOOT]}),
+    )
     balancers = rbac.load_balancer_objects() if spec.load_balancer.mode == "machines" else ()
     return (
         *(objects.ensure_object(_namespace(name), requires=requires) for name in NAMESPACES),
         *(_object_step(obj, requires) for obj in (*rbac.objects(), *balancers)),
-        *environment_steps,
+        *(environment_steps or (no_environment,)),
         *(
             _object_step(obj, (*requires, *proven, *(step.id for step in environment_steps)))
             for obj in settings_objects

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from kubeboot import render
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.config import endpoint
+from kubeboot.config import endpoint, removals
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -72,7 +72,13 @@ def udp_ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script, its unit, a run of it, and the timer for addons; none without openFirewall."""
+    """The script, its unit, a run of it, and the timer for addons.
+
+    The rules go only when openFirewall is taken back: `join --open-firewall` sets it for one machine, and is
+    not stored in the cluster.
+    """
+    if not spec.open_firewall and removals.covers(spec.removed, "openFirewall"):
+        return (CloseFirewalls(id="firewall/close", title="Remove kubeboot's firewall rules", on=node.name),)
     if not spec.open_firewall:
         return ()
     return (*opening_steps(spec, node), *(_addon_steps(node) if _has_pods(node) else ()))
@@ -237,3 +243,29 @@ class OpenFirewalls(units.EnsureActive):
         unit = view.host.unit(self.unit)
         is_open = self._has_run(view) and not find_closed(view.host)
         return unit.stale and unit.active == "active" and unit.enabled and is_open
+
+
+_UNITS = (ADDONS_TIMER, ADDONS_SERVICE, UNIT)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CloseFirewalls(Step):
+    """The units and their script are gone. Stopping the service removes its rules."""
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(SCRIPT) is None:
+            return Ok()
+        warning = "kubeboot's firewall rules are removed, so your own rules must allow the cluster's traffic"
+        return Drift(f"stop and remove {UNIT}", "remove", warning=warning)
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The script goes last, so that an interrupted run is repeated."""
+        host = target.host
+        for unit in _UNITS:
+            if host.stat(path := f"/etc/systemd/system/{unit}"):
+                host.stop(unit)
+                host.disable(unit)
+                host.remove(path)
+        host.daemon_reload()
+        host.remove_tree(ADDONS_STATE)
+        host.remove(SCRIPT)

@@ -29,6 +29,8 @@ class NodeSettings:
     """The second one of its Node, in a dual-stack cluster."""
     other_addresses: tuple[str, ...] = ()
     """Further ones in its certificates: of the other IP family, and from before a move that has not ended."""
+    former_sans: tuple[str, ...] = ()
+    """Names that the configuration removes from its certificates."""
     interface: str = ""
     has_default_route: bool = True
     """For the IP family of `address`; also a source address for Services that pods can answer."""

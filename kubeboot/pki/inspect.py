@@ -175,7 +175,10 @@ def _subject_problems(certificate: x509.Certificate, profile: Profile) -> tuple[
 def _content_problems(leaf: x509.Certificate, profile: Profile) -> tuple[str, ...]:
     missing_names = frozenset(map(_normalized, profile.names)) - alternative_names(leaf)
     missing_usages = frozenset(profile.usages) - usages(leaf)
+    unwanted = frozenset(map(_normalized, profile.former_names)) - frozenset(map(_normalized, profile.names))
+    removed_names = unwanted & alternative_names(leaf)
     return (
+        *((f"is still valid for {_join(removed_names)}",) if removed_names else ()),
         *(
             (f"lacks the name{'s' if len(missing_names) > 1 else ''} {_join(missing_names)}",)
             if missing_names

@@ -34,6 +34,8 @@ class Profile:
     organizations: tuple[str, ...] = ()
     usages: tuple[Usage, ...] = CLIENT
     names: tuple[str, ...] = ()
+    former_names: tuple[str, ...] = ()
+    """Names that it must not have unless they are in `names`. It may have any other."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,6 +51,7 @@ class CertificateSettings:
     etcd_server_sans: tuple[str, ...] = ()
     etcd_peer_sans: tuple[str, ...] = ()
     kubelet_sans: tuple[str, ...] = ()
+    former_sans: tuple[str, ...] = ()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -109,7 +112,8 @@ class Certificate:
     def profile(self, settings: CertificateSettings) -> Profile:
         """Its content on one machine, without duplicate names."""
         names = tuple(dict.fromkeys(self.names(settings)))
-        return Profile(self.common_name.format(node=settings.node), usages=self.usages, names=names)
+        common_name = self.common_name.format(node=settings.node)
+        return Profile(common_name, usages=self.usages, names=names, former_names=settings.former_sans)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -15,7 +15,6 @@ from kubeboot.components import (
     haproxy_kubeadm_nodes,
     haproxy_stand_in,
     held_endpoints,
-    kubeconfigs,
     static_pod,
     upgrade_steps,
 )
@@ -29,7 +28,7 @@ from kubeboot.components.adopted_objects import (
     RecordAdoption,
     RemoveOwnLabels,
 )
-from kubeboot.config import containerd, endpoint
+from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
@@ -114,7 +113,7 @@ class AdoptedMachine:
             dataclasses.replace(step, configures=static_pod.RUNS) if step.id in _KUBECONFIGS else step
             for step in part.steps
         )
-        steps = (*restored, *server.steps, *self._super_admin())
+        steps = (*restored, *server.steps)
         return self._adopt(
             dataclasses.replace(part, steps=steps, skipped=part.skipped - {step.id for step in steps})
         )
@@ -130,12 +129,6 @@ class AdoptedMachine:
             condition=restarts.StaticPodReady(self.node.name, "etcd"),
         )
         return self._adopt(dataclasses.replace(part, steps=(*part.steps, seen)))
-
-    def _super_admin(self) -> tuple[Step, ...]:
-        if not self.founded:
-            return ()
-        server = endpoint.admin_endpoint(self.spec, self.node.address)
-        return (kubeconfigs.super_admin_step(self.spec, self.node, server),)
 
     @property
     def _port(self) -> int:

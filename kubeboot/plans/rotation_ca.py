@@ -16,7 +16,6 @@ from kubeboot.components import (
     certificates,
     control_plane,
     haproxy,
-    kubeconfigs,
     rotation_steps,
     system_pods,
     upgrade_steps,
@@ -25,7 +24,7 @@ from kubeboot.components.held_pods import ReplaceHeldPods
 from kubeboot.components.kubelet import serving
 from kubeboot.components.rotation_steps import Use
 from kubeboot.components.static_pod import EnsureStaticPod, PodReader
-from kubeboot.config import derived, endpoint
+from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -144,8 +143,6 @@ def plan_credentials(plan: Plan, node: NodeSettings, signer: build.KeyPair, spec
     steps = [step for step in kept.steps if step.id != "pki/ca"]
     if is_control_plane:
         first: Step = known
-        server = endpoint.admin_endpoint(spec, node.address)
-        steps.append(kubeconfigs.super_admin_step(spec, node, server))
     else:
         first = _trust_step(node, Use(signer))
         steps = [dataclasses.replace(step, requires=step.requires | {first.id}) for step in steps]

@@ -69,6 +69,8 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     else:
         spec = existing_cluster.joining_spec(stored, request.spec)
     existing_cluster.require_no_new_problems(with_current_endpoint(cluster.spec, cluster.moved), spec)
+    if stored.open_firewall and not spec.open_firewall:
+        spec = spec.removing((*spec.removed, ("openFirewall",)))
     if stored.control_plane_endpoint and not spec.control_plane_endpoint and cluster.primary_address:
         spec = _with_endpoint(spec, endpoint.control_plane_endpoint(spec, cluster.primary_address))
     return spec if cluster.node_options is None else _over_node_options(spec, cluster.node_options)
@@ -98,9 +100,10 @@ def _choose_endpoint(
     host, port = addresses.split(current, 0)
     virtual_ip = endpoint.virtual_ip(merged)
     is_control_plane = any(node.control_plane and host in node.addresses for node in nodes)
-    is_default = is_control_plane and port == endpoint.default_port(stored) and not virtual_ip
+    is_default = is_control_plane and port == endpoint.default_port(stored)
     is_removed = removals.covers(merged.removed, "controlPlaneEndpoint") and not is_default
-    if is_removed or host == endpoint.virtual_ip(stored) != virtual_ip:
+    former_ip = endpoint.virtual_ip(stored)
+    if is_removed or (virtual_ip != former_ip and (is_default or host == former_ip)):
         return None if virtual_ip else requested
     return current
 
@@ -124,6 +127,8 @@ class ExistingNode:
     """As the kubelet's files have them; None if these are gone, as after a reset."""
     addresses: Sequence[str] = ()
     """As the Node reports them."""
+    applied: ClusterSpec | None = None
+    """The cluster's settings as this control plane last got them."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -166,8 +171,17 @@ def resolve_machine(
         keeps_taints=keeps_taints,
         former_taints=former_taints,
         former_labels=tuple(sorted(labels)),
+        former_sans=_removed_sans(existing.applied, spec) if existing and existing.applied else (),
         keeps_timeouts=machine.is_running,
     )
+
+
+def _removed_sans(before: ClusterSpec, after: ClusterSpec) -> tuple[str, ...]:
+    old, new = (
+        (spec.api_server.cert_sans, spec.etcd.server_cert_sans, spec.etcd.peer_cert_sans)
+        for spec in (before, after)
+    )
+    return tuple(name for names, kept in zip(old, new, strict=True) for name in names if name not in kept)
 
 
 def _as_existing_node(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot.components import cluster_description, data_locations
+from kubeboot.components import cluster_description, data_locations, removed_settings
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 
 IMAGES = {
@@ -37,7 +37,7 @@ def with_common_order(steps: Iterable[Step]) -> tuple[Step, ...]:
     is refused. A pod's step comes after its image, and after the cluster's spec is written to this machine.
     """
     all_steps = tuple(steps)
-    all_steps += data_locations.steps(all_steps)
+    all_steps += (*data_locations.steps(all_steps), *removed_settings.steps(all_steps))
     step_ids = {step.id for step in all_steps}
     return tuple(
         dataclasses.replace(

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Source
-from kubeboot.components import addons, node_registration
+from kubeboot.components import addons, kubeconfigs, node_registration
 from kubeboot.components.kubelet import config
-from kubeboot.config import existing_cluster
+from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Taint
@@ -132,7 +132,8 @@ def plan_control_plane(
     """As `kubeboot join --control-plane`. `lead`: it also runs the steps that the cluster needs once."""
     plan = join.plan_control_plane(spec, node, source, cluster, shared_files)
     shared = cluster_steps(spec, node, source, plan) if lead else ()
-    return dataclasses.replace(plan, steps=(*plan.steps, *shared)).without(_VERIFIED_ON_TRANSFER)
+    super_admin = kubeconfigs.super_admin_step(spec, node, endpoint.admin_endpoint(spec, node.address))
+    return dataclasses.replace(plan, steps=(*plan.steps, super_admin, *shared)).without(_VERIFIED_ON_TRANSFER)
 
 
 def cluster_steps(spec: ClusterSpec, node: NodeSettings, source: Source, joined: Plan) -> tuple[Step, ...]:

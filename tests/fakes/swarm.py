@@ -65,7 +65,10 @@ def number_of(where: str) -> int:
 
 @functools.cache
 def _ran(argv: tuple[str, ...], stdin: bytes) -> Answer:
-    done = subprocess.run(argv, input=stdin, capture_output=True, check=False)
+    try:
+        done = subprocess.run(argv, input=stdin, capture_output=True, check=False)
+    except FileNotFoundError:
+        return Answer(127, b"")
     return Answer(done.returncode, done.stdout)
 
 

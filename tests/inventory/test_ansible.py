@@ -274,6 +274,10 @@ def test_labels_and_taints_of_an_ini_file_may_be_text() -> None:
     assert found.taints == (("dedicated", "gpu", "NoSchedule"),)
 
 
+def test_an_empty_list_of_taints_means_none() -> None:
+    assert (machine(node_taints=[]).taints, machine().taints) == ((), None)
+
+
 def test_a_file_that_is_vaulted_wants_the_vaults_password() -> None:
     said = "[ERROR]: Attempting to decrypt but no vault secrets found."
     assert "ANSIBLE_VAULT_PASSWORD_FILE" in (ansible._unreadable(Path("hosts"), said).hint or "")

@@ -1,0 +1,179 @@
+"""Machines in memory with one cluster, on which `init`, `join`, `up` and `plan` run their real steps."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+from unittest import mock
+
+from kubeboot import render
+from kubeboot.actions import cluster_access, init, join, preflight
+from kubeboot.actions.etcd import local as etcd_local
+from kubeboot.actions.options import InitOptions, JoinOptions
+from kubeboot.components import firewall, haproxy
+from kubeboot.components.kubelet import config, kubeconfig, kubelet_service, serving
+from kubeboot.config import layers
+from kubeboot.engine.events import Event, StepFinished
+from kubeboot.fleet import health, plan, up
+from kubeboot.fleet.delivery import ArtifactSources
+from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube import discovery
+from kubeboot.pki import build
+from kubeboot.preflight import checks
+from kubeboot.preflight.model import Check
+from kubeboot.steps import artifacts
+from tests.components.test_firewall import opener
+from tests.fakes import settings, typed
+from tests.fakes.etcd import FakeEtcd, log_of, member
+from tests.fakes.fleet import role_of
+from tests.fakes.source import FakeSource
+from tests.fakes.typed_worlds import Said, text
+from tests.fakes.world import State, World
+from tests.fakes.world_further import DATA
+
+ADDRESSES = {"cp-1": "192.0.2.11", "w-1": "192.0.2.21"}
+_LOCAL_ONLY = frozenset({artifacts.VERIFY_STEP})
+_ENDPOINTS = {
+    "apiVersion": "discovery.k8s.io/v1",
+    "kind": "EndpointSlice",
+    "metadata": {"name": "kubernetes", "namespace": "default"},
+    "endpoints": [{"addresses": [ADDRESSES["cp-1"]]}],
+    "ports": [{"port": 6443}],
+}
+
+
+class _Machine(World):
+    """A machine whose kubelet registers its own machine ID, address, labels and taints."""
+
+    def _tell(self) -> None:
+        name, files = self.host.name, self.host.files
+        if self._exists("v1", "Node", name):
+            return
+        super()._tell()
+        node: Any = self.api.get("v1", "Node", name)
+        flags, _ = config.parse_flags(files[kubelet_service.FLAGS].data.decode())
+        node["metadata"]["labels"] |= dict(
+            pair.split("=") for pair in flags.get("node-labels", "").split(",") if pair
+        )
+        taints = render.load(files[kubelet_service.NODE_CONFIG].data).get("registerWithTaints")
+        node["spec"] |= {"podCIDR": self._pod_cidr(), **({"taints": taints} if taints else {})}
+        node["status"] = {
+            "nodeInfo": {"machineID": name},
+            "addresses": [{"type": "InternalIP", "address": ADDRESSES[name]}],
+            "conditions": [{"type": "Ready", "status": "True"}],
+        }
+        self.api.put(node)
+
+    def _kubelet(self) -> None:
+        super()._kubelet()
+        if firewall.UNIT_FILE not in self.host.files:  # the unit removes this file when it stops
+            self.host.files.pop(firewall.STATE, None)
+        if self.has("etcd"):
+            self._leave(DATA, data=log_of(int(member(1).id)))
+
+
+class _Worker(_Machine):
+    """It shares the control plane's API, which signs its certificate once it has a CA."""
+
+    def __init__(self, first: World) -> None:
+        super().__init__("w-1", build.KeyPair(b"", b""), ADDRESSES["w-1"])
+        self.first, self.api = first, first.api
+
+    def _sign_requests(self) -> None:
+        files = self.first.host.files
+        self.signer = build.KeyPair(*(files[f"/etc/kubernetes/pki/ca.{end}"].data for end in ("crt", "key")))
+        super()._sign_requests()
+
+
+class Site:
+    """A control plane and a worker. Preflight runs only `checks`; `events` are those of the last command."""
+
+    def __init__(self, state: tuple[State, State] | None = None) -> None:
+        self.first = _Machine("cp-1")
+        self.worker = _Worker(self.first)
+        self.worlds = {"cp-1": self.first, "w-1": self.worker}
+        self.api, self.etcd = self.first.api, FakeEtcd(member(1))
+        self.api.world = self  # type: ignore[assignment]
+        self.api.server = "https://192.0.2.11:6443"  # type: ignore[attr-defined]
+        self.api.put(_ENDPOINTS)
+        self.checks: tuple[Check, ...] = ()
+        self.events: list[Event] = []
+        self.timeout_scale = 0.1
+        for world in self.worlds.values():
+            world.host.on_start[firewall.UNIT] = opener
+            for path, data in settings.FILES.items():
+                world.host.write(path, data, 0o600)
+        for world, saved in zip(self.worlds.values(), state or (), strict=False):
+            world.restore(saved)
+
+    def turn(self) -> None:
+        for world in self.worlds.values():
+            world.turn()
+
+    def save(self) -> tuple[State, State]:
+        return self.first.save(), self.worker.save()
+
+    def init_and_join(self, said: Said, *, dry_run: bool = False) -> None:
+        """`init` on the control plane, then `join` on the worker."""
+        common: dict[str, Any] = {"timeout_scale": self.timeout_scale, "dry_run": dry_run}
+        load_context = preflight.load_join_context
+        with self._command():
+            with typed._here(self.first, checked=True):
+                options = InitOptions(typed.read(text(said)).spec, skip=_LOCAL_ONLY | {"token"}, **common)
+                init.init(options, self.events.append)
+            authority = self.first.host.files["/etc/kubernetes/pki/ca.crt"].data
+            with (
+                typed._here(self.worker, checked=True),
+                mock.patch.object(preflight, "load_join_context", load_context),
+                mock.patch.object(discovery, "discover", lambda search: (self.api, authority)),
+            ):
+                spec = typed.read(text(said), layers.JOIN).spec
+                joining = JoinOptions(
+                    ADDRESSES["cp-1"], 8443, typed.TOKEN, (), spec, skip=_LOCAL_ONLY, **common
+                )
+                join.join(joining, self.events.append)
+
+    def up(self, said: Said, **more: Any) -> FleetResult:
+        return self._fleet(up.up, said, more)
+
+    def plan(self, said: Said, **more: Any) -> FleetResult:
+        return self._fleet(plan.plan, said, more)
+
+    def differences(self) -> dict[tuple[str, str], str]:
+        """What the last command found to change, by machine and step."""
+        steps = (event for event in self.events if isinstance(event, StepFinished) and event.state != "ok")
+        return {(step.host, step.step): f"{step.summary}\n{step.diff or ''}" for step in steps}
+
+    def _fleet(self, command: Callable[..., FleetResult], said: Said, more: dict[str, Any]) -> FleetResult:
+        machines = (Machine(name, frozenset({role_of(name)}), address=at) for name, at in ADDRESSES.items())
+        spec, inventory = typed.read(text(said)).spec, Inventory("hosts.ini", tuple(machines))
+        options = FleetOptions(spec, inventory, timeout_scale=self.timeout_scale, **more)
+        with self._command():
+            return command(options, self.events.append, lambda machine: self.worlds[machine.name].host)
+
+    @contextlib.contextmanager
+    def _command(self) -> Iterator[None]:
+        self.events = []
+        for name, world in self.worlds.items():
+            host = world.host
+            host.known_facts = dataclasses.replace(
+                host.facts(), machine_id=name, joined=kubeconfig.PATH in host.files, clock=time.time()
+            )
+        with contextlib.ExitStack() as stack:
+            for where, attribute, stand_in in (
+                (cluster_access, "connect_with_ca_key", lambda *_, **__: self.api),
+                (cluster_access, "lazy_api", lambda *_, **__: self.api),
+                (cluster_access, "connect_etcd", lambda *_, **__: self.etcd),
+                (etcd_local, "connect", lambda *_: self.etcd),
+                (ArtifactSources, "source", lambda *_: FakeSource()),
+                (health, "wait_until_healthy", lambda *_: None),
+                (haproxy.ApiServerAnswers, "unmet_reason", lambda *_: None),
+                (serving, "problems", lambda *_: {}),
+                (checks, "CHECKS", self.checks),
+            ):
+                stack.enter_context(mock.patch.object(where, attribute, stand_in))
+            yield
