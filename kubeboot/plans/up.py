@@ -74,7 +74,8 @@ def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> P
     """The steps of a machine that need no cluster yet."""
     steps = step_order.with_common_order(every_machine.steps(spec, node, source))
     title = f"{spec.cluster_name}: prepare {node.name}"
-    return Plan("join", title, steps, {node.name: node.role}).without(_VERIFIED_ON_TRANSFER)
+    needs_kubelet = {"firewall/addons"}
+    return Plan("join", title, steps, {node.name: node.role}).without(_VERIFIED_ON_TRANSFER | needs_kubelet)
 
 
 def plan_images(plan: Plan) -> Plan:
