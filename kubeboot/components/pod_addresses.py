@@ -45,5 +45,5 @@ class FreeLeakedAddresses(Step):
 def step(node: NodeSettings) -> Step:
     """The step for a machine with flannel."""
     return FreeLeakedAddresses(
-        id=STEP_ID, title="Free leaked pod addresses", on=node.name, requires=frozenset({"runtime/service"})
+        id=STEP_ID, title="Free leaked pod addresses", on=node.name, requires=frozenset({"runtime/"})
     )

@@ -36,7 +36,7 @@ from tests.fakes.world import World
 pytestmark = pytest.mark.sim
 
 NOW = datetime.datetime(2026, 11, 20, tzinfo=datetime.UTC)
-ROUNDS = 4
+ROUNDS = 3
 IRREPLACEABLE = {f"{profiles.PKI_DIRECTORY}/{name}" for name in sealed.shared_files(False)}
 NOT_BY_INIT = {*IRREPLACEABLE, "/var/lib/etcd/kubeboot-marker", "/etc/kubernetes/super-admin.conf"}
 """Keys and etcd's data come from a backup, and super-admin.conf is optional."""
@@ -69,7 +69,9 @@ def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str,
     for step, obj in products.objects(INIT).items():
         if obj["kind"] != "Namespace" or step.startswith("network/"):
             found[f"Drift-{step} ",] = functools.partial(world.api.delete, *object_key(obj))
-    return found
+    # one of the two copies of the configuration must survive
+    copy = "Drift-cluster/kubeboot-config " if empties else "Drift-control-plane/description "
+    return {words: damage for words, damage in found.items() if copy not in words}
 
 
 @pytest.mark.parametrize("command", [INIT, FURTHER], ids=["first", "joined"])

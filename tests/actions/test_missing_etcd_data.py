@@ -11,7 +11,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions import status
-from kubeboot.actions.doctor.context import drift_findings
+from kubeboot.actions.doctor import drift
 from kubeboot.actions.etcd import local
 from kubeboot.actions.etcd import status as etcd_status
 from kubeboot.components.etcd import data
@@ -69,7 +69,7 @@ def test_status_says_it_first() -> None:
 def test_doctor_advises_to_repeat_no_command() -> None:
     world = without_its_disk(a_cluster())
     plan = mock.Mock(side_effect=AssertionError)
-    assert list(drift_findings(plan, "cp-1", world.host, world.api, "sudo kubeboot init")) == []
+    assert list(drift.by_plan(plan, "cp-1", world.host, world.api, "sudo kubeboot init")) == []
 
 
 def test_etcd_status_says_why_this_member_is_silent() -> None:

@@ -64,6 +64,16 @@ def test_a_control_plane_that_joined_restores_its_api_server(lab: Lab) -> None:
     await_health(joined)
 
 
+@pytest.mark.parametrize("name", ["cp-1", "cp-2"])
+def test_a_deleted_etcd_manifest_comes_back_without_quorum(lab: Lab, name: str) -> None:
+    machine = lab[name]
+    machine.run("rm", "/etc/kubernetes/manifests/etcd.yaml")
+    machine.run("timeout", "90", "sh", "-c", "while pidof etcd; do sleep 1; done")
+    assert "manifests/etcd.yaml" in machine.run("kubeboot", "doctor", check=False).out
+    machine.run("kubeboot", "init")
+    await_health(lab["cp-1"], lab["cp-2"])
+
+
 def test_edits_are_shown_and_kept(lab: Lab, cp: Machine) -> None:
     worker = lab["worker-1"]
     worker.run("sh", "-c", "echo 'maxPods: 77' >>/var/lib/kubelet/config.yaml; echo >>/opt/cni/bin/portmap")

@@ -100,7 +100,7 @@ def test_an_edited_object_is_shown_copied_and_reported(is_removed: bool) -> None
             if is_removed:
                 del part[name]
             else:
-                part[name], below[f"f:{name}"] = "edited", {}
+                part[name], below[f"f:{name}"] = part[name] * 2, {}
                 live["metadata"]["managedFields"] = [{"manager": "kubectl-edit", "fieldsV1": owned}]
             stored = copy.deepcopy(world.api.put(live))
             text = f"{describe_object(obj)} was edited outside of kubeboot ({'.'.join((*parents, name))}"

@@ -22,7 +22,6 @@ from kubeboot.actions import (
 from kubeboot.actions.doctor import cluster_checks, drift, etcd_machine, load_balancer_machine
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.actions.run_plan import ClusterAccess
-from kubeboot.components import cluster_description
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -111,15 +110,15 @@ def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _
         cluster = kube_cluster.read_facts(api, authority)
     except errors.KubebootError:
         cluster = None
-    signs = host.stats((f"{profiles.PKI_DIRECTORY}/apiserver.crt", cluster_description.PATH))
-    role: Role = "control_plane" if any(signs.values()) else "worker"
+    member = membership.find(host) if facts.uid == 0 else None
+    has_certificate = host.stat(f"{profiles.PKI_DIRECTORY}/apiserver.crt") is not None
+    role: Role = "control_plane" if has_certificate else member.role if member else "worker"
     can_read = facts.uid == 0 and role == "control_plane"
     existing = cluster.spec if cluster else _recorded_spec(host, api) if can_read else None
     spec = existing_cluster.joining_spec(existing, local_spec) if existing else local_spec
     address = None
     if role == "worker" and cluster and cluster.control_planes:
         address = host.route_source(cluster.control_planes[0][0])
-    member = membership.find(host) if facts.uid == 0 else None
     machine = settings.Machine(facts, role, existing_settings.read_node(host, member), address)
     spec, node = settings.resolve_machine(spec, machine)
     runs = {entry.get("run") for entry in journal.read_entries(host)}

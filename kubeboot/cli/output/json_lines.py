@@ -74,6 +74,7 @@ class JsonReporter:
             "change": event.change,
             "impact": event.impact,
             "reason": event.reason,
+            "hint": event.hint,
             "diff": event.diff,
         }
         times = {"seconds": round(event.seconds, 3), "at": round(event.at, 3)}

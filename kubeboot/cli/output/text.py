@@ -172,7 +172,7 @@ def format_planned_step(event: StepFinished, terminal: Terminal) -> str:
     line = f"{terminal.paint(color, sign)} {event.step:<34} {event.summary or event.title}"
     if event.impact != "none" and event.change == "change":
         line += f"  {terminal.paint('warn', f'[{event.impact}]')}"
-    return line
+    return f"{line}; {terminal.paint('note', 'hint:')} {event.hint}" if event.hint else line
 
 
 def _sign(event: StepFinished) -> tuple[str, Style]:

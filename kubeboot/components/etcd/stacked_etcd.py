@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+import posixpath
 from collections.abc import Sequence
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components import static_pod
-from kubeboot.components.etcd import data
+from kubeboot.components.etcd import data, local_member
 from kubeboot.components.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
 from kubeboot.config import derived, etcd_flags
 from kubeboot.config.node import NodeSettings
@@ -43,21 +44,25 @@ class EnsureDataDir(files.EnsureDir):
     may_start_anew: bool = False
     """The machine joins others, which have the data that it has lost."""
 
-    def exact_file(self) -> str | None:
-        """None: a script may still replace the manifest by the one that waits."""
-        return None
-
     def check(self, view: View, values: Values) -> Check:
         missing = data.find_missing(view.host)
         if missing is not None and not (self.may_start_anew and missing.is_replaceable):
             return Blocked(missing.message, missing.hint, missing.reason)
-        if view.host.stat(f"{self.path}/member") and view.host.stat(self.manifest) is None:
+        if view.host.stat(f"{self.path}/member") and not self._is_own(view.host):
             return Blocked(
                 f"{self.path} holds the data of another etcd",
                 hint=f"if it is not needed, run `kubeboot reset`; else move {self.path}/member away",
                 reason="KB_ETCD_DATA",
             )
         return super().check(view, values)
+
+    def _is_own(self, host: HostView) -> bool:
+        """The marker outlasts a deleted manifest. It does not count while a restore has moved that away."""
+        if host.stat(self.manifest) is not None:
+            return True
+        link = host.stat(data.LINK)
+        is_marked = link is not None and posixpath.dirname(link.target or "") == self.path.rstrip("/")
+        return is_marked and host.stat(local_member.REPAIR_DIR) is None
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -69,6 +74,10 @@ class EnsureEtcd(EnsureStaticPod):
     """
 
     data_dir: str
+
+    def exact_file(self) -> str | None:
+        """None: a script may still replace the manifest by the one that waits."""
+        return None
 
     def check(self, view: View, values: Values) -> Check:
         if not self._lacks_marker(view.host):
