@@ -29,6 +29,7 @@ from tests.every import every
 from tests.fakes.host import FakeHost
 from tests.fakes.typed import SCALE, type_init
 from tests.fakes.world import State, World
+from tests.preflight import seeds
 
 pytestmark = pytest.mark.sim
 
@@ -207,6 +208,12 @@ def test_flannels_file_is_removed_from_a_directory_that_stays() -> None:
     journal.Journal(host).record_undo("runtime/cni-flannel", (RemovePath("/opt/cni/bin/flannel"),))
     run_reset(host)
     assert host.listdir("/etc/cni/net.d") == ("cni.lock",)
+
+
+def test_the_checks_of_doctor_mention_docker() -> None:
+    stage = seeds.Stage(seeds.fit(), touched=True)
+    add_docker(stage.host)
+    assert [finding.level for finding in stage.findings() if finding.name == "Service-docker"] == ["warning"]
 
 
 def test_a_purged_package_needs_no_undo() -> None:
