@@ -61,16 +61,25 @@ def paths_to_remove(view: HostView, path: str) -> tuple[str, ...]:
     return tuple(f"{path}/{name}" for name in files.list_content(view, path))
 
 
-def steps(host: str, *, keeps_containerd: bool = False, shares_cni_plugins: bool = False) -> tuple[Step, ...]:
+def steps(
+    host: str, *, keeps_containerd: bool = False, shares_cni_plugins: bool = False, keeps_slice: bool = False
+) -> tuple[Step, ...]:
     """In order: the kubelet first, because it restarts the pods that are stopped while it runs.
 
     `keeps_containerd` and `shares_cni_plugins` say what other software on the machine uses too.
+    With `keeps_slice` the pods' slice is emptied, and stays.
     """
     runtime: Step = EnsureStopped(
         id="sweep/containerd", title="Stop containerd", on=host, unit=containerd.UNIT
     )
     if keeps_containerd:
         runtime = RemoveImages(id="sweep/images", title="Remove the pods' images", on=host)
+    stop_slice: Step = EnsureStopped(
+        id="sweep/slice", title="Stop the pods' slice", on=host, unit="kubepods.slice"
+    )
+    if keeps_slice:
+        stop_slice = StopInnerSlices(id="sweep/slice", title="Empty the pods' slice", on=host)
+    cgroups = RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host)
     roots = _POD_MOUNT_ROOTS if keeps_containerd else MOUNT_ROOTS
     tables = _COMPONENT_TABLES if shares_cni_plugins else NFT_TABLES
     ordered: tuple[Step, ...] = (
@@ -79,10 +88,10 @@ def steps(host: str, *, keeps_containerd: bool = False, shares_cni_plugins: bool
             id="sweep/virtual-ip", title="Release the virtual IP", on=host, settle=KeepalivedEnded()
         ),
         RemovePods(id="sweep/pods", title="Remove the pods' containers", on=host),
-        EnsureStopped(id="sweep/slice", title="Stop the pods' slice", on=host, unit="kubepods.slice"),
+        stop_slice,
         runtime,
         EndShims(id="sweep/shims", title="End the containers' shims", on=host, settle=ShimsEnded()),
-        RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host),
+        *(() if keeps_slice else (cgroups,)),
         UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
         DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
         DeleteNftTables(
@@ -291,6 +300,23 @@ def _shims(view: View) -> tuple[int, ...]:
         for process in view.host.processes()
         if process.name.startswith(containerd.SHIM) and containerd.NAMESPACE in process.cmdline
     )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StopInnerSlices(Step):
+    """No slice inside kubepods.slice is active."""
+
+    def check(self, view: View, values: Values) -> Check:
+        slices = _inner_slices(view)
+        return Drift(f"stop {len(slices)} slices", "remove") if slices else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for name in _inner_slices(target.view):
+            target.host.stop(name)
+
+
+def _inner_slices(view: View) -> list[str]:
+    return [name for name in view.host.active_units() if re.fullmatch(r"kubepods-[^-]+\.slice", name)]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -198,7 +198,10 @@ def plan_reset(
 def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
     steps = list(
         cleanup.steps(
-            host, keeps_containerd=scope.keeps_containerd, shares_cni_plugins=scope.shares_cni_plugins
+            host,
+            keeps_containerd=scope.keeps_containerd,
+            shares_cni_plugins=scope.shares_cni_plugins,
+            keeps_slice=scope.keeps_slice,
         )
     )
     for path, source in scope.declined_files.items():

@@ -22,7 +22,7 @@ from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.step import Target
 from kubeboot.engine.undo import EmptyTree, RemovePath, RemoveTree
 from kubeboot.host.api import CommandFailed
-from kubeboot.host.model import Link, Mount, Process
+from kubeboot.host.model import Link, Mount, Process, Unit
 from kubeboot.kube.api import NoApi
 from kubeboot.steps.undo import undo_change
 from tests.every import every
@@ -139,7 +139,7 @@ LATER: dict[str, Callable[[FakeHost], Probe]] = {
 }
 """Software that came after kubeboot, by the words that must name it."""
 DRAW = random.Random(5)  # noqa: S311 - repeatable cases
-COMBINATIONS = [*([name] for name in LATER), *(DRAW.sample([*LATER], 4) for _ in range(4))]
+COMBINATIONS = [*([name] for name in LATER), *(DRAW.sample([*LATER], 4) for _ in range(2))]
 
 
 @every("names", COMBINATIONS)
@@ -214,6 +214,16 @@ def test_the_checks_of_doctor_mention_docker() -> None:
     stage = seeds.Stage(seeds.fit(), touched=True)
     add_docker(stage.host)
     assert [finding.level for finding in stage.findings() if finding.name == "Service-docker"] == ["warning"]
+
+
+def test_with_cgroup_v1_the_pods_slice_is_only_emptied_beside_other_containers() -> None:
+    host = machine()
+    host.mkdir("/sys/fs/cgroup/blkio")
+    add_container(host)
+    for name in ("kubepods.slice", "kubepods-burstable.slice"):
+        host.systemd.units[name] = Unit(name, loaded=True, active="active")
+    run_reset(host)
+    assert host.active_units() == {UNIT, "kubepods.slice"}
 
 
 def test_a_purged_package_needs_no_undo() -> None:

@@ -60,6 +60,7 @@ def test_a_later_docker_keeps_working_through_reset_up_and_down(lab: Lab, cp: Ma
     cp.run("systemctl", "start", "docker")
     cp.run("sh", "-c", IMPORT_IMAGE)
     cp.run("docker", "run", "--detach", "--name", "canary", "sleep", "/bin/sleep", "3600")
+    cp.run("docker", "exec", "canary", "/bin/sleep", "0")
     assert "Service-docker" in cp.run("kubeboot", "doctor", check=False).out
     for option in ("--dry-run", "--yes"):
         done = cp.run("kubeboot", "reset", option)

@@ -59,6 +59,21 @@ def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
     return SharedRuntime((claim,), last_undos=restart)
 
 
+def slice_claims(host: HostView) -> tuple[Claim, ...]:
+    """Keep kubepods.slice for other containers on a machine with cgroup v1.
+
+    When the last unit with block I/O accounting stops, systemd deletes every cgroup of that controller,
+    including those of Docker's cgroupfs driver. `docker exec` then fails until the container is restarted.
+    """
+    if host.stat("/sys/fs/cgroup/blkio") is None or not _has_other_shims(host):
+        return ()
+    return (
+        Claim(
+            "the empty kubepods.slice stays until the next boot, so that other containers keep their cgroups"
+        ),
+    )
+
+
 def _other_namespaces(host: HostView) -> list[str]:
     """If containerd does not answer, its directory for each namespace that has run a container counts."""
     names = host.listdir(_TASKS_DIR)

@@ -22,6 +22,7 @@ class ResetScope:
     kept: tuple[str, ...] = ()
     """One sentence for each thing that stays."""
     keeps_containerd: bool = False
+    keeps_slice: bool = False
     shares_cni_plugins: bool = False
     declined_files: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The packages' versions of files that kubeboot created first, by the path where each belongs."""
@@ -34,8 +35,10 @@ def read(host: HostView) -> ResetScope:
         return ResetScope()
     undos = [undo for _, undo in undo_list]
     shared, cni_networks = runtime.find(host, undo_list), networks.read_networks(host, undo_list)
+    slice_claims = runtime.slice_claims(host)
     in_use = (
         *shared.claims,
+        *slice_claims,
         *networks.cni_claims(host, undo_list, cni_networks),
         *networks.namespace_claims(host, undos),
         *networks.sysctl_claims(host, undos, cni_networks),
@@ -50,6 +53,7 @@ def read(host: HostView) -> ResetScope:
         undo_list=(*narrowed, *(("runtime/shared", undo) for undo in shared.last_undos)),
         kept=tuple(claim.message for claim in (*in_use, *owned)),
         keeps_containerd=shared.keeps_running,
+        keeps_slice=bool(slice_claims),
         shares_cni_plugins=bool(cni_networks),
         declined_files=declined,
     )
