@@ -89,9 +89,9 @@ def add_container(host: FakeHost, namespace: str = "buildkit") -> Probe:
     root = Mount("overlay", f"{RUN_DIR}/io.containerd.runtime.v2.task/{namespace}/1/rootfs", "overlay")
     host.mount_table.append(root)
     data = add_files(host, f"{DATA_DIR}/{namespace}")
-    programs = (UNIT_FILE, CONFIG, "/usr/local/bin/containerd", "/usr/local/bin/runc")
+    needed = (UNIT_FILE, CONFIG, "/etc/cni/net.d", "/usr/local/bin/containerd", "/usr/local/bin/runc")
     return lambda: (
-        (host.unit(UNIT).pid, host.unit(UNIT).enabled, host.stats(programs)),
+        (host.unit(UNIT).pid, host.unit(UNIT).enabled, host.stats(needed)),
         (pid in host.process_table, root in host.mount_table, data()),
     )
 

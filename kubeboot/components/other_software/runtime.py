@@ -26,6 +26,8 @@ ORIGINAL = ".before-kubeboot"
 """The suffix under which a replaced file is restored while kubeboot's own must stay."""
 _DATA = frozenset({containerd.DATA_DIR, containerd.RUN_DIR, containerd.OPT_DIR, "/run/nri"})
 _BINARY_STEPS = frozenset(f"runtime/binary-{name}" for name in BINARIES)
+_WATCHED_DIR = "/etc/cni/net.d/"
+"""containerd exits with a fatal error when this directory is removed."""
 _TASKS_DIR = f"{containerd.DATA_DIR}/io.containerd.runtime.v2.task"
 
 
@@ -109,7 +111,7 @@ def _keep(undo_list: UndoList, users: str) -> SharedRuntime:
     if originals:
         message += f"; the files that kubeboot replaced are saved with the suffix {ORIGINAL}"
     settings = (containerd.CONFIG, f"{containerd.CONFIG_DIR}/conf.d", f"{containerd.CONFIG_DIR}/certs.d")
-    claim = Claim(message, _DATA | {containerd.UNIT, *paths, *settings})
+    claim = Claim(message, _DATA | {containerd.UNIT, _WATCHED_DIR, *paths, *settings})
     return SharedRuntime((claim,), keeps_running=True, last_undos=originals)
 
 
