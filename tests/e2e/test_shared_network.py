@@ -37,6 +37,11 @@ table inet narrow {
   chain in { type filter hook input priority 0; udp dport 8472 meta length gt 1400 drop; }
 }
 """
+OWN_FILE = """
+scheduler:
+  extraArgs: [{name: allow-metric-labels-manifest, value: /own/labels.yaml}]
+  extraVolumes: [{name: own, hostPath: /srv/own, mountPath: /own, pathType: DirectoryOrCreate}]
+"""
 NAME, ADDRESS = "outside.example", "192.0.2.80"
 
 
@@ -63,6 +68,14 @@ def in_pods(cp: Machine, *argv: str) -> set[str]:
     return {kubectl(cp, "exec", name, "--", *argv).strip() for name in names}
 
 
+def assert_kubeconfigs_work_alone(cp: Machine) -> None:
+    for name in ("controller-manager", "scheduler"):
+        alone = f"mount -t tmpfs none pki && kubectl --kubeconfig {name}.conf auth whoami"
+        assert (
+            f"system:kube-{name}" in cp.run("unshare", "-m", "sh", "-c", f"cd /etc/kubernetes; {alone}").out
+        )
+
+
 def test_other_software_can_read_the_files(lab: Lab, cp: Machine) -> None:
     use_name_server(lab, cp)
     cp.run("kubeboot", "init")
@@ -72,11 +85,7 @@ def test_other_software_can_read_the_files(lab: Lab, cp: Machine) -> None:
     assert [json.loads(text)["name"] for text in in_pods(cp, "cat", f"/host{cni_config.PATH}")] == ["cbr0"]
     await_health(*lab.machines, seconds=30)
     assert not [name for name in findings(cp) if name.startswith(("Stale", "Packet", "External", "PodAddr"))]
-    for name in ("controller-manager", "scheduler"):
-        alone = f"mount -t tmpfs none pki && kubectl --kubeconfig {name}.conf auth whoami"
-        assert (
-            f"system:kube-{name}" in cp.run("unshare", "-m", "sh", "-c", f"cd /etc/kubernetes; {alone}").out
-        )
+    assert_kubeconfigs_work_alone(cp)
 
 
 def test_lost_packets_are_found_and_the_mtu_is_set_and_taken_back(
@@ -126,6 +135,23 @@ def test_inputs_that_changed_after_the_start_are_named_and_repaired(lab: Lab, cp
     follow(cp, found["StaleInput-coredns"])
     await_health(*lab.machines, seconds=60)
     assert all(ADDRESS in answer for answer in in_pods(cp, "nslookup", "-type=a", f"{NAME}."))
+
+
+def test_the_file_of_a_flag_must_exist_and_can_go_stale(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+    config = tmp_path / "cluster.yaml"
+    config.write_text(HEAD + OWN_FILE)
+    assert "/srv/own/labels.yaml" in kubeboot(lab, "up", "--config", str(config), code=1).err
+    cp.put("/srv/own/labels.yaml", b"{}")
+    kubeboot(lab, "up", "--config", str(config))
+    assert "StaleInput-kube-scheduler" not in findings(cp)
+    cp.put("/srv/own/labels.yaml", b"a,b: c")
+    follow(cp, findings(cp)["StaleInput-kube-scheduler"])
+    await_health(cp, seconds=60)
+
+
+def test_kubeconfigs_work_alone_after_a_ca_rotation(lab: Lab, cp: Machine) -> None:
+    kubeboot(lab, "certs", "rotate-ca", "ca", before=2)
+    assert_kubeconfigs_work_alone(cp)
 
 
 def test_after_a_boot_pods_wait_for_flannel_and_keep_the_chained_plugin(lab: Lab) -> None:
