@@ -63,6 +63,31 @@ def test_settings_are_taken_back(lab: Lab, tmp_path: Path) -> None:
     kubeboot(lab, "plan")
 
 
+def test_a_virtual_ip_and_firewall_rules_come_and_go(lab: Lab, tmp_path: Path) -> None:
+    first, config = lab["cp-1"], tmp_path / "cluster.yaml"
+    address = f"{first.address.rpartition('.')[0]}.100"
+    first.run("nft", "add table inet site; add chain inet site input { type filter hook input priority 0; }")
+    first.run("nft", "add rule inet site input tcp dport 9 drop")
+
+    def traces() -> list[bool]:
+        return [
+            address in first.run("ip", "address").out,
+            address in first.run("cat", "/etc/kubernetes/admin.conf").out,
+            "kubeboot" in first.run("nft", "list table inet site").out,
+        ]
+
+    config.write_text(f"{HEAD}openFirewall: true\nloadBalancer: {{virtualIP: {{address: {address}}}}}\n")
+    kubeboot(lab, "up", "--config", str(config))
+    assert all(traces())
+    config.write_text(f"{HEAD}openFirewall: false\nloadBalancer: {{virtualIP: null}}\n")
+    kubeboot(lab, "up", "--config", str(config))
+    end = time.monotonic() + 60
+    while any(found := traces()):
+        assert time.monotonic() < end, found
+        time.sleep(0.5)
+    kubeboot(lab, "plan")
+
+
 def test_a_reset_machine_that_still_has_its_node_must_pass_preflight(lab: Lab) -> None:
     worker = lab["worker-1"]
     worker.run("kubeboot", "reset", "--yes")
