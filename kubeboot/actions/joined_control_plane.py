@@ -12,6 +12,7 @@ from kubeboot.actions import cluster_access
 from kubeboot.actions.run_plan import ClusterAccess
 from kubeboot.artifacts.api import Source
 from kubeboot.components import haproxy
+from kubeboot.components.etcd import joining_member
 from kubeboot.components.kubelet import config
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -39,27 +40,30 @@ def plan(
         raise errors.KubebootError(
             f"this machine lacks {paths}", hint=_JOIN_AGAIN, reason="KB_NO_CERTIFICATES"
         )
-    facts = _cluster_facts(spec, node, shared_files["ca.crt"], host, api)
+    is_ready = api.readiness_problem() is None
+    facts = _cluster_facts(spec, node, shared_files["ca.crt"], host, api if is_ready else None)
     joined = join.plan_control_plane(spec, node, source, facts, shared_files)
     whole = dataclasses.replace(joined, steps=(*joined.steps, *up.cluster_steps(spec, node, source, joined)))
     if external is not None:
         return whole, ClusterAccess(api)
+    if not is_ready and host.stat(f"{spec.etcd.data_dir}/member"):
+        # etcd may have no quorum without this member, so it starts without asking the others
+        whole = whole.without({joining_member.TURN, joining_member.LEARNER})
     hosts = dict.fromkeys((*(address for address, _ in facts.control_planes), node.address))
     return whole, ClusterAccess(api, cluster_access.connect_etcd(shared_files, hosts, api, node.name, scale))
 
 
 def _cluster_facts(
-    spec: ClusterSpec, node: NodeSettings, authority: bytes, host: HostView, api: Api
+    spec: ClusterSpec, node: NodeSettings, authority: bytes, host: HostView, api: Api | None
 ) -> cluster.ClusterFacts:
-    is_ready = api.readiness_problem() is None
-    nodes = cluster.list_nodes(api) if is_ready else ()
+    nodes = cluster.list_nodes(api) if api else ()
     if nodes and node.name not in {each.name for each in nodes}:
         raise errors.Occupied(
             f"the cluster has no Node {node.name}: this machine was removed, or has not finished joining",
             hint=f"to join it, {_JOIN_AGAIN}",
             reason="KB_MEMBER",
         )
-    servers = cluster.control_planes(api) if is_ready else tuple(haproxy.read_api_servers(host))
+    servers = cluster.control_planes(api) if api else tuple(haproxy.read_api_servers(host))
     kubelet = render.dump(config.kubelet_config(spec))
     facts = cluster.ClusterFacts(authority, spec, kubelet, servers, spec.kubernetes_version)
     return cluster.with_unavailable(facts, nodes)

@@ -80,9 +80,10 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
         initial_flags = self._kept(host)
         if initial_flags is None:
             members = values.get(MEMBERS)
-            if members is None:
+            if members is None and host.stat(f"{self.data_dir}/member") is None:
                 return None
-            initial_flags = (_INITIAL_CLUSTER + self._cluster(members), "--initial-cluster-state=existing")
+            cluster = self._cluster(members) if members else f"{self.name}={self.peer}"
+            initial_flags = (_INITIAL_CLUSTER + cluster, "--initial-cluster-state=existing")
         command = self.pod.command
         place = next(number for number, word in enumerate(command) if word.startswith(FIRST_START))
         rest = (word for word in command[place:] if not word.startswith(FIRST_START))
