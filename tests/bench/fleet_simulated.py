@@ -63,6 +63,7 @@ def plan(size: int, dead: frozenset[int], latest: float) -> Planned:
     with tempfile.TemporaryDirectory() as folder, swarm.running(Path(folder), latest, PROCESSES) as servers:
         path, out = servers.cluster(size, dead), Path(folder) / "events"
         command = [sys.executable, "-m", "kubeboot", "plan", "--config", str(path), "-o", "json"]
+        command += ["--skip-phases", "preflight"]  # it would examine this computer, once for each machine
         average, began = load(), time.monotonic()
         with out.open("wb") as events:
             child = subprocess.Popen(command, env=workstation(), stdout=events)

@@ -29,7 +29,8 @@ def test_up_and_init_restart_neither_and_report_only_the_real_edit(lab: Lab) -> 
         lab[name].run(*earlier.KUBEBOOT, *line[line.index("join") :].split(), *own)
     lab["worker-1"].run("sh", "-c", "echo '[debug]' >>/etc/containerd/config.toml")
     before = processes(lab)
-    warnings = [line for line in kubeboot(lab, "up").err.splitlines() if "overwrites" in line]
+    output = kubeboot(lab, "up").err.splitlines()
+    warnings = [line for line in output if "overwrites" in line or "Edited" in line]
     for name in ("cp-1", "cp-2"):
         lab[name].run("kubeboot", "init")
     assert processes(lab) == before

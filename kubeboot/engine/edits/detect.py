@@ -25,6 +25,7 @@ class Edit:
     description: str
     advice: str
     has_content: bool = True
+    needs_warning: bool = True
 
 
 def in_file(host: HostView, path: str, written: Sequence[Version], new: Version | None = None) -> Edit | None:
@@ -50,7 +51,10 @@ def in_unrecorded_file(host: HostView, path: str, new: bytes) -> Edit | None:
     lost = set((host.read(path) or b"").splitlines()) - set(new.splitlines())
     if all(_VERSION_LINE.match(line) for line in lost):
         return None
-    return Edit(f"{path} has lines from a manual edit or from an earlier configuration", places.advice(path))
+    # A manifest contains its own digest, by which preflight reports an edit with certainty.
+    is_manifest = path.startswith(f"{places.MANIFESTS}/")
+    description = f"{path} has lines from a manual edit or from an earlier configuration"
+    return Edit(description, places.advice(path), needs_warning=not is_manifest)
 
 
 def in_object(drift: Drift, written: Written) -> Edit | None:

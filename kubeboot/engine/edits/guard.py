@@ -90,7 +90,8 @@ class EditGuard:
 
     def _report(self, edit: detect.Edit, copy: str) -> None:
         kept = f"; a copy is in {copy}" if copy else ""
-        self.warn(f"{edit.description}, and this run overwrites it{kept}; {edit.advice}")
+        if edit.needs_warning:
+            self.warn(f"{edit.description}, and this run overwrites it{kept}; {edit.advice}")
 
 
 def _copy_name(subject: str, sha256: str) -> str:

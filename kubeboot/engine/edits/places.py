@@ -7,7 +7,7 @@ import posixpath
 
 from kubeboot.config import containerd
 
-_MANIFESTS = "/etc/kubernetes/manifests"
+MANIFESTS = "/etc/kubernetes/manifests"
 _UNITS = "/etc/systemd/system"
 
 
@@ -22,10 +22,10 @@ _SETTINGS_FILES = (
     ("/var/lib/kubelet/config.yaml*",
      f"{_fields('kubelet')}, or use /var/lib/kubelet/config.yaml.d/50-local.conf on this machine"),
     ("/var/lib/kubelet/kubeadm-flags.env", _fields("node.kubeletExtraArgs")),
-    (f"{_MANIFESTS}/kube-apiserver.yaml", _fields("apiServer", "patches")),
-    (f"{_MANIFESTS}/kube-controller-manager.yaml", _fields("controllerManager", "patches")),
-    (f"{_MANIFESTS}/kube-scheduler.yaml", _fields("scheduler", "patches")),
-    (f"{_MANIFESTS}/etcd.yaml", _fields("etcd", "patches")),
+    (f"{MANIFESTS}/kube-apiserver.yaml", _fields("apiServer", "patches")),
+    (f"{MANIFESTS}/kube-controller-manager.yaml", _fields("controllerManager", "patches")),
+    (f"{MANIFESTS}/kube-scheduler.yaml", _fields("scheduler", "patches")),
+    (f"{MANIFESTS}/etcd.yaml", _fields("etcd", "patches")),
     ("/etc/kubernetes/haproxy/*", _fields("loadBalancer")),
     ("/etc/kubernetes/keepalived/*", _fields("loadBalancer")),
     ("/etc/kubernetes/audit/*", _fields("audit.policy")),
@@ -40,7 +40,7 @@ _SETTINGS_FILES = (
 )  # fmt: skip
 
 _OTHERS = (
-    (f"{_MANIFESTS}/*", _fields("loadBalancer")),
+    (f"{MANIFESTS}/*", _fields("loadBalancer")),
     ("/var/lib/kubelet/config.json", _fields("registryCredentialsFile")),
     ("/etc/kubernetes/pki/apiserver.*", _fields("apiServer.certSANs")),
     ("/etc/kubernetes/pki/etcd/server.*", _fields("etcd.serverCertSANs")),
