@@ -70,7 +70,7 @@ def steps(others: Sequence[Step]) -> tuple[Step, ...]:
     if works is None:
         return ()
     step = RemoveUnusedFiles(
-        id="node/unused-files",
+        id="cleanup/unused-files",
         title="Remove the files of removed settings",
         on=works.on,
         requires=frozenset({works.id, *(step.id for step in others if step.rollback_on_failure)}),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -118,6 +119,7 @@ class StaticPod:
         return tuple(str(word) for word in manifest["spec"]["containers"][0]["command"])
 
 
+@functools.lru_cache(maxsize=16)
 def read_container(manifest: bytes | None) -> Mapping[str, Any]:
     """The container in a manifest; empty if there is no manifest, or a damaged one."""
     try:

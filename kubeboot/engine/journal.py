@@ -11,11 +11,12 @@ Entries with `wrote` record the files and objects that steps have written, so th
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 import posixpath
 import threading
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple
 
@@ -31,6 +32,8 @@ SAVED_FILES_DIR = f"{STATE_DIR}/before"
 """The content of replaced files, by sha256."""
 DIR_MODE = 0o700
 LOCK = "/run/kubeboot.lock"
+_CACHED = 4
+"""Parsed journals: one command reads the same content several times."""
 Kind = Literal["undo", "before"]
 
 
@@ -47,7 +50,12 @@ Written = Mapping[str, tuple[Version, ...]]
 
 def read_entries(host: HostView) -> tuple[dict[str, Any], ...]:
     """The lines of the journal, without an incomplete last line, as a power failure leaves it."""
-    lines = (host.read(PATH) or b"").splitlines()
+    return _entries(host.read(PATH) or b"")
+
+
+@functools.lru_cache(maxsize=_CACHED)
+def _entries(data: bytes) -> tuple[dict[str, Any], ...]:
+    lines = data.splitlines()
     parsed = []
     for number, line in enumerate(lines, 1):
         try:
@@ -69,27 +77,29 @@ def read_undos(host: HostView, kind: Kind = "undo") -> tuple[tuple[str, Undo], .
 
     `before`: what gives an adopted machine back to the installer of its cluster.
     """
-    return _undos(read_entries(host), kind)
+    return _undos(host.read(PATH) or b"", kind)
 
 
 def read_written(host: HostView) -> Written:
     """What steps on this machine wrote last."""
-    return _written(read_entries(host))
+    return _written(host.read(PATH) or b"")
 
 
-def _written(entries: Iterable[dict[str, Any]]) -> dict[str, tuple[Version, ...]]:
+@functools.lru_cache(maxsize=_CACHED)
+def _written(data: bytes) -> Written:
     return {
         subject: tuple(Version(*version) for version in versions)
-        for entry in entries
+        for entry in _entries(data)
         for subject, versions in entry.get("wrote", {}).items()
     }
 
 
-def _undos(entries: Iterable[dict[str, Any]], kind: Kind) -> tuple[tuple[str, Undo], ...]:
+@functools.lru_cache(maxsize=_CACHED)
+def _undos(data: bytes, kind: Kind) -> tuple[tuple[str, Undo], ...]:
     oldest: dict[str, tuple[str, Undo]] = {}
-    for entry in entries:
-        for data in entry.get(kind, entry.get("undo", ())):
-            undo = engine_undo.decode(data)
+    for entry in _entries(data):
+        for encoded in entry.get(kind, entry.get("undo", ())):
+            undo = engine_undo.decode(encoded)
             oldest.setdefault(engine_undo.subject(undo), (entry["step"], undo))
     return tuple(reversed(oldest.values()))
 
@@ -118,12 +128,12 @@ class Journal:
 
         `adopted`: as in `undo.without_cluster`, for a run that adopts the machine.
         """
-        entries = read_entries(self._host)
-        undos = _undos(entries, "before" if adopted else "undo")
+        data = self._host.read(PATH) or b""
+        undos = _undos(data, "before" if adopted else "undo")
         self._subjects, self._adopted = {engine_undo.subject(undo) for _, undo in undos}, adopted
-        self._earlier_subjects, self._versions = frozenset(self._subjects), _written(entries)
+        self._earlier_subjects, self._versions = frozenset(self._subjects), dict(_written(data))
         self.outlasts_run = command != "reset"
-        self._repair_last_line()
+        self._repair_last_line(data)
         self._create_home()
         if remove_leftovers:
             self._remove_temporary_files(uploads=command == "reset")
@@ -206,9 +216,8 @@ class Journal:
         self._host.mkdir(SAVED_FILES_DIR, DIR_MODE)
         self._host.write(f"{SAVED_FILES_DIR}/{change.sha256}", old, 0o600)
 
-    def _repair_last_line(self) -> None:
+    def _repair_last_line(self, data: bytes) -> None:
         """Remove an incomplete last line: the next entry would be appended to it."""
-        data = self._host.read(PATH)
         if data and not data.endswith(b"\n"):
             complete, _, _ = data.rpartition(b"\n")
             self._host.write(PATH, complete + b"\n" if complete else b"", 0o600)

@@ -16,7 +16,17 @@ GROUPS: Mapping[str, Part] = {
         Part.PREREQUISITES,
     ),
     **dict.fromkeys(
-        ("firewall", "hook", "kernel", "kubelet", "load-balancer", "node", "runtime", "virtual-ip"),
+        (
+            "cleanup",
+            "firewall",
+            "hook",
+            "kernel",
+            "kubelet",
+            "load-balancer",
+            "node",
+            "runtime",
+            "virtual-ip",
+        ),
         Part.MACHINE,
     ),
     "control-plane": Part.API_SERVER,

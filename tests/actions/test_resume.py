@@ -19,7 +19,6 @@ from kubeboot.engine.failpoints import FailpointCallback, LeavePartialState
 from kubeboot.engine.step import Step, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
 from kubeboot.plans import leave
 from kubeboot.steps.waits import Await
 from tests.fakes.commands import (
@@ -42,21 +41,6 @@ from tests.fakes.world import State, World
 pytestmark = pytest.mark.sim
 
 START = re.compile(rb'^\{"at": "[^"]*", "run": "[^"]*"\}\n', re.MULTILINE)
-
-
-@pytest.fixture(autouse=True)
-def _equal_journals_are_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Most of a thousand machines differ by the moments at which their runs began."""
-    read, known = journal.read_undos, dict[bytes, tuple[tuple[str, Undo], ...]]()
-
-    def remembered(host: HostView, kind: journal.Kind = "undo") -> tuple[tuple[str, Undo], ...]:
-        assert kind == "undo"
-        undos = START.sub(b"", host.read(journal.PATH) or b"")
-        if undos not in known:
-            known[undos] = read(host)
-        return known[undos]
-
-    monkeypatch.setattr(journal, "read_undos", remembered)
 
 
 def ready(command: Command, world: World, values: Values) -> Iterator[Step]:

@@ -59,10 +59,20 @@ def copy_named_in(world: World, warning: str) -> bytes:
     return world.host.files[path].data
 
 
-@every("command", (INIT, JOIN, FURTHER, ETCD), lambda command: command.name, parts=4)
+def own_files(command: Command) -> list[tuple[str, str]]:
+    """Its files and their steps, without those that `init` writes with the same kind of step."""
+
+    def writers(of: Command) -> set[tuple[str, str, type]]:
+        kinds = {step.id: type(step) for step in of.steps.steps}
+        return {(path, step, kinds[step]) for path, step in products.files(of).items()}
+
+    return sorted(row[:2] for row in writers(command) - (set() if command is INIT else writers(INIT)))
+
+
+@every("command", (INIT, JOIN, FURTHER, ETCD), lambda command: command.name)
 def test_an_edited_file_stays_or_is_shown_copied_and_reported(command: Command) -> None:
     make, reported = after(command), 0
-    for path, step in products.files(command).items():
+    for path, step in own_files(command):
         for is_replaced in (False, True) if fingerprints.is_tracked(path) else ():
             world, plan = make(), only(command, step)
             edited = EDIT if is_replaced else world.host.files[path].data + EDIT
@@ -75,7 +85,7 @@ def test_an_edited_file_stays_or_is_shown_copied_and_reported(command: Command) 
             assert f"{path} was edited" in shown[step].summary, path
             assert len(about) == 1 and copy_named_in(world, about[0]) == edited, (path, warnings)
             reported += 1
-    assert reported > 30
+    assert reported > (60 if command is INIT else 0)
 
 
 def leaves(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
