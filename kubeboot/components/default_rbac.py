@@ -6,12 +6,13 @@ import dataclasses
 import signal
 from collections.abc import Mapping
 
+from kubeboot.components import static_pod
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube import rbac
 from kubeboot.kube.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.names import shortened
-from kubeboot.steps import pod_logs
+from kubeboot.steps import pod_logs, restarts
 
 STEP = "control-plane/default-rbac"
 LABEL = "kubernetes.io/bootstrapping"
@@ -104,7 +105,11 @@ class RestoreDefaults(Step):
 
 
 def _api_server_pids(view: View) -> tuple[int, ...]:
-    return tuple(process.pid for process in view.host.processes() if process.name == _API_SERVER)
+    """Pods may run the API servers of other clusters, which advertise other addresses."""
+    command = static_pod.read_container(view.host.read(restarts.API_SERVER)).get("command", ())
+    address = {word for word in map(str, command) if word.startswith("--advertise-address=")}
+    servers = (process for process in view.host.processes() if process.name == _API_SERVER)
+    return tuple(process.pid for process in servers if address <= set(process.cmdline))
 
 
 @dataclasses.dataclass(frozen=True)

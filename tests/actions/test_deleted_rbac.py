@@ -23,6 +23,7 @@ from kubeboot.kube.api import Object
 from kubeboot.kube.http import Response
 from kubeboot.pki import pem
 from kubeboot.plans import init
+from kubeboot.steps import restarts
 from kubeboot.steps.objects import EnsureObject, object_key
 from tests.every import every
 from tests.fakes import drift, tls
@@ -123,7 +124,9 @@ DEFAULTS: list[Object] = [
 @every("deleted", DEFAULTS, ids=object_key)
 def test_a_deleted_default_restarts_the_api_server(deleted: Object) -> None:
     host, api, step = FakeHost(), FakeApi(*DEFAULTS), default_rbac.step("cp-1", frozenset())
-    host.process_table[7] = Process(7, "kube-apiserver")
+    host.write(restarts.API_SERVER, b"spec: {containers: [{command: [x, --advertise-address=192.0.2.7]}]}")
+    for pid in (7, 8):  # the second one is a pod with another cluster's API server
+        host.process_table[pid] = Process(pid, "kube-apiserver", "", (f"--advertise-address=192.0.2.{pid}",))
     target = Target(host, api)
     api.put({**deleted, "metadata": {**deleted["metadata"], "labels": {}}})
     assert step.check(target.view, Values()) == Ok()
@@ -131,7 +134,7 @@ def test_a_deleted_default_restarts_the_api_server(deleted: Object) -> None:
     check = step.check(target.view, Values())
     assert isinstance(check, Drift) and deleted["metadata"]["name"] in check.summary
     step.apply(target, Values())
-    assert 7 not in host.process_table
+    assert 7 not in host.process_table and 8 in host.process_table
 
 
 def test_every_role_that_the_cluster_binds_can_be_restored() -> None:

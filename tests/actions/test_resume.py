@@ -43,6 +43,14 @@ pytestmark = pytest.mark.sim
 START = re.compile(rb'^\{"at": "[^"]*", "run": "[^"]*"\}\n', re.MULTILINE)
 
 
+@pytest.fixture(autouse=True)
+def _equal_journals_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Most of a thousand machines differ only by the times at which their runs began."""
+    undos, written = journal._undos, journal._written
+    monkeypatch.setattr(journal, "_undos", lambda data, kind: undos(START.sub(b"", data), kind))
+    monkeypatch.setattr(journal, "_written", lambda data: written(START.sub(b"", data)))
+
+
 def ready(command: Command, world: World, values: Values) -> Iterator[Step]:
     """The steps in an order in which nobody waits for what comes later."""
     steps = {plan.step_key(step): step for step in command.steps.steps}
