@@ -11,7 +11,7 @@ from tests.e2e.harness import Lab, Machine, difference, ill, snapshot
 from tests.e2e.test_cluster import ADMIN, FETCH, eventually, get, join_command, kubectl
 from tests.e2e.test_dual_stack import WEB
 
-pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
 CONFIG = b"""
 apiVersion: kubeboot.io/v1alpha1

@@ -26,7 +26,7 @@ from tests.e2e.harness import Lab, Machine, members
 from tests.e2e.killing import Case, Trial
 from tests.e2e.picture import ADMIN
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.long]
 TOKEN = "abcdef.0123456789canary"
 INIT = ("kubeboot", "init")
 Tally = Callable[[int, int], None]

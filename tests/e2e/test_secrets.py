@@ -11,7 +11,7 @@ import pytest
 from tests.e2e import canaries
 from tests.e2e.harness import Lab, Machine
 
-pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 TOKEN = "abcdef.0123456789canary"
 KEY = "c0ffee5ec2e7" + "5e" * 26
 CANARIES, SEEN, BUNDLE = "/root/canaries", "/root/seen", "/root/support.tar.gz"
