@@ -8,6 +8,9 @@ from kubeboot.kube.api import Object
 from kubeboot.steps.objects import EnsureObject
 from tests.fakes.commands import Command
 
+_WRITTEN_BY_FLANNEL = ("/run/flannel/", "/etc/cni/net.d/")
+"""Its pod may write these before a step does, so they are not always in the journal."""
+
 
 def files(command: Command) -> dict[str, str]:
     """The id of the step that writes each regular file."""
@@ -16,6 +19,7 @@ def files(command: Command) -> dict[str, str]:
         undo.path: step
         for step, undo in sorted(journal.read_undos(host), key=str)
         if isinstance(undo, RemovePath | RestoreFile | RestoreLink) and undo.path in host.files
+        if not undo.path.startswith(_WRITTEN_BY_FLANNEL)
     }
 
 
