@@ -234,7 +234,7 @@ def import_(
     **params: Any,  # noqa: ANN401 - click's parameters
 ) -> int:
     """Write the addon's directory, and say what of the chart it does not have."""
-    from kubeboot.actions import import_chart as action
+    from kubeboot.actions.charts import import_chart as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
     done = action.import_chart(action.ImportOptions(directory=templates, options=option, **params))

@@ -14,11 +14,11 @@ from typing import Any
 import yaml
 
 from kubeboot import errors, render
-from kubeboot.actions import chart_options, chart_secrets, chart_template, helm
-from kubeboot.actions.chart_options import ChartOption
-from kubeboot.actions.chart_privileges import needs_machine
-from kubeboot.actions.chart_template import ChartTemplate, Render, without_checksums
-from kubeboot.actions.helm import Chart
+from kubeboot.actions.charts import chart_options, chart_secrets, chart_template, helm
+from kubeboot.actions.charts.chart_options import ChartOption
+from kubeboot.actions.charts.chart_privileges import needs_machine
+from kubeboot.actions.charts.chart_template import ChartTemplate, Render, without_checksums
+from kubeboot.actions.charts.helm import Chart
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config import addons

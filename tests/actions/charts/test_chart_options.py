@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.actions import chart_options, import_chart
-from kubeboot.actions.helm import Chart
-from kubeboot.actions.import_chart import ImportOptions
+from kubeboot.actions.charts import chart_options, import_chart
+from kubeboot.actions.charts.helm import Chart
+from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import AddonTemplate, ClusterSpec

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.actions.chart_options import ChartOption
+from kubeboot.actions.charts.chart_options import ChartOption
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.kube.addon_records import ObjectKey
 from kubeboot.kube.api import Object

@@ -13,7 +13,7 @@ from typing import Any
 import yaml
 
 from kubeboot import errors, render
-from kubeboot.actions import chart_options
+from kubeboot.actions.charts import chart_options
 from kubeboot.config import versions
 from kubeboot.host.local import SEARCH_PATH
 from kubeboot.kube.api import Object

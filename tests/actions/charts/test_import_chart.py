@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.actions import import_chart
-from kubeboot.actions.import_chart import ImportOptions
+from kubeboot.actions.charts import import_chart
+from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import AddonTemplate, ClusterSpec

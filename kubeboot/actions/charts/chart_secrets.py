@@ -7,7 +7,7 @@ import binascii
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot.actions.chart_template import Render
+from kubeboot.actions.charts.chart_template import Render
 from kubeboot.kube.addon_records import ObjectKey
 from kubeboot.kube.api import Object
 

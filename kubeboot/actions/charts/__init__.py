@@ -1,0 +1,1 @@
+"""Imports a Helm chart as an addon."""
