@@ -8,12 +8,15 @@ from collections.abc import Callable, Iterable
 
 from kubeboot.components import kernel
 from kubeboot.config import node_cidrs
+from kubeboot.config.rules.kubelet_and_proxy import dns_address
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, PreflightContext
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
-IGNORED_LINKS = ("cni0", "flannel.1", "flannel-v6.1", "lo")
+SERVICE_LINKS = ("kube-ipvs0", "kube-dummy-if", "nodelocaldns")
+"""kube-proxy in ipvs mode, kube-router and NodeLocal DNSCache put the addresses of Services on these."""
+IGNORED_LINKS = ("cni0", "flannel.1", "flannel-v6.1", "lo", *SERVICE_LINKS)
 MIN_NODES = 4
 VPN_PREFIX = 1
 """A VPN replaces the default route by 0.0.0.0/1 and 128.0.0.0/1; more specific routes still win."""
@@ -32,7 +35,7 @@ def overlap(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 "CIDROverlap",
                 f"the {kind} subnet {subnet} overlaps with the network {network} of {nic_name}",
-                _fix(kind),
+                _fix(context, kind, f"give {nic_name} another network"),
             )
 
 
@@ -49,10 +52,11 @@ def routes(context: PreflightContext) -> Iterable[Finding]:
         for kind, subnet in _subnets(context):
             is_specific = destination not in own and destination.prefixlen > VPN_PREFIX
             if is_specific and subnet.overlaps(destination) and not _may_be_pods(context, kind):
+                removal = f"ip route delete {destination}"
                 yield Finding(
                     "RouteOverlap",
                     f"the {kind} subnet {subnet} overlaps with the route to {destination} through {device}",
-                    f"{_fix(kind)}; or ip route delete {destination}",
+                    _fix(context, kind, removal) + ("" if _is_in_use(context) else f"; or {removal}"),
                 )
 
 
@@ -76,12 +80,15 @@ def _parse_ipv4(digits: str) -> ipaddress.IPv4Address:
 
 
 def resolvers(context: PreflightContext) -> Iterable[Finding]:
-    for server, (kind, subnet) in itertools.product(context.facts.nameservers, _subnets(context)):
+    """A machine of the cluster may ask the cluster's own DNS, as those of kubespray do."""
+    own = dns_address(context.spec) if _is_in_use(context) else ""
+    servers = (server for server in context.facts.nameservers if server != own)
+    for server, (kind, subnet) in itertools.product(servers, _subnets(context)):
         if _contains(subnet, server):
             yield Finding(
                 "ResolverOverlap",
                 f"the name server {server} is in the {kind} subnet {subnet}, so pods cannot reach it",
-                _fix(kind),
+                _fix(context, kind, "give the machine another name server"),
             )
 
 
@@ -136,7 +143,13 @@ def _contains(subnet: Network, address: str) -> bool:
         return False
 
 
-def _fix(kind: str) -> str:
+def _is_in_use(context: PreflightContext) -> bool:
+    return context.is_managed and context.facts.joined
+
+
+def _fix(context: PreflightContext, kind: str, on_machine: str) -> str:
+    if _is_in_use(context):
+        return f"the subnets of a running cluster cannot change, so change the machine: {on_machine}"
     return f"choose another one with --{'pod-network' if kind == 'pod' else 'service'}-cidr"
 
 

@@ -78,7 +78,7 @@ def run_checks(
 ) -> tuple[Finding, ...]:
     """Run all checks in parallel. Findings are in the order of the checks; ignored errors become warnings.
 
-    Of a machine that is in use by another cluster, only that is said.
+    Of a machine that is in use by another cluster, only that is said, unless it is part of this one too.
     """
     findings: dict[Check, tuple[Finding, ...]] = {}
     with ThreadPoolExecutor(8, thread_name_prefix="preflight") as pool:
@@ -95,7 +95,7 @@ def run_checks(
         _with_host_and_level(finding, context, ignored) for check in checks for finding in findings[check]
     )
     in_use = (finding for finding in found if isinstance(finding, MachineInUse) and finding.level == "error")
-    return tuple(in_use) or found
+    return found if context.is_managed else tuple(in_use) or found
 
 
 def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...] | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
+from urllib.parse import urlsplit
 
 from kubeboot import render
 from kubeboot.components import foreign_cluster, other_pod_network
@@ -79,7 +80,18 @@ def states(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _expected(context: PreflightContext) -> frozenset[str]:
-    return frozenset() if context.spec.networking.has_flannel else POD_NETWORKS
+    network = frozenset() if context.spec.networking.has_flannel else POD_NETWORKS
+    return network | {"etcd.service"} if _hosts_external_etcd(context) else network
+
+
+def _hosts_external_etcd(context: PreflightContext) -> bool:
+    """Whether an etcd that runs as a service here is this cluster's, as with kubespray and KubeKey."""
+    external = context.spec.etcd.external
+    if external is None or context.runs_etcd:
+        return False
+    own = {address.partition("/")[0] for nic in context.facts.nics for address in nic.addresses}
+    own |= {context.node.name, context.facts.hostname.lower(), "localhost", "127.0.0.1", "::1"}
+    return context.is_managed or any(urlsplit(url).hostname in own for url in external.endpoints)
 
 
 def others(context: PreflightContext) -> Iterable[Finding]:

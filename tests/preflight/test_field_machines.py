@@ -1,0 +1,71 @@
+"""Machines of running clusters, as other installers and addons leave them."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from kubeboot.config.spec import Etcd, ExternalEtcd
+from kubeboot.host.model import Nic
+from tests.preflight import seeds
+from tests.preflight.seeds import FIT, Seed, Stage
+
+pytestmark = pytest.mark.sim
+
+
+def machine(*seeded: Seed, is_running: bool = True) -> Stage:
+    stage = Stage(seeds.fit(), role="worker", touched=is_running)
+    seeds.all_of(seeds.facts(joined=is_running), *seeded)(stage)
+    return stage
+
+
+def errors(stage: Stage, *ignored: str) -> set[str]:
+    return {each.name for each in stage.findings(frozenset(ignored)) if each.level == "error"}
+
+
+def with_link(name: str) -> Seed:
+    return seeds.facts(nics=(*FIT.nics, Nic(name, ("10.96.0.10/32",))))
+
+
+def external_etcd(host: str) -> Seed:
+    return seeds.spec(etcd=Etcd(external=ExternalEtcd(endpoints=(f"https://{host}:2379",))))
+
+
+@pytest.mark.parametrize("link", ["kube-ipvs0", "nodelocaldns", "kube-dummy-if"])
+def test_addresses_of_services_on_a_link_are_no_overlap(link: str) -> None:
+    assert errors(machine(with_link(link))) == set()
+
+
+def test_a_machine_of_the_cluster_may_ask_its_dns() -> None:
+    resolver = seeds.facts(nameservers=("10.96.0.10", "192.0.2.53"))
+    assert errors(machine(resolver)) == set()
+    assert errors(machine(resolver, is_running=False)) == {"ResolverOverlap"}
+
+
+def test_a_running_cluster_is_not_advised_other_subnets() -> None:
+    [found] = (each for each in machine(with_link("eth1")).findings() if each.name == "CIDROverlap")
+    assert "give eth1 another network" in found.hint and "--service-cidr" not in found.hint
+
+
+def test_an_external_etcd_may_be_a_service_of_the_machine() -> None:
+    service = seeds.run("etcd.service")
+    assert errors(machine(service, external_etcd("etcd.example.org"))) == set()
+    assert errors(machine(service, external_etcd("192.0.2.11"), is_running=False)) == set()
+    assert errors(machine(service, external_etcd("192.0.2.99"), is_running=False)) == {"Service-etcd"}
+    assert errors(machine(service)) == {"Service-etcd"}
+
+
+def test_no_error_hides_another_whether_it_is_ignored_or_not() -> None:
+    faults = {
+        "Service-etcd": seeds.run("etcd.service"),
+        "Service-k3s": seeds.run("k3s.service"),
+        "Service-crio": seeds.run("crio.service"),
+        "CIDROverlap": with_link("eth1"),
+        "FileAvailable--etc-kubernetes-manifests-a.bak": seeds.put("/etc/kubernetes/manifests/a.bak"),
+    }
+    draw = random.Random(16)
+    for _ in range(12):
+        present = draw.sample(sorted(faults), 3)
+        ignored = draw.sample(present, draw.randrange(3))
+        assert errors(machine(*(faults[name] for name in present)), *ignored) == {*present} - {*ignored}
