@@ -21,7 +21,7 @@ _OPTIONAL_STEPS = (
     "control-plane/authentication-config",
 )
 """Prefixes of the ids of steps that write a file only while a setting asks for it."""
-_MACHINE_WORKS = ("node/ready", "load-balancer/serves")
+_MACHINE_WORKS = ("node/ready", "load-balancer/serves", "etcd/ready")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -21,6 +21,8 @@ from kubeboot.pki import inspect
 ACCESS, INVITATION = "EtcdAccess", "EtcdInvitation"
 _SHARED = ("kubernetes_version", "etcd", "certificates", "patches")
 """Fields that all dedicated etcd machines share."""
+_PER_MACHINE = ("artifacts", "containerd", "registries", "open_firewall")
+"""Fields that each machine records for itself. Of `artifacts` only the image repository is recorded."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -123,8 +125,15 @@ def shared_settings(spec: ClusterSpec) -> dict[str, Any]:
     return spec.model_dump(mode="json", by_alias=True, exclude_none=True, include=set(_SHARED))
 
 
+def recorded_settings(spec: ClusterSpec) -> dict[str, Any]:
+    """What a machine keeps for later runs: the shared settings, and its own that are not the defaults."""
+    include: dict[str, Any] = {**dict.fromkeys(_PER_MACHINE, True), "artifacts": {"image_repository"}}
+    own = spec.model_dump(mode="json", by_alias=True, exclude_defaults=True, include=include)
+    return shared_settings(spec) | {name: value for name, value in own.items() if value}
+
+
 def load_shared_settings(data: object, source: str) -> ClusterSpec:
-    """Read what `shared` returned; ConfigInvalid if this version does not support it."""
+    """Read shared or recorded settings; ConfigInvalid if this version does not support it."""
     try:
         return ClusterSpec.model_validate_json(json.dumps(data or {}), by_alias=True, by_name=False)
     except (pydantic.ValidationError, TypeError) as error:
@@ -135,20 +144,23 @@ def load_shared_settings(data: object, source: str) -> ClusterSpec:
         ) from None
 
 
+def with_local_etcd(spec: ClusterSpec) -> ClusterSpec:
+    """The cluster's spec as its dedicated etcd machines see it: they run etcd themselves."""
+    return spec.model_copy(update={"etcd": spec.etcd.model_copy(update={"external": None})})
+
+
 def with_etcd_settings(requested: ClusterSpec, existing: ClusterSpec) -> ClusterSpec:
     """The requested settings of etcd machines; everything else from `existing`."""
-    others = {name: getattr(existing, name) for name in ClusterSpec.model_fields if name not in _SHARED}
-    etcd = requested.etcd.model_copy(update={"external": None})
-    return requested.model_copy(update={**others, "etcd": etcd})
+    others = ClusterSpec.model_fields.keys() - {*_SHARED, *_PER_MACHINE, "node"}
+    return with_local_etcd(requested).model_copy(update={name: getattr(existing, name) for name in others})
 
 
 def with_machine_settings(machine: ClusterSpec, cluster: ClusterSpec) -> ClusterSpec:
-    """The settings that etcd machines share, with those of this machine."""
-    return cluster.model_copy(
-        update={
-            "artifacts": machine.artifacts,
-            "node": machine.node,
-            "containerd": machine.containerd,
-            "open_firewall": machine.open_firewall,
-        }
+    """The settings that etcd machines share, with those that are set or removed for this machine."""
+    own = {
+        name: getattr(machine, name) for name in (*_PER_MACHINE, "node") if name in machine.model_fields_set
+    }
+    aliases = {ClusterSpec.model_fields[name].alias for name in _PER_MACHINE}
+    return cluster.model_copy(update=own).removing(
+        tuple(path for path in machine.removed if path[0] in aliases)
     )

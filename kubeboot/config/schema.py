@@ -49,7 +49,7 @@ def suggest_flags(run: RunSettings) -> list[str]:
 
 
 def json_schema() -> dict[str, Any]:
-    """The JSON Schema of a configuration file, for editors."""
+    """The JSON Schema of the values in a configuration file."""
     inner = ClusterSpec.model_json_schema(by_alias=True)
     _describe("ClusterSpec", inner["properties"])
     for name, model in inner["$defs"].items():
@@ -62,6 +62,27 @@ def json_schema() -> dict[str, Any]:
         "properties": {**head, **inner["properties"]},
         "required": list(_HEAD),
     }
+
+
+def editor_schema() -> dict[str, Any]:
+    """The same for editors: it also allows `null`, which removes a section, a setting or a mapping's key."""
+    schema = json_schema()
+    for model in (schema, *schema["$defs"].values()):
+        for name, shape in model["properties"].items():
+            if isinstance(values := shape.get("additionalProperties"), dict):
+                _allow_null(values)
+            if name not in model.get("required", ()):
+                section = shape.get("$ref", "").rpartition("/")[2]
+                _allow_null(schema["$defs"].get(section, shape))
+    return schema
+
+
+def _allow_null(shape: dict[str, Any]) -> None:
+    if isinstance(shape.get("type"), str):
+        shape["type"] = [shape["type"], "null"]
+    for key, null in (("enum", None), ("anyOf", {"type": "null"})):
+        if null not in shape.get(key, [null]):
+            shape[key].append(null)
 
 
 def _describe(model: str, properties: dict[str, Any]) -> None:

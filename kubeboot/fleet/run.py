@@ -124,7 +124,13 @@ def _resolve_settings(request: Request, found: Discovery, *, adds_ipv6: bool) ->
     """
     options, cluster, host = request.options, found.cluster, found.lead.host
     is_inferred = not request.given.spec.control_plane_endpoint
-    wanted = settings.Request(options.spec, options.skip, options.doubts, has_inferred_endpoint=is_inferred)
+    wanted = settings.Request(
+        options.spec,
+        options.skip,
+        options.doubts,
+        has_inferred_endpoint=is_inferred,
+        has_etcd_machines=bool(options.inventory.with_role("etcd")),
+    )
     stored = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(host, ())
     if stored is None:
         return settings.resolve_cluster(wanted, settings.NoCluster(existing_settings.has_authority(host)))

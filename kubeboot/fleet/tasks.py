@@ -10,7 +10,8 @@ from kubeboot.actions import cluster_access, existing_settings, membership, pref
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.run_plan import ClusterAccess
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
@@ -111,7 +112,8 @@ class TaskFactory:
         hosts = etcd_member.member_hosts(etcd.invitation)
         is_member = machine.name in etcd.members and etcd.invitation is not None
         spec, node = self._settings(machine, None, hosts[0] if hosts else None, is_running=is_member)
-        spec = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
+        merged = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
+        spec = etcd_access.with_machine_settings(spec, merged)
         plan = self._complete(
             machine,
             node,
@@ -245,8 +247,9 @@ class TaskFactory:
         if peer is None and cluster is not None and cluster.facts.control_planes:
             peer = cluster.facts.control_planes[0][0]
         source = machine.host.route_source(peer) if peer and not machine.entry.address else None
+        applied = etcd_machine.read_description(machine.view()) if machine.role == "etcd" else None
         found = settings.Machine(
-            machine.facts, machine.role, _read_node(machine, cluster), source, is_running
+            machine.facts, machine.role, _read_node(machine, cluster), source, is_running, applied
         )
         stored = cluster.facts.spec if cluster else None
         return settings.resolve_machine(spec, found, stored=stored, timeout_scale=self.timeout_scale)

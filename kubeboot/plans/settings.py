@@ -10,6 +10,7 @@ import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.config import endpoint, existing_cluster, new_cluster, removals
+from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.problems import Problem
 from kubeboot.config.spec import ClusterSpec, NodeOptions
@@ -31,6 +32,8 @@ class Request:
     """False for `join`, which sets only what belongs to its machine."""
     has_inferred_endpoint: bool = False
     """The endpoint in `spec` follows from the inventory, so it does not replace a stored one."""
+    has_etcd_machines: bool = False
+    """The run manages the machines of `etcd.external`, so the other settings of etcd apply to them."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,7 +71,10 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
         spec = _with_endpoint(spec, _choose_endpoint(request, stored, spec, cluster.nodes))
     else:
         spec = existing_cluster.joining_spec(stored, request.spec)
-    existing_cluster.require_no_new_problems(with_current_endpoint(cluster.spec, cluster.moved), spec)
+    change = (with_current_endpoint(cluster.spec, cluster.moved), spec)
+    existing_cluster.require_no_new_problems(
+        *(map(with_local_etcd, change) if request.has_etcd_machines else change)
+    )
     if stored.open_firewall and not spec.open_firewall:
         spec = spec.removing((*spec.removed, ("openFirewall",)))
     if stored.control_plane_endpoint and not spec.control_plane_endpoint and cluster.primary_address:
@@ -142,6 +148,8 @@ class Machine:
     """The address from which it reaches the cluster."""
     is_running: bool = False
     """It is already part of a cluster that answers."""
+    applied: ClusterSpec | None = None
+    """The settings that a dedicated etcd machine last got."""
 
 
 def resolve_machine(
@@ -158,7 +166,8 @@ def resolve_machine(
         taints = tuple((taint.key, taint.value, taint.effect) for taint in options.taints or ())
         sets_taints = spec.node.taints is not None or removals.covers(spec.removed, "node", "taints")
         has_default_taints = set(taints) <= {node_settings.CONTROL_PLANE_TAINT}
-        changes_single = spec.single != (stored or spec).single and has_default_taints
+        earlier = (each for each in (stored, existing.applied) if each is not None)
+        changes_single = has_default_taints and any(each.single != spec.single for each in earlier)
         has_new_taints = sets_taints or changes_single or existing.role != machine.role
         keeps_taints = existing.options is not None and not has_new_taints
         former_taints = taints if sets_taints else ()
@@ -166,12 +175,13 @@ def resolve_machine(
         spec = _as_existing_node(spec, existing, options, machine.facts)
     node = node_settings.derive(spec, machine.facts, machine.role, machine.route_source, timeout_scale)
     labels = {str(path[2]) for path in spec.removed if path[:-1] == ("node", "labels")}
+    applied = machine.applied or (existing.applied if existing else None)
     return spec, dataclasses.replace(
         node,
         keeps_taints=keeps_taints,
         former_taints=former_taints,
         former_labels=tuple(sorted(labels)),
-        former_sans=_removed_sans(existing.applied, spec) if existing and existing.applied else (),
+        former_sans=_removed_sans(applied, spec) if applied else (),
         keeps_timeouts=machine.is_running,
     )
 

@@ -10,7 +10,7 @@ from kubeboot.artifacts.api import Source
 from kubeboot.components import addons, kubeconfigs, node_registration
 from kubeboot.components.kubelet import config
 from kubeboot.config import endpoint, existing_cluster
-from kubeboot.config.etcd_access import EtcdInvitation
+from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Taint
 from kubeboot.engine.plan import Plan
@@ -66,8 +66,7 @@ def plan_etcd_machine(
     spec: ClusterSpec, node: NodeSettings, source: Source, invited: EtcdInvitation | None
 ) -> Plan:
     """As `kubeboot etcd init`, or with an invitation as `etcd join`."""
-    local_etcd = spec.model_copy(update={"etcd": spec.etcd.model_copy(update={"external": None})})
-    return etcd_plans.plan(local_etcd, node, source, invited).without(_VERIFIED_ON_TRANSFER)
+    return etcd_plans.plan(with_local_etcd(spec), node, source, invited).without(_VERIFIED_ON_TRANSFER)
 
 
 def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> Plan:

@@ -45,6 +45,14 @@ def test_config_schema_describes_every_field(acts: Actions) -> None:
     assert "certSANs" in found["$defs"]["ApiServer"]["properties"]
 
 
+def test_the_schema_allows_null_for_optional_settings_only() -> None:
+    found = schema.editor_schema()
+    assert found["properties"]["single"]["type"] == ["boolean", "null"]
+    assert None in found["properties"]["profile"]["enum"]
+    assert found["$defs"]["ApiServer"]["type"] == ["object", "null"]
+    assert found["$defs"]["HostEntry"]["properties"]["name"]["type"] == "string"
+
+
 def _options(command: click.Command) -> Iterator[click.Option]:
     yield from (param for param in command.params if isinstance(param, click.Option))
     if isinstance(command, click.Group):

@@ -12,7 +12,8 @@ from unittest import mock
 from kubeboot import render
 from kubeboot.actions import cluster_access, init, join, preflight
 from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.options import InitOptions, JoinOptions
+from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.options import EtcdMachineOptions, InitOptions, JoinOptions
 from kubeboot.components import firewall, haproxy
 from kubeboot.components.kubelet import config, kubeconfig, kubelet_service, serving
 from kubeboot.config import layers
@@ -35,7 +36,13 @@ from tests.fakes.typed_worlds import Said, text
 from tests.fakes.world import State, World
 from tests.fakes.world_further import DATA
 
-ADDRESSES = {"cp-1": "192.0.2.11", "w-1": "192.0.2.21"}
+ADDRESSES = {
+    "cp-1": "192.0.2.11",
+    "cp-2": "192.0.2.12",
+    "w-1": "192.0.2.21",
+    "e-1": "192.0.2.31",
+    "lb-1": "192.0.2.41",
+}
 _LOCAL_ONLY = frozenset({artifacts.VERIFY_STEP})
 _ENDPOINTS = {
     "apiVersion": "discovery.k8s.io/v1",
@@ -73,14 +80,17 @@ class _Machine(World):
         if firewall.UNIT_FILE not in self.host.files:  # the unit removes this file when it stops
             self.host.files.pop(firewall.STATE, None)
         if self.has("etcd"):
-            self._leave(DATA, data=log_of(int(member(1).id)))
+            self._leave(DATA, data=log_of(self._member_id()))
+
+    def _member_id(self) -> int:
+        return int(member(1).id)
 
 
-class _Worker(_Machine):
+class JoiningMachine(_Machine):
     """It shares the control plane's API, which signs its certificate once it has a CA."""
 
-    def __init__(self, first: World) -> None:
-        super().__init__("w-1", build.KeyPair(b"", b""), ADDRESSES["w-1"])
+    def __init__(self, name: str, first: World) -> None:
+        super().__init__(name, build.KeyPair(b"", b""), ADDRESSES[name])
         self.first, self.api = first, first.api
 
     def _sign_requests(self) -> None:
@@ -94,9 +104,8 @@ class Site:
 
     def __init__(self, state: tuple[State, State] | None = None) -> None:
         self.first = _Machine("cp-1")
-        self.worker = _Worker(self.first)
-        self.worlds = {"cp-1": self.first, "w-1": self.worker}
         self.api, self.etcd = self.first.api, FakeEtcd(member(1))
+        self.worlds = {"cp-1": self.first, **self._other_machines()}
         self.api.world = self  # type: ignore[assignment]
         self.api.server = "https://192.0.2.11:6443"  # type: ignore[attr-defined]
         self.api.put(_ENDPOINTS)
@@ -110,6 +119,10 @@ class Site:
         for world, saved in zip(self.worlds.values(), state or (), strict=False):
             world.restore(saved)
 
+    def _other_machines(self) -> dict[str, World]:
+        self.worker = JoiningMachine("w-1", self.first)
+        return {"w-1": self.worker}
+
     def turn(self) -> None:
         for world in self.worlds.values():
             world.turn()
@@ -118,24 +131,32 @@ class Site:
         return self.first.save(), self.worker.save()
 
     def init_and_join(self, said: Said, *, dry_run: bool = False) -> None:
-        """`init` on the control plane, then `join` on the worker."""
+        """The local command of each machine in turn: `init` on the first, then `join` or `etcd init`."""
         common: dict[str, Any] = {"timeout_scale": self.timeout_scale, "dry_run": dry_run}
         load_context = preflight.load_join_context
         with self._command():
-            with typed._here(self.first, checked=True):
-                options = InitOptions(typed.read(text(said)).spec, skip=_LOCAL_ONLY | {"token"}, **common)
-                init.init(options, self.events.append)
+            for name, world in self.worlds.items():
+                with (
+                    typed._here(world, checked=True),
+                    mock.patch.object(preflight, "load_join_context", load_context),
+                ):
+                    self._run_locally(name, text(said), common)
+
+    def _run_locally(self, name: str, document: str, common: dict[str, Any]) -> None:
+        emit, role = self.events.append, role_of(name)
+        if name == "cp-1":
+            init.init(InitOptions(typed.read(document).spec, skip=_LOCAL_ONLY | {"token"}, **common), emit)
+        elif role == "etcd":
+            spec = typed.read(document, layers.ETCD_MACHINE).spec
+            etcd_member.set_up_member(EtcdMachineOptions(spec, skip=_LOCAL_ONLY, **common), emit)
+        else:
             authority = self.first.host.files["/etc/kubernetes/pki/ca.crt"].data
-            with (
-                typed._here(self.worker, checked=True),
-                mock.patch.object(preflight, "load_join_context", load_context),
-                mock.patch.object(discovery, "discover", lambda search: (self.api, authority)),
-            ):
-                spec = typed.read(text(said), layers.JOIN).spec
-                joining = JoinOptions(
-                    ADDRESSES["cp-1"], 8443, typed.TOKEN, (), spec, skip=_LOCAL_ONLY, **common
-                )
-                join.join(joining, self.events.append)
+            spec = typed.read(document, layers.JOIN).spec
+            options = JoinOptions(
+                ADDRESSES["cp-1"], 8443, typed.TOKEN, (), spec, role, skip=_LOCAL_ONLY, **common
+            )
+            with mock.patch.object(discovery, "discover", lambda search: (self.api, authority)):
+                join.join(options, emit)
 
     def up(self, said: Said, **more: Any) -> FleetResult:
         return self._fleet(up.up, said, more)
@@ -149,7 +170,9 @@ class Site:
         return {(step.host, step.step): f"{step.summary}\n{step.diff or ''}" for step in steps}
 
     def _fleet(self, command: Callable[..., FleetResult], said: Said, more: dict[str, Any]) -> FleetResult:
-        machines = (Machine(name, frozenset({role_of(name)}), address=at) for name, at in ADDRESSES.items())
+        machines = (
+            Machine(name, frozenset({role_of(name)}), address=ADDRESSES[name]) for name in self.worlds
+        )
         spec, inventory = typed.read(text(said)).spec, Inventory("hosts.ini", tuple(machines))
         options = FleetOptions(spec, inventory, timeout_scale=self.timeout_scale, **more)
         with self._command():

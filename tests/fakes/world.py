@@ -103,6 +103,7 @@ class World:
     def __init__(self, name: str, signer: build.KeyPair | None = None, address: str = ADDRESS) -> None:
         self._lock = threading.RLock()
         self.signer = signer
+        self.etcd_machine: World | None = None
         self.host = LivingHost(name, self, address)
         self.api = LivingApi(self)
         if signer is None:
@@ -178,7 +179,7 @@ class World:
         if self.has("etcd"):
             self.host.dialers["127.0.0.1", METRICS_PORT] = said_ready
         if self.signer is None:
-            both = self.has("etcd") and self.has("kube-apiserver")
+            both = (self.etcd_machine or self).has("etcd") and self.has("kube-apiserver")
             self.api.unavailable = None if both else "connection refused"
 
     def _controllers(self) -> None:

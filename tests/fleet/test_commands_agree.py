@@ -22,6 +22,7 @@ from tests.fakes import tls
 from tests.fakes.pictures import differing, essence
 from tests.fakes.settings import VALUES, document, draw
 from tests.fakes.site import Site
+from tests.fakes.site_roles import DedicatedMachines, TwoControlPlanes
 from tests.fakes.typed_worlds import Said
 from tests.fakes.world import State
 
@@ -67,7 +68,12 @@ def picture(site: Site) -> dict[str, Any]:
         tables |= {
             f"{name} {table}": rows for table, rows in found.items() if table not in ("dirs", "images")
         }
-    certificates = {path: file.data for path, file in site.first.host.files.items() if path.endswith(".crt")}
+    certificates = {
+        f"{name} {path}": file.data
+        for name, world in site.worlds.items()
+        for path, file in world.host.files.items()
+        if path.endswith(".crt")
+    }
     endpoints = {"k8s.example.org", "192.0.2.100"}  # clients may still use a former endpoint
     tables["names"] = {
         path: inspect.alternative_names(pem.certificates(data)[0]) - endpoints
@@ -105,6 +111,22 @@ def test_every_setting_can_be_taken_back(apply: Apply, seed: int) -> None:
     apply(site, undone)
     assert differing(before, picture(site)) == {}
     assert planned_by_the_other(site, apply, undone) == {}
+
+
+@pytest.mark.parametrize("seed", seeds())
+@pytest.mark.parametrize("layout", [TwoControlPlanes, DedicatedMachines])
+def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: int) -> None:
+    site = layout()
+    by_up(site, {})
+    before = picture(site)
+    names = {*draw(seed)[0], "etcd.serverCertSANs", "registries", "containerd.httpsProxy", "single"}
+    if layout is DedicatedMachines:  # only the inventory knows the default endpoint of load balancers
+        names -= {"controlPlaneEndpoint", "loadBalancer.virtualIP"}
+    by_up(site, document({name: VALUES[name] for name in sorted(names)}))
+    assert planned_by_the_other(site, by_up, {}) == {}
+    take_back = by_up if seed % 2 else by_init_and_join
+    take_back(site, document(dict.fromkeys(sorted(names))))
+    assert differing(before, picture(site)) == {}
 
 
 def test_a_file_at_the_path_of_a_removed_setting_belongs_to_its_author() -> None:

@@ -22,7 +22,7 @@ from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube import etcd
 from kubeboot.kube.api import NoApi
 from kubeboot.pki import addresses
-from kubeboot.plans import etcd_plans, node_settings
+from kubeboot.plans import etcd_plans
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Finding
 
@@ -61,15 +61,9 @@ def examine(local_spec: ClusterSpec, host: HostView) -> tuple[Finding, ...]:
 
 def _read_machine(local_spec: ClusterSpec, host: HostView) -> _Machine:
     facts, signer = host.facts(), member.read_authority(host)
-    spec = (etcd_machine.read_description(host) or local_spec).model_copy(
-        update={
-            "artifacts": local_spec.artifacts,
-            "node": local_spec.node,
-            "containerd": local_spec.containerd,
-        }
+    spec, node = member.resolve_settings(
+        local_spec, host, facts, None, peers=etcd_machine.initial_peers(host)
     )
-    sources = (host.route_source(neighbour) for neighbour in etcd_machine.initial_peers(host))
-    node = node_settings.derive(spec, facts, "etcd", next(filter(None, sources), None))
     runs = [
         entry["run"] for entry in journal.read_entries(host) if entry.get("run") in ("etcd-init", "etcd-join")
     ]

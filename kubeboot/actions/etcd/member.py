@@ -45,7 +45,7 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     if invited is not None and not options.dry_run:
         first, *_ = member_hosts(invited)
         open_way_to(first, etcd.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
-    spec, node = _settings(options.spec, host, facts, invited, scale)
+    spec, node = resolve_settings(options.spec, host, facts, invited, scale)
     source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)
     others = (each for each in member_hosts(invited) if not (existing and existing.address == each))
@@ -68,24 +68,29 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, node.name, voters)
 
 
-def _settings(
+def resolve_settings(
     local_spec: ClusterSpec,
     host: HostView,
     facts: Facts,
     invited: EtcdInvitation | None,
-    timeout_scale: float,
+    timeout_scale: float = 1.0,
+    peers: tuple[str, ...] = (),
 ) -> tuple[ClusterSpec, NodeSettings]:
-    """The spec and this machine's settings, with the address from which it reaches the other members."""
+    """The spec and this machine's settings, with the address from which it reaches the other members.
+
+    `peers`: their addresses, if there is no invitation.
+    """
     spec = local_spec if invited is None else etcd_access.with_machine_settings(local_spec, invited.spec)
     if facts.uid == 0:
         spec = merge_existing_settings(host, spec)
         defaults = _existing_node_options(host, facts)
         options = {name: getattr(spec.node, name) or value for name, value in defaults.items()}
         spec = spec.model_copy(update={"node": spec.node.model_copy(update=options)})
-    routes = (host.route_source(member) for member in member_hosts(invited))
+    routes = (host.route_source(member) for member in member_hosts(invited) or peers)
     address = next(filter(None, routes), None)
     is_member = facts.uid == 0 and _find_member(host) is not None
-    machine = settings.Machine(facts, "etcd", route_source=address, is_running=is_member)
+    applied = etcd_machine.read_description(host) if is_member else None
+    machine = settings.Machine(facts, "etcd", route_source=address, is_running=is_member, applied=applied)
     return settings.resolve_machine(spec, machine, timeout_scale=timeout_scale)
 
 
@@ -99,8 +104,7 @@ def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: boo
         return spec
     if upgrading:
         existing = existing.model_copy(update={"kubernetes_version": spec.kubernetes_version})
-    merged = existing_cluster.apply_changes(existing, etcd_access.with_etcd_settings(spec, existing))
-    return etcd_access.with_machine_settings(spec, merged)
+    return existing_cluster.apply_changes(existing, etcd_access.with_etcd_settings(spec, existing))
 
 
 def _find_member(host: HostView) -> LocalMember | None:

@@ -132,6 +132,6 @@ def schema(ctx: click.Context, markdown: bool) -> int:
     from kubeboot.config import reference
     from kubeboot.config import schema as config_schema
 
-    text = reference.markdown() if markdown else json.dumps(config_schema.json_schema(), indent=2)
+    text = reference.markdown() if markdown else json.dumps(config_schema.editor_schema(), indent=2)
     current_runtime(ctx).console.print_verbatim(text)
     return 0

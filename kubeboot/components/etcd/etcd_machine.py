@@ -23,7 +23,7 @@ from kubeboot.steps import files, pod_logs, waits
 from kubeboot.steps.restarts import MANIFEST_DIR
 
 DESCRIPTION = "/etc/kubernetes/etcd-machine.yaml"
-"""The settings that all etcd machines share. Only dedicated etcd machines have this file."""
+"""The settings that this machine last got. Only dedicated etcd machines have this file."""
 READY = "etcd/ready"
 LEAVES = ("etcd-server", "etcd-peer", "etcd-healthcheck-client")
 
@@ -49,7 +49,7 @@ def description_step(spec: ClusterSpec, node: NodeSettings) -> Step:
         title="Record the shared settings of etcd machines",
         on=node.name,
         path=DESCRIPTION,
-        data=render.dump(etcd_access.shared_settings(spec)).encode(),
+        data=render.dump(etcd_access.recorded_settings(spec)).encode(),
         mode=0o600,
     )
 
