@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 from typing import ClassVar
 
+from kubeboot.config import versions
 from kubeboot.kube.api import Object
 from kubeboot.kube.change_record import ChangeKind, ChangeRecord, describe_start
 
@@ -21,6 +23,33 @@ class Upgrade(ChangeRecord):
     started_by: str = ""
     started_at: str = ""
     aborted: bool = False
+    kubelet_source: str = ""
+    """The version that kubelets and kube-proxy had when this minor began, if it is older than `source`."""
+    kubelet_target: str = ""
+    """The version that kubelets and kube-proxy get next, if it is newer than `target`."""
+
+    @property
+    def defers_kubelets(self) -> bool:
+        """Whether only the control plane's components get the target, on their way to a later minor."""
+        return not self.aborted and versions.is_other_minor(self.target, self.kubelet_target)
+
+    def encode(self) -> str:
+        """Without the kubelets' versions where there are none, as earlier versions of kubeboot write it."""
+        fields = dataclasses.asdict(self).items()
+        used = {name: value for name, value in fields if value or not name.startswith("kubelet_")}
+        return json.dumps(used, sort_keys=True)
+
+    def followed_by(self, version: str) -> Upgrade:
+        """The record of the next minor, after one that has deferred the kubelets."""
+        return dataclasses.replace(
+            self,
+            source=self.target,
+            target=version,
+            kubelet_source=self.kubelet_source or self.source,
+            kubelet_target=self.kubelet_target
+            if versions.is_other_minor(version, self.kubelet_target)
+            else "",
+        )
 
     @property
     def destination(self) -> str:
@@ -40,7 +69,8 @@ class Upgrade(ChangeRecord):
 
     @property
     def resume_command(self) -> str:
-        return "kubeboot upgrade abort" if self.aborted else f"kubeboot upgrade apply {self.target}"
+        version = self.kubelet_target or self.target
+        return "kubeboot upgrade abort" if self.aborted else f"kubeboot upgrade apply {version}"
 
     @property
     def rollback_command(self) -> str | None:

@@ -79,6 +79,16 @@ def plan_cluster_objects(plan: Plan) -> Plan:
     return _upgrade(kept, (*kept.steps, rolled_out))
 
 
+def plan_settings(plan: Plan) -> Plan:
+    """Apply the RBAC objects and the ConfigMaps, but no addon: no pod is replaced."""
+    return _upgrade(plan.only(lambda step: step.id.startswith("cluster/")))
+
+
+def plan_kubectl(plan: Plan) -> Plan:
+    """Replace kubectl alone: unlike the kubelet, it may be only one minor older than the API servers."""
+    return _upgrade(plan.only(lambda step: step.id == "kubelet/kubectl"))
+
+
 def plan_machine(
     plan: Plan,
     node: NodeSettings,

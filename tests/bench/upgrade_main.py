@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 
 from lablib import build
 
@@ -44,11 +45,12 @@ def sample(name: str) -> Sample:
         return versus.timed(lambda: WAYS[name](lab), lambda: lacking(lab), "the new version on every Node")
 
 
-def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "") -> None:
-    """Run it here, against the lab's machines."""
+def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "", pyz: Path | None = None) -> None:
+    """Run it here, against the lab's machines. `pyz`: another kubeboot than this checkout's."""
     name = lab["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
-    command = (sys.executable, "-m", "kubeboot", *argv, "-i", str(TOP / "inventories" / "lab"))
-    environment = machines.workstation(KUBEBOOT_LAB=name)
+    program = (str(pyz),) if pyz else ("-m", "kubeboot")
+    command = (sys.executable, *program, *argv, "-i", str(TOP / "inventories" / "lab"))
+    environment = machines.workstation(KUBEBOOT_LAB=name, **({"PYTHONPATH": ""} if pyz else {}))
     done = subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Failed(f"{argv}: exit code {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}")

@@ -38,7 +38,7 @@ def share_bundle(lab: Lab, content: lock.Lock | Path) -> None:
 
 def install(machine: Machine, commit: str, config: str) -> None:
     """The machine gets this commit's kubeboot, and CONFIG."""
-    machine.run("sh", "-c", f"cat > {KUBEBOOT[-1]}", stdin=_package(commit).read_bytes())
+    machine.run("sh", "-c", f"cat > {KUBEBOOT[-1]}", stdin=package(commit).read_bytes())
     machine.run("sh", "-c", f"cat > {CONFIG}", stdin=config.encode())
     machine.run(*KUBEBOOT, "version")  # it unpacks itself
 
@@ -68,7 +68,7 @@ def _check_out(commit: str, into: Path) -> Path:
     return tree
 
 
-def _package(commit: str) -> Path:
+def package(commit: str) -> Path:
     """Its kubeboot.pyz, which is built once for all checkouts."""
 
     def make(into: Path) -> None:

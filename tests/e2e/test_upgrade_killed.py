@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
@@ -85,13 +85,17 @@ def require_whole(lab: Lab, version: str, other: str) -> None:
         kubeboot(lab, "plan")
 
 
+def upgrading_until(lab: Lab, step: str, home: Path) -> AbstractContextManager[subprocess.Popen[str]]:
+    return running_until(lab, ("upgrade", "apply", "1.37"), step, home)
+
+
 @contextmanager
-def upgrading_until(lab: Lab, step: str, home: Path) -> Iterator[subprocess.Popen[str]]:
-    """The upgrade by somebody who has never seen this cluster, when the step has ended."""
+def running_until(lab: Lab, argv: tuple[str, ...], step: str, home: Path) -> Iterator[subprocess.Popen[str]]:
+    """A command by somebody who has never seen this cluster, when the step has ended."""
     home.mkdir()
     own = {"HOME": str(home), "PYTHONPATH": str(TOP), "KUBEBOOT_LAB": lab.name}
     shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(cache.root().parent)}
-    command = (sys.executable, "-m", "kubeboot", "upgrade", "apply", "-v", "-i", str(INVENTORY), "1.37")
+    command = (sys.executable, "-m", "kubeboot", *argv, "-v", "-i", str(INVENTORY))
     seen = []
     with subprocess.Popen(
         command, env={**os.environ, **own, **shared}, stderr=subprocess.PIPE, text=True

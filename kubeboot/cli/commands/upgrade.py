@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import itertools
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -18,6 +19,7 @@ from kubeboot.cli.runtime import current_runtime
 if TYPE_CHECKING:
     from kubeboot.fleet.login import LoginPrompter
     from kubeboot.fleet.options import UpgradeOptions
+    from kubeboot.fleet.staged_run import Stage
     from kubeboot.fleet.upgrade.preview import UpgradePlan
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -225,11 +227,44 @@ def _plan_data(found: UpgradePlan) -> dict[str, Any]:
         "to": found.target,
         "changes": found.has_changes,
         "notes": found.notes[found.target],
-        "steps": [{"to": version, "notes": notes} for version, notes in found.notes.items()],
+        "steps": [
+            {
+                "to": version,
+                "notes": notes,
+                "replacesKubelets": version not in found.skipped_by_kubelets,
+                "rollsBackTo": found.rollbacks[version],
+                "stages": _stages_data(found.later_stages.get(version, found.stages)),
+            }
+            for version, notes in found.notes.items()
+        ],
         "versions": [dataclasses.asdict(change) for change in found.versions],
-        "stages": [{"title": stage.title, "machines": stage.machines} for stage in found.stages],
+        "stages": _stages_data(found.stages),
         "findings": [results.finding_data(finding) for finding in found.findings],
     }
+
+
+def _stages_data(stages: Iterable[Stage]) -> list[dict[str, Any]]:
+    return [{"title": stage.title, "machines": stage.machines} for stage in stages]
+
+
+def _describe_stages(found: UpgradePlan) -> Iterator[str]:
+    """A block for each list of stages; minors that repeat the list share it."""
+
+    def numbered(version: str) -> tuple[str, ...]:
+        stages = found.later_stages.get(version, found.stages)
+        return tuple(f"  {n}. {s.title}: {', '.join(s.machines)}" for n, s in enumerate(stages, 1))
+
+    for lines, versions in itertools.groupby((*found.between, found.target), numbered):
+        title = f"stages, for {' and then for '.join(versions)}:" if found.between else "stages:"
+        yield "\n".join((title, *lines))
+    if found.skipped_by_kubelets:
+        yield f"kubelets and kube-proxy skip {' and '.join(found.skipped_by_kubelets)}, without a drain"
+    if found.between:
+        second = (*found.between, found.target)[1]
+        yield (
+            f"`kubeboot upgrade abort` goes back by one minor: once the stages for {second} have begun, the"
+            f" cluster cannot return to {found.source}; in the end it can return to {found.between[-1]}"
+        )
 
 
 def _plan_text(found: UpgradePlan) -> str:
@@ -238,10 +273,7 @@ def _plan_text(found: UpgradePlan) -> str:
     rows = [(c.component, ", ".join(c.running), c.target) for c in found.versions]
     blocks = [results.format_table(("COMPONENT", "NOW", "THEN"), rows)]
     if found.has_changes:
-        way = " and then for ".join((*found.between, found.target))
-        title = f"stages, for {way}:" if found.between else "stages:"
-        lines = (f"  {n}. {s.title}: {', '.join(s.machines)}" for n, s in enumerate(found.stages, 1))
-        blocks.append("\n".join((title, *lines)))
+        blocks += _describe_stages(found)
     if found.has_changes and (notes := " and ".join(filter(None, found.notes.values()))):
         blocks.append(f"read before you upgrade: {notes}")
     blocks += [f"{finding}\n    fix: {finding.hint}" for finding in found.findings]

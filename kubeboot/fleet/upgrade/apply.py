@@ -53,7 +53,7 @@ def _run_stages(
         goes_on = upgrade.run(upgrade.stages(), locks) and bool(made.later)
         if goes_on and run.runner.stop.is_set():
             raise errors.Interrupted(
-                f"interrupted: the cluster has {made.record.target}, on its way to {made.later[-1]}",
+                f"interrupted: the control plane has {made.record.target}, on its way to {made.later[-1]}",
                 hint="the same command continues",
             )
 

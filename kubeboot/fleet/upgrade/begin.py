@@ -15,7 +15,7 @@ from kubeboot.fleet import record as fleet_record
 from kubeboot.fleet.discover import Cluster
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import require_cluster, use_version
-from kubeboot.fleet.upgrade import later_minors
+from kubeboot.fleet.upgrade import kubelet_stops, later_minors
 from kubeboot.kube.change_record import started_now
 from kubeboot.kube.upgrade_record import Upgrade
 
@@ -37,14 +37,16 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     if current is not None and not current.finished:
         _require_same_way(current, target)
         use_version(run, current.target, dry_run=dry_run)
-        return NextUpgrade(current, _versions_after(run, current.target, target))
+        later = _versions_after(run, current.target, target)
+        return NextUpgrade(kubelet_stops.limit(current, later), later)
     first, *others = _with_available_patches(run, _find_way(target, cluster))
     source, later = cluster.facts.spec.kubernetes_version, tuple(map(str, others))
     use_version(run, str(first), dry_run=dry_run)
     etcd = later_minors.require_artifacts(run, later, dry_run=dry_run) if later else {}
     if current is not None and current.destination == source == str(first):
         return NextUpgrade(dataclasses.replace(current, finished=False))  # machines that were off then
-    return NextUpgrade(Upgrade(source, str(first), *started_now()), later, etcd)
+    stop = kubelet_stops.find_first(run, source, later)
+    return NextUpgrade(Upgrade(source, str(first), *started_now(), kubelet_target=stop), later, etcd)
 
 
 def begin_return(run: FleetRun) -> NextUpgrade:

@@ -91,7 +91,8 @@ def find_problems(
         any(task.machine.facts.selinux == "enforcing" for task in tasks),
         correction,
     )
-    place, kubelets = find_snapshot_place(run, cluster, tasks), _kubelet_config(cluster)
+    place = find_snapshot_place(run, cluster, tasks, upgrade.etcd.get(changes[-1].target))
+    kubelets = "" if record.kubelet_source and correction.is_under_way else _kubelet_config(cluster)
     by_machine, failed = connect.map_parallel(
         {task.name: _MachineChecks(task, spec, changes, correction, place, kubelets) for task in tasks},
         _MachineChecks.run,
@@ -110,10 +111,15 @@ def find_problems(
     return tuple(with_level(finding, run.factory.ignored) for finding in found)
 
 
-def find_snapshot_place(run: FleetRun, cluster: Cluster, tasks: Iterable[Task]) -> SnapshotPlace | None:
-    """Where etcd's data are saved before the first member changes; None if no member will."""
+def find_snapshot_place(
+    run: FleetRun, cluster: Cluster, tasks: Iterable[Task], version: str | None = None
+) -> SnapshotPlace | None:
+    """Where etcd's data are saved before the first member changes; None if no member will.
+
+    `version`: that of etcd; by default the one that the run installs.
+    """
     etcd = health.find_etcd(run, cluster)
-    return snapshot_place.find_place(tasks, cluster.lead.name, etcd, _etcd_version(run))
+    return snapshot_place.find_place(tasks, cluster.lead.name, etcd, version or _etcd_version(run))
 
 
 def _etcd_version(run: FleetRun) -> str:
@@ -198,6 +204,7 @@ class _MachineChecks:
         images = (step.image for step in steps if isinstance(step, EnsureImage))
         needed = sum(binary.size for binary in binaries if staged[staged_path(binary.sha256)] is None)
         needed += sum(2 * image.size for image in images if image.name not in existing)
+        needed *= len(self.changes)
         free = view.free_bytes("/var/lib")
         if free < needed + _SPARE:
             message = (

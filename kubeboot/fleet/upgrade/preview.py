@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config import versions
 from kubeboot.engine.events import Emit
 from kubeboot.fleet import login, purpose, staged_run
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.upgrade import begin, checks, later_minors
+from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.upgrade import begin, checks, kubelet_stops, later_minors
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 from kubeboot.kube.api import ApiView, Object
 from kubeboot.kube.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.upgrade_record import Upgrade
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
 
@@ -39,7 +42,16 @@ class UpgradePlan:
     stages: tuple[staged_run.Stage, ...]
     findings: tuple[Finding, ...]
     between: tuple[str, ...] = ()
-    """The versions through which it goes: `stages` are those of the first one, and the others repeat them."""
+    """The versions through which it goes: `stages` are those of the first one."""
+    later_stages: Mapping[str, tuple[staged_run.Stage, ...]] = dataclasses.field(default_factory=dict)
+    """The stages of each version after the first one."""
+    skipped_by_kubelets: tuple[str, ...] = ()
+    """The versions that only the control plane gets."""
+
+    @property
+    def rollbacks(self) -> Mapping[str, str]:
+        """By version, the one that `upgrade abort` gives the cluster once that version has begun."""
+        return dict(zip((*self.between, self.target), (self.source, *self.between), strict=True))
 
     @property
     def notes(self) -> Mapping[str, str]:
@@ -69,16 +81,34 @@ def plan(
         sources = later_minors.open_sources(run, target, dry_run=True) if between else run.factory.sources
         catalog = sources.source_for(cluster.lead).catalog()
         findings = checks.find_problems(run, cluster, tuple(tasks.values()), upgrade, options)
-        place = checks.find_snapshot_place(run, cluster, tasks.values())
-        stages = ClusterUpgrade(run, tasks, upgrade, options).stages(place)
+        records = kubelet_stops.list_upgrades(record, upgrade.later)
+        stages = _list_stages(run, tasks, records, options)
         return UpgradePlan(
             record.source,
             target,
             tuple(_versions(cluster.api, catalog)),
-            tuple(stage for stage in stages if stage.machines),
+            stages[record.target],
             findings,
             tuple(between),
+            {version: stages[version] for version in upgrade.later},
+            tuple(each.target for each in records if each.defers_kubelets),
         )
+
+
+def _list_stages(
+    run: FleetRun, tasks: Mapping[str, Task], records: Sequence[Upgrade], options: UpgradeOptions
+) -> dict[str, tuple[staged_run.Stage, ...]]:
+    """By version, the stages that work on machines. Data are saved only where etcd's version changes."""
+    cluster, found, previous_etcd = staged_run.require_cluster(run), {}, ""
+    later = (later_minors.open_sources(run, record.target, dry_run=True) for record in records[1:])
+    for record, sources in zip(records, (run.factory.sources, *later), strict=True):
+        etcd = later_minors.read_etcd_version(run, sources)
+        place = (
+            None if etcd == previous_etcd else checks.find_snapshot_place(run, cluster, tasks.values(), etcd)
+        )
+        stages = ClusterUpgrade(run, tasks, begin.NextUpgrade(record), options).stages(place)
+        found[record.target], previous_etcd = tuple(stage for stage in stages if stage.machines), etcd
+    return found
 
 
 def _versions(api: ApiView, catalog: Catalog) -> Iterable[VersionChange]:

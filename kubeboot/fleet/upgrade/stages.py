@@ -27,7 +27,7 @@ from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.kube.api import Object
 from kubeboot.kube.cached import ReadCache
-from kubeboot.kube.cluster import kubelet_version, without_images
+from kubeboot.kube.cluster import kubelet_version
 from kubeboot.kube.names import shortened
 from kubeboot.kube.upgrade_record import held_until
 from kubeboot.plans import upgrade as plans
@@ -61,6 +61,16 @@ class ClusterUpgrade(StagedRun):
         objects = Stage(self.update_cluster_objects, settings, (self._lead,))
         save = Stage(self.save_etcd, f"save etcd's data in {path}", keeper)
         members = Stage(self.replace_etcd, "etcd: one member at a time, the leader last", holders)
+        if self._record.defers_kubelets:
+            return (
+                prepare,
+                Stage(self.record),
+                Stage(self.replace_api_servers, "API server: one machine at a time", planes),
+                Stage(self.replace_clients, f"{clients}: one machine at a time", planes),
+                save,
+                members,
+                Stage(self.begin_next_minor, "kubectl, the cluster's settings", (*planes, *others)),
+            )
         nodes: tuple[Stage, ...]
         data: tuple[Stage, ...] = (save, members)
         if self._restarts_pods:
@@ -123,8 +133,8 @@ class ClusterUpgrade(StagedRun):
         self._require_api_servers()
 
     def replace_clients(self) -> None:
-        """Replace controller managers and schedulers alone: on the way back they come before API servers."""
-        if self._restarts_pods:
+        """Replace controller managers and schedulers alone, unless they are replaced with their kubelets."""
+        if self._restarts_pods and not self._record.defers_kubelets:
             return
         self._announce("controller managers and schedulers")
         for task in self._control_planes():
@@ -134,7 +144,7 @@ class ClusterUpgrade(StagedRun):
         """Replace CoreDNS, kube-proxy and flannel, and the settings that joining machines read."""
         self._announce(f"{', '.join(('CoreDNS', *self._network_addons))} and the cluster's settings")
         self._require_images()
-        lead = next(task for task in self._control_planes() if task.name == self._cluster.lead.name)
+        lead = self._tasks[self._lead]
         self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
         self._report_other_daemon_sets()
 
@@ -175,6 +185,20 @@ class ClusterUpgrade(StagedRun):
                 else plans.plan_etcd(task.plan, node_of(task), self._port)
             )
             self._run_when_healthy(task, plan, f"replacing etcd for {version}")
+
+    def begin_next_minor(self) -> None:
+        """Record the next minor at once: the upgrade is unfinished until the kubelets have followed.
+
+        Every machine keeps this minor's executables and images, so that the next one can be rolled back.
+        """
+        self._announce(f"kubelets and addons stay as they are until {self._record.kubelet_target}")
+        self._run_all(self._tasks.values(), "replacing kubectl", lambda task: plans.plan_kubectl(task.plan))
+        lead = self._tasks[self._lead]
+        self._run_when_healthy(lead, plans.plan_settings(lead.plan), "updating the cluster's settings")
+        following = self._record.followed_by(self._upgrade.later[0])
+        catalogs = self._run.factory.sources.catalogs().values()
+        self._run_on_lead(plans.plan_record(self._lead, following, catalogs), "recording")
+        self.report_finished()
 
     def finish(self) -> None:
         """Unpin the old images, store the inventory, and record that the upgrade has ended."""
@@ -293,7 +317,8 @@ class ClusterUpgrade(StagedRun):
 
         One that is off takes no pods until `upgrade node` has brought them: Services would not work there.
         """
-        if not self._run.factory.spec.artifacts.is_offline or self._record.aborted:
+        had_them = self._record.aborted and not self._record.kubelet_source
+        if not self._run.factory.spec.artifacts.is_offline or had_them:
             return
         wanted = {self._image(name) for name in self._network_addons}
         lacking = [node for node in self._other_nodes() if not wanted <= _images(node)]
@@ -309,8 +334,10 @@ class ClusterUpgrade(StagedRun):
     def _other_nodes(self) -> list[Object]:
         """The Nodes of machines that this run does not reach."""
         reached = {task.node.name for task in self._tasks.values() if task.node}
-        nodes = self._cluster.api.list("v1", "Node", keep=without_images)
-        return [node for node in nodes if node["metadata"]["name"] not in reached]
+        nodes = self._cluster.api.list(
+            "v1", "Node", keep=lambda node: None if node["metadata"]["name"] in reached else node
+        )
+        return [node for node in nodes if node is not None]
 
     def _finish_other_nodes(self) -> None:
         """Name the machines that still have another version; uncordon those that have the right one."""

@@ -23,7 +23,7 @@ from kubeboot.fleet import execute, health, staged_run
 from kubeboot.fleet.delivery import ArtifactSources
 from kubeboot.fleet.options import FleetResult, UpgradeOptions
 from kubeboot.fleet.upgrade import apply as upgrade
-from kubeboot.fleet.upgrade import begin, checks
+from kubeboot.fleet.upgrade import begin, checks, kubelet_stops
 from kubeboot.fleet.upgrade import stages as upgrade_stages
 from kubeboot.kube.upgrade_record import Upgrade
 from tests.fakes import internet
@@ -231,6 +231,7 @@ def two_minors(fleet: World, monkeypatch: pytest.MonkeyPatch) -> list[str]:
         assert opened or fleet.worked == []
         opened.append(sources._spec.kubernetes_version)
 
+    monkeypatch.setattr(kubelet_stops, "find_first", lambda *_: "")  # test_kubelet_stops has the other case
     monkeypatch.setattr(upgrade_stages.ClusterUpgrade, "finish", finish_and_have)
     monkeypatch.setattr(ArtifactSources, "source", open_source)
     return opened
