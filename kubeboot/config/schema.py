@@ -150,6 +150,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "HostEntry.ssh": "SSH settings",
     "HostEntry.labels": "labels of its Node",
     "HostEntry.taints": "taints of its Node; default: those of its role",
+    "HostEntry.criSocket": "the socket of its own container runtime; default: `node.criSocket`",
     "SshOptions.host": "name or address to connect to; default: `address`, else the name",
     "SshOptions.user": "the user to log in as; users other than root need sudo",
     "SshOptions.port": "SSH port",
@@ -217,6 +218,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "NodeOptions.advertiseAddress": "the address for the other machines",
     "NodeOptions.ipv6Address": "the second address, in a dual-stack cluster; by default one of the same "
     "interface",
+    "NodeOptions.criSocket": "the socket of your own container runtime; by default kubeboot installs "
+    "containerd",
     "NodeOptions.labels": "labels of the Node",
     "NodeOptions.taints": "taints; an empty list means none; by default control planes get the usual one",
     "NodeOptions.kubeletExtraArgs": "flags of this machine's kubelet",

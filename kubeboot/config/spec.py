@@ -180,6 +180,7 @@ class NodeOptions(Model):
     labels: dict[str, str] = {}
     taints: tuple[Taint, ...] | None = None
     kubelet_extra_args: tuple[Argument, ...] = ()
+    cri_socket: str | None = None
 
 
 class SshOptions(Model):
@@ -207,6 +208,7 @@ class HostEntry(Model):
     ssh: SshOptions = SshOptions()
     labels: dict[str, str] = {}
     taints: tuple[Taint, ...] | None = None
+    cri_socket: str | None = None
 
 
 class Hooks(BaseModel):

@@ -64,6 +64,8 @@ class Machine:
     """Where the machine has a copy of the bundle."""
     node_name: str | None = None
     """A name for its Node, if that differs from its own."""
+    cri_socket: str | None = None
+    """The socket of its external container runtime."""
 
     @property
     def role(self) -> Role:
@@ -232,6 +234,7 @@ def _machine(entry: HostEntry) -> Machine:
         address=entry.address,
         labels=tuple(sorted(entry.labels.items())),
         taints=taints,
+        cri_socket=entry.cri_socket,
     )
 
 

@@ -28,6 +28,7 @@ _VERIFIED_ON_TRANSFER = frozenset({artifacts.VERIFY_STEP})
 def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
     """The spec with the inventory's settings for one machine."""
     settings = {"name": machine.node_name or machine.name, "advertise_address": machine.address or None}
+    settings |= {"cri_socket": machine.cri_socket} if machine.cri_socket else {}
     labels = {**spec.node.labels, **dict(machine.labels)}
     taints = spec.node.taints
     if machine.taints is not None:

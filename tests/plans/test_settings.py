@@ -21,7 +21,15 @@ FIRST = NodeInfo("cp-1", addresses=("192.0.2.11",), control_plane=True)
 NEW = settings.resolve_cluster(
     settings.Request(ClusterSpec(control_plane_endpoint="192.0.2.11:8443")), settings.NoCluster()
 )
-NOT_STORED = ("hosts", "hooks.", "artifacts.", "node.name", "node.advertiseAddress", "node.ipv6Address")
+NOT_STORED = (
+    "hosts",
+    "hooks.",
+    "artifacts.",
+    "node.name",
+    "node.advertiseAddress",
+    "node.ipv6Address",
+    "node.criSocket",
+)
 INCLUDED = {
     "audit.policyFile": "audit.policy",
     "admission.configFile": "admission.config",

@@ -1,11 +1,11 @@
-"""Rules for the section `node`: name, address, labels and taints."""
+"""Rules for the section `node`: name, address, labels, taints and the CRI socket."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
-from kubeboot.config import node_cidrs, syntax
+from kubeboot.config import cri, node_cidrs, syntax
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.spec import ClusterSpec
 
@@ -121,10 +121,20 @@ def _taints(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(("node", "taints"), f"`{key}:{effect}` is given {count} times", "keep one of them")
 
 
+def _cri_sockets(spec: ClusterSpec) -> Iterator[Problem]:
+    sockets: dict[FieldPath, str | None] = {("node", "criSocket"): spec.node.cri_socket}
+    sockets |= {("hosts", n, "criSocket"): host.cri_socket for n, host in enumerate(spec.hosts)}
+    for path, text in sockets.items():
+        if text and not cri.is_endpoint(text):
+            message = f"`{text}` is not the absolute path of a Unix socket"
+            yield Problem(path, message, f"write it like {cri.DOCKER_ENDPOINT}")
+
+
 NODE_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _name,
     _address,
     _ipv6_address,
     _labels,
     _taints,
+    _cri_sockets,
 )
