@@ -9,6 +9,7 @@ from kubeboot import errors, render
 from kubeboot.artifacts import mirrors, registry
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog, Image, Source
 from kubeboot.components import addons, network_policies
+from kubeboot.components.kept_containerd import unit as kept_unit
 from kubeboot.config import endpoint
 from kubeboot.config.addons import IMAGE_PREFIX
 from kubeboot.config.containerd import CONFIG, CONFIG_DIR, KEPT, UNIT
@@ -131,6 +132,16 @@ def _kept_file(node: NodeSettings, until: str, requires: str) -> Step:
     )
 
 
+def _kept_unit(node: NodeSettings, catalog: Catalog) -> Step:
+    return kept_unit.KeepUnitSettings(
+        id=kept_unit.STEP,
+        title="Keep the settings of containerd's former unit",
+        on=node.name,
+        requires=frozenset({"trees/"}),
+        unit=unit(node, catalog).encode(),
+    )
+
+
 def _shutdown_file(node: NodeSettings, requires: str) -> Step:
     return file_steps.EnsureFile(
         id="runtime/shutdown",
@@ -153,12 +164,14 @@ def _files(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) -> tu
         data=config(node, catalog).encode(),
         reader=reader,
     )
+    kept = (_kept_unit(node, catalog),) if node.keeps_containerd_config else ()
     return (
+        *kept,
         file_steps.EnsureUnitFile(
             id="runtime/unit",
             title="Write containerd's unit",
             on=node.name,
-            requires=frozenset({"trees/"}),
+            requires=frozenset({"trees/", *(step.id for step in kept)}),
             path=UNIT_FILE,
             data=unit(node, catalog).encode(),
             unit=UNIT,

@@ -105,6 +105,10 @@ class HostView(Protocol):
         """containerd's namespaces that have containers or images."""
         ...
 
+    def runtime_config_of(self, executable: str, config: str) -> str:
+        """A configuration file as this copy of containerd reads it; empty if the copy cannot be run."""
+        ...
+
     def runtime_config(self) -> str:
         """containerd's effective configuration as TOML; empty without containerd."""
         ...

@@ -124,6 +124,10 @@ class CommandView(abc.ABC):
         """containerd's namespaces that have containers or images."""
         return self._query(containerd.list_namespaces())
 
+    def runtime_config_of(self, executable: str, config: str) -> str:
+        """A configuration file as this copy of containerd reads it."""
+        return self._query(containerd.dump_config_of(executable, config))
+
     def runtime_config(self) -> str:
         """containerd's effective configuration."""
         return self._query(containerd.dump_config())

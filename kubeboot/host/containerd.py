@@ -107,6 +107,12 @@ def list_namespaces() -> Query[tuple[str, ...]]:
     )
 
 
+def dump_config_of(executable: str, config: str) -> Query[str]:
+    """A file as a copy of containerd reads it. The copy may lie on a file system with `noexec`."""
+    script = '[ ! -x "$1" ] || [ ! -e "$2" ] || exec "$1" --config "$2" config dump'
+    return Query(sh("config-dump", script, executable, config), lambda out: out.decode(errors="replace"))
+
+
 def dump_config() -> Query[str]:
     """containerd's effective configuration: its files merged with its defaults."""
     argv = ("containerd", "config", "dump")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import warnings
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -10,6 +11,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
+
+# Authorities of Cluster API, and of kubeadm until 2023, have the serial number 0. Kubernetes accepts it.
+warnings.filterwarnings("ignore", "Parsed a (negative )?serial number")
 
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\r?\n.*?-----END \1-----\r?\n?", re.DOTALL)
 

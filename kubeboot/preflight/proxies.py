@@ -11,7 +11,12 @@ from kubeboot.config import containerd
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
 
-OUR_DROP_INS = ("10-kubeboot-inputs.conf", "10-kubeboot-standalone.conf", "10-kubeadm.conf")
+OUR_DROP_INS = (
+    "10-kubeboot-inputs.conf",
+    "10-kubeboot-standalone.conf",
+    "10-kubeadm.conf",
+    "00-adopted.conf",
+)
 UNITS = (containerd.UNIT, "kubelet.service")
 PROXY_VARIABLES = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy")
 ENVIRONMENT_FILE = "/etc/environment"

@@ -264,6 +264,9 @@ class FakeView:
         self._reach()
         return self.namespaces
 
+    def runtime_config_of(self, executable: str, config: str) -> str:
+        return self.runtime_config()
+
     def runtime_config(self) -> str:
         self._reach()
         return self.containerd_config

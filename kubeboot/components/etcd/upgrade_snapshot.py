@@ -107,14 +107,7 @@ class SaveData(Step):
         credentials = ((f"{CERTIFICATES}/{name}", f"/{name}", "ro") for name in _CREDENTIALS)
         mounts = ((self.directory, _MOUNTED, "rw"), *credentials)
         container = StandaloneContainer(_CONTAINER, self.member.image, command, mounts)
-        host.remove(container.log)
-        host.start_container(container)
-        while any(container.contains(process) for process in host.processes()):
-            self.pause(_INTERVAL)
-        log = (host.read(container.log) or b"").decode(errors="replace")
-        host.remove_container(_CONTAINER)
-        host.remove(container.log)
-        return log
+        return run_to_end(host, container, self.pause)
 
     def _error(self, message: str, log: str) -> errors.KubebootError:
         return errors.KubebootError(
@@ -123,3 +116,17 @@ class SaveData(Step):
             reason="KB_SNAPSHOT_FAILED",
             output=log,
         )
+
+
+def run_to_end(
+    host: HostTarget, container: StandaloneContainer, pause: Callable[[float], None] = time.sleep
+) -> str:
+    """Run a container to its end, remove it, and return its output."""
+    host.remove(container.log)
+    host.start_container(container)
+    while any(container.contains(process) for process in host.processes()):
+        pause(_INTERVAL)
+    log = (host.read(container.log) or b"").decode(errors="replace")
+    host.remove_container(container.id)
+    host.remove(container.log)
+    return log

@@ -1,0 +1,94 @@
+"""What changes for an adopted machine when an upgrade replaces its owner's containerd."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kubeboot.components.kept_containerd import config, unit
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.last_working import staged_path
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Step
+from kubeboot.host.api import HostView
+from kubeboot.preflight.model import Finding
+from kubeboot.steps.artifacts import EnsureBinary, EnsureImage
+
+_OLDEST_SUPPORTED = "1.7"
+"""containerd supports a direct upgrade to 2.3 from this minor."""
+
+
+def _planned(plan: Plan) -> Iterator[tuple[unit.KeepUnitSettings, EnsureBinary]]:
+    """The steps for containerd's unit and executable, if the machine was adopted."""
+    steps = {step.id: step for step in plan.steps}
+    keep, binary = steps.get(unit.STEP), steps.get("runtime/binary-containerd")
+    if isinstance(keep, unit.KeepUnitSettings) and isinstance(binary, EnsureBinary):
+        yield keep, binary
+
+
+def preparation_steps(plan: Plan) -> tuple[Step, ...]:
+    """Let the new containerd read the owner's configuration, as soon as the machine has a copy of it."""
+    return tuple(
+        config.RequireReadableConfig(
+            id="upgrade/containerd-config",
+            title="Read config.toml with the new containerd",
+            on=keep.on,
+            requires=frozenset({"upgrade/binaries"}),
+            executable=staged_path(installed.binary.sha256),
+            unit=keep.unit,
+        )
+        for keep, installed in _planned(plan)
+    )
+
+
+def find_problems(host: HostView, plan: Plan, spec: ClusterSpec) -> Iterator[Finding]:
+    """Name what is kept of the unit. What cannot be kept, or would not work, is an error."""
+    for keep, installed in _planned(plan):
+        if found := unit.read_replacement(host, keep.unit):
+            yield from _find_in_unit(found, installed.binary.path)
+            yield from _find_in_config(host, found.config, plan, spec)
+            if (running := host.installed_versions().get("containerd", "")).lstrip("v").startswith("1.6."):
+                yield Finding(
+                    "ContainerdVersion",
+                    f"containerd {running} becomes {installed.binary.version}; its project supports that "
+                    f"step only from {_OLDEST_SUPPORTED}",
+                    f"do not use --no-drain, or install containerd {_OLDEST_SUPPORTED} first",
+                    "warning",
+                )
+
+
+def _find_in_unit(found: unit.Replacement, executable: str) -> Iterator[Finding]:
+    if not found.runs_containerd or found.after.command[:1] != (executable,):
+        yield Finding(
+            "ContainerdCommand",
+            f"{found.command_file} starts {found.before.command[0]}, and the upgrade installs {executable}",
+            f"let its ExecStart run {executable}, which may be a link to your containerd until then",
+        )
+    if names := dict.fromkeys(name for _, name, _ in found.kept):
+        yield Finding(
+            "ContainerdUnit",
+            f"kubeboot's unit replaces {found.before.paths[0]}, which has its own {', '.join(names)}",
+            f"nothing: these settings are kept in {unit.DROP_IN}",
+            "warning",
+        )
+
+
+def _find_in_config(host: HostView, path: str, plan: Plan, spec: ClusterSpec) -> Iterator[Finding]:
+    try:
+        settings = config.read_settings(host, path)
+    except ValueError as error:
+        message = f"{path}, or a file that it imports, is not valid TOML: {error}"
+        yield Finding("ContainerdConfig", message, "correct it: containerd would not start again")
+        return
+    for setting, instead in config.removed_settings(settings).items():
+        yield Finding("ContainerdSetting", f"{path} has {setting}, which containerd 2 has removed", instead)
+    new = {step.image.component: step.image.name for step in plan.steps if isinstance(step, EnsureImage)}
+    available = {*new.values(), *(image.name for image in host.images())}
+    if config.sandbox_image(settings) is None and config.DEFAULT_SANDBOX not in available:
+        yield Finding(
+            "SandboxImage",
+            f"{path} names no sandbox image, so no pod starts until the new containerd has pulled "
+            f"{config.DEFAULT_SANDBOX}",
+            f'set sandbox_image = "{new.get("pause", "IMAGE")}" for its CRI plugin; in a file of version 3, '
+            "`sandbox` in `pinned_images`",
+            "error" if spec.artifacts.is_offline else "warning",
+        )

@@ -1,0 +1,20 @@
+"""An authority with the serial number 0, as kubeadm made them until 2023."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+CREATE = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -set_serial 0 -subj /CN=ca"
+READ = """import sys
+from kubeboot.pki import pem
+print(pem.certificates(sys.stdin.buffer.read())[0].serial_number)
+"""
+
+
+def test_it_is_read_without_a_warning(tmp_path: Path) -> None:
+    """In a process of its own: pytest replaces the filters of warnings."""
+    made = subprocess.run((*CREATE.split(), "-keyout", tmp_path / "key"), capture_output=True, check=True)
+    read = subprocess.run((sys.executable, "-c", READ), input=made.stdout, capture_output=True, check=True)
+    assert (read.stdout, read.stderr) == (b"0\n", b"")
