@@ -97,6 +97,7 @@ ADDONS = (
         image="coredns",
         template="coredns/objects.yaml.j2",
         values=coredns.values,
+        is_used=lambda spec: spec.dns.managed,
         waits=False,
         steps=coredns.steps,
     ),
@@ -151,6 +152,8 @@ def addon_steps(addon: Addon, spec: ClusterSpec, node: NodeSettings, catalog: Ca
         return addon.unused(spec, node)
     if addon.image in LATER_IMAGES and not catalog.has_image(addon.image):
         return ()
+    if not spec.dns.managed:
+        addon = dataclasses.replace(addon, after=tuple(ref for ref in addon.after if ref != coredns.ANSWERS))
     applied = addon.objects(spec, catalog.image(addon.image).name)
     ids = [f"{addon.phase}/{obj['kind'].lower()}-{obj['metadata']['name']}" for obj in applied]
     mounted = (ref for ref, obj in zip(ids, applied, strict=True) if obj["kind"] in _MOUNTED)

@@ -137,7 +137,9 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def service_address(spec: ClusterSpec) -> str:
-    """The tenth address of the (first) service subnet, as in every cluster of kubeadm's."""
+    """The tenth address of the (first) service subnet, as with kubeadm; or that of the owner's DNS."""
+    if not spec.dns.managed and spec.kubelet.get("clusterDNS"):
+        return str(spec.kubelet["clusterDNS"][0])
     subnet = spec.networking.service_subnet.split(",")[0].strip()
     return str(ipaddress.ip_network(subnet, strict=False)[10])
 

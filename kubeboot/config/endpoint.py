@@ -39,7 +39,8 @@ def unused_components(spec: ClusterSpec) -> frozenset[str]:
     """Binaries and images that other clusters need and this one does not."""
     networking = spec.networking
     flannel = () if networking.has_flannel else ("flannel", "cni-flannel")
-    return frozenset((*flannel, *(() if networking.kube_proxy else ("kube-proxy",))))
+    dns = () if spec.dns.managed else ("coredns",)
+    return frozenset((*flannel, *dns, *(() if networking.kube_proxy else ("kube-proxy",))))
 
 
 def default_port(spec: ClusterSpec) -> int:

@@ -63,6 +63,7 @@ FIXED = (
     Fixed("networking.podSubnet", "networking.pod_subnet", _RANGE, "--pod-network-cidr"),
     Fixed("networking.serviceSubnet", "networking.service_subnet", _RANGE, "--service-cidr"),
     Fixed("networking.dnsDomain", "networking.dns_domain", _NEW, "--service-dns-domain"),
+    Fixed("dns.managed", "dns.managed", _NEW),
     Fixed("etcd.external", "etcd.external", "it is chosen when the cluster is created"),
     Fixed("etcd.dataDir", "etcd.data_dir", "to use another disk, mount it at this path"),
     Fixed("loadBalancer.mode", "load_balancer.mode", _NEW, "--load-balancer"),
@@ -154,7 +155,7 @@ def with_added_ipv6(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
 def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
     """A kubeadm cluster's spec with what its owner can choose until it is adopted.
 
-    These are the load balancer, which nobody uses yet, and to keep the pod network or kube-proxy.
+    These are the load balancer, which nobody uses yet, and to keep the pod network, kube-proxy or CoreDNS.
     """
     asked = merge(existing.networking, requested.networking)
     kept = {
@@ -165,6 +166,7 @@ def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> Clus
         update={
             "load_balancer": merge(existing.load_balancer, requested.load_balancer),
             "networking": existing.networking.model_copy(update=kept),
+            "dns": existing.dns if requested.dns.managed else requested.dns,
             "kube_proxy": existing.kube_proxy if asked.kube_proxy else {},
         }
     )

@@ -245,6 +245,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Audit.log": "the log file",
     "Admission.config": "the AdmissionConfiguration, with its apiVersion and kind",
     "Admission.configFile": "or a file with it",
+    "Dns.managed": "false: kubeboot neither installs nor upgrades CoreDNS, and the other fields are unused",
     "Dns.replicas": "number of pods",
     "Dns.upstream": "addresses of name servers for all other names; by default those of the machine",
     "Dns.extraCorefile": "server blocks that are added to the Corefile",

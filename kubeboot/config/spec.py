@@ -293,8 +293,10 @@ class Dns(Model):
     """CoreDNS. `upstream`: name servers for names outside of the cluster, instead of the machine's own.
 
     `extraCorefile`: more server blocks for the Corefile. `corefile`: a whole one, instead of kubeboot's.
+    With `managed: false` you run the cluster DNS yourself, at the address in `kubelet.clusterDNS`.
     """
 
+    managed: bool = True
     replicas: Annotated[int, Field(ge=1, le=100)] = 2
     upstream: tuple[str, ...] = ()
     extra_corefile: str = ""

@@ -5,13 +5,15 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import functools
+import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
 from kubeboot import errors
 from kubeboot.actions import cluster_access, preflight
 from kubeboot.actions.run_plan import ClusterAccess
-from kubeboot.components.etcd import external_etcd
+from kubeboot.components import foreign_cluster
+from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.fleet import moved_together
 from kubeboot.fleet.connect import (
     DISCOVERY_ROLES,
@@ -30,6 +32,7 @@ from kubeboot.fleet.machine_state import (
 )
 from kubeboot.fleet.moved_together import moved_addresses
 from kubeboot.host import batch_reads, model
+from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube import cluster
@@ -37,11 +40,12 @@ from kubeboot.kube.client import Client
 from kubeboot.kube.cluster import ClusterFacts
 from kubeboot.pki import addresses, build, profiles, sealed
 from kubeboot.preflight.model import ClusterToJoin
+from kubeboot.steps.restarts import API_SERVER
 
 _SHORTEST_LIFE = datetime.timedelta(days=1)
 """Of the certificates with which the cluster's API and etcd are asked."""
-ReadForeign = Callable[[cluster.ApiWithVersion, bytes], ClusterFacts]
-"""Reads the cluster of another installer, by its API and the PEM of its authority."""
+ReadForeign = Callable[[cluster.ApiWithVersion, bytes, HostView], ClusterFacts]
+"""Reads the cluster of another installer, by its API, the PEM of its authority, and a control plane."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -175,9 +179,18 @@ def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
             raise errors.ConfigInvalid(
                 f"{state.machine.name} lacks {', '.join(missing)} in {profiles.PKI_DIRECTORY}, with which "
                 "kubeboot signs certificates: nothing was changed",
-                hint="put the files back from where they are kept, then run the same command again",
+                hint=f"{_find_certificates(view, missing)}, then run the same command again",
                 reason="KB_CA_KEY_MISSING",
             )
+
+
+def _find_certificates(view: HostView, missing: Sequence[str]) -> str:
+    """How the missing files get there: kubeadm may have been given another certificatesDir."""
+    flags, usual = local_member.manifest_flags(_read_api_server(view)), profiles.PKI_DIRECTORY
+    directory = posixpath.dirname(flags.get("service-account-key-file", ""))
+    if "sa.pub" not in missing or directory in ("", usual):
+        return "put the files back from where they are kept"
+    return f"they are in {directory}: on each machine that has it, run `ln -sT {directory} {usual}`"
 
 
 def _existing(
@@ -260,7 +273,11 @@ def first_ready_api(
         api = cluster_access.connect_with_ca_key(state.shared_files, server, dialler=dialler.dial)
         if api.readiness_problem() is None:
             moved = moved_addresses(states)
-            read = functools.partial(_read_facts, read_foreign=read_foreign)
+            read = (
+                functools.partial(_read_any_facts, state.machine, read_foreign)
+                if read_foreign
+                else _read_facts
+            )
             found = _read_cluster(state.machine, api, state.shared_files, dialler, moved, read)
             if found is not None:
                 return found
@@ -292,20 +309,32 @@ def _read_cluster(
     return dataclasses.replace(found, facts=available)
 
 
-def _read_facts(
-    api: cluster.ApiWithVersion, authority: bytes, *, read_foreign: ReadForeign | None = None
-) -> ClusterFacts | None:
+def _read_facts(api: cluster.ApiWithVersion, authority: bytes) -> ClusterFacts | None:
     """None if its creation ended before there was a description."""
     try:
         return cluster.read_facts(api, authority)
-    except cluster.MadeByKubeadm:
-        if read_foreign is None:
-            raise
-        return read_foreign(api, authority)
     except errors.Unreachable as error:
-        if error.reason == cluster.NOT_KUBEBOOT:
+        if error.reason == cluster.NOT_KUBEBOOT and not isinstance(error, cluster.MadeByKubeadm):
             return None
         raise
+
+
+def _read_any_facts(
+    machine: ConnectedMachine, read_foreign: ReadForeign, api: cluster.ApiWithVersion, authority: bytes
+) -> ClusterFacts | None:
+    """Also those of another installer. Where the ConfigMaps could be anybody's, the manifest decides."""
+    view = machine.view()
+    try:
+        facts = _read_facts(api, authority)
+    except cluster.MadeByKubeadm:
+        return read_foreign(api, authority, view)
+    if facts is not None or foreign_cluster.is_own(_read_api_server(view)):
+        return facts
+    return read_foreign(api, authority, view)
+
+
+def _read_api_server(view: HostView) -> bytes:
+    return batch_reads.fetch_and_read(view, lambda: view.read(API_SERVER)) or b""
 
 
 # A dead control plane costs ten seconds: a run that can do without it does not wait for it.

@@ -114,7 +114,8 @@ def record_task(
     }
     lead = cluster.lead
     step = dataclasses.replace(objects.ensure_object(secret, "fleet"), secret=True)
-    plan = Plan("up", "finish the fleet", (coredns.spread_step(), step), {lead.name: "control_plane"})
+    spread = (coredns.spread_step(),) if factory.spec.dns.managed else ()
+    plan = Plan("up", "finish the fleet", (*spread, step), {lead.name: "control_plane"})
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 
 

@@ -22,6 +22,8 @@ from kubeboot.fleet import (
     hooks,
     machine_state,
     moves,
+    owners_etcd,
+    owners_parts,
     record,
     remove,
     topology,
@@ -87,6 +89,7 @@ def discover_cluster(
 
     `dry_run`: no artifact server is contacted. `corrected`: as of `discover.discover`.
     """
+    request = _decide_etcd_roles(request, connector, runner.emit)
     options = request.options
     reached, found = discover.discover(
         options.inventory, connector, purpose.read_foreign, corrected=corrected
@@ -115,6 +118,18 @@ def discover_cluster(
         moved=found.moved,
         purpose=purpose,
     )
+
+
+def _decide_etcd_roles(request: Request, connector: Connector, emit: Emit) -> Request:
+    """Only the control planes know whether the inventory's group etcd is for kubeboot."""
+    inventory = request.given.inventory
+    if not owners_etcd.is_in_inventory(inventory, connector):
+        topology.require_etcd_roles(request.given.spec, inventory)
+        return request
+    names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
+    emit(Notice("info", f"etcd on {names} is yours: kubeboot leaves it as it is"))
+    given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
+    return check_request(given, emit)
 
 
 def _resolve_settings(request: Request, found: Discovery, *, adds_ipv6: bool) -> ClusterSpec:
@@ -333,7 +348,16 @@ class FleetRun:
         findings = self.factory.run_preflight(task, cluster)
         if "preflight" not in self.factory.skip:
             findings += check_new_machines(task, earlier, self.factory.ignored)
+            findings += self._find_missing_proxy(task, cluster)
         return findings
+
+    def _find_missing_proxy(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
+        if cluster is None or task.is_member or task.machine.role != "worker":
+            return ()
+        return tuple(
+            checks.with_level(dataclasses.replace(each, level="error", host=task.name), self.factory.ignored)
+            for each in owners_parts.find_local_proxy(cluster.api, self.factory.spec)
+        )
 
     def find_changes(
         self, members: Mapping[str, Task], answers: ReadCache, cluster: Cluster

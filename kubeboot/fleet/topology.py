@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from kubeboot import errors
 from kubeboot.config import endpoint
+from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.inventory.model import Inventory
 from kubeboot.pki import addresses
@@ -13,10 +14,18 @@ from kubeboot.pki import addresses
 
 def with_inventory_roles(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec:
     """The spec, completed by the inventory's roles; ConfigInvalid (KB_FLEET_ROLE) if they contradict it."""
-    _check_roles(inventory)
+    _require_single_role(inventory, "load_balancer")
+    return _with_load_balancers(spec, inventory)
+
+
+def require_etcd_roles(spec: ClusterSpec, inventory: Inventory) -> None:
+    """ConfigInvalid (KB_FLEET_ROLE) unless kubeboot can run etcd where the inventory has it."""
+    _require_single_role(inventory, "etcd")
+    stacked = [m.name for m in inventory.with_role("control_plane") if "etcd" in m.roles]
+    if stacked and inventory.with_role("etcd"):
+        raise _invalid(f"etcd is on {', '.join(stacked)} and on dedicated machines: it can be on either")
     if inventory.with_role("etcd") and spec.etcd.external is not None:
         raise _invalid("the inventory has machines for etcd, and the configuration has etcd.external")
-    return _with_load_balancers(spec, inventory)
 
 
 def with_etcd(spec: ClusterSpec, urls: Iterable[str]) -> ClusterSpec:
@@ -32,16 +41,13 @@ def in_existing_order(there: Iterable[str], wanted: Iterable[str]) -> tuple[str,
     return (*existing, *(url for url in urls if url not in existing))
 
 
-def _check_roles(inventory: Inventory) -> None:
+def _require_single_role(inventory: Inventory, role: Role) -> None:
     """A machine for etcd or a load balancer has a kubelet that belongs to no cluster, so it is no Node."""
     planes = {machine.name for machine in inventory.with_role("control_plane")}
     others = [m for m in inventory.machines if m.name not in planes]
-    mixed = [m.name for m in others if len(m.roles) > 1 and m.roles & {"etcd", "load_balancer"}]
+    mixed = [m.name for m in others if len(m.roles) > 1 and role in m.roles]
     if mixed:
         raise _invalid(f"{', '.join(mixed)}: a machine for etcd or a load balancer can have no other role")
-    stacked = [m.name for m in inventory.with_role("control_plane") if "etcd" in m.roles]
-    if stacked and inventory.with_role("etcd"):
-        raise _invalid(f"etcd is on {', '.join(stacked)} and on dedicated machines: it can be on either")
 
 
 def _with_load_balancers(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec:

@@ -9,7 +9,7 @@ from typing import Any
 from kubeboot import render
 from kubeboot.config import derived, security, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
-from kubeboot.kube.api import Object
+from kubeboot.kube.api import FIELD_MANAGER, Object
 from kubeboot.kube.environment import without_values
 from kubeboot.kube.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.pki import kubeconfig
@@ -47,7 +47,10 @@ def kubeadm_config(spec: ClusterSpec, control_plane: str) -> Object:
 
 
 def is_by_kubeadm(config: Object | None) -> bool:
-    """Whether ConfigMap kubeadm-config is that of a cluster by kubeadm, which installs an addon itself."""
+    """Whether ConfigMap kubeadm-config is that of a cluster by kubeadm: it has written it, or has an addon."""
+    managers = {each.get("manager") for each in (config or {}).get("metadata", {}).get("managedFields") or ()}
+    if "kubeadm" in managers and FIELD_MANAGER not in managers:
+        return True
     text = str(((config or {}).get("data") or {}).get(KUBEADM_KEY, ""))
     try:
         settings = render.load_untrusted(text) or {}
@@ -117,6 +120,8 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
     for name, default in (("podNetwork", "flannel"), ("kubeProxy", True)):
         if fields["networking"][name] == default:
             del fields["networking"][name]
+    if spec.dns.managed:
+        del fields["dns"]["managed"]
     return {"apiVersion": API_VERSION, "kind": "Cluster", **fields}
 
 

@@ -133,7 +133,7 @@ def plan_control_plane(
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
         *haproxy_kubeadm_nodes.server_steps(spec, node),
-        coredns.spread_step("node/ready"),
+        *((coredns.spread_step("node/ready"),) if spec.dns.managed else ()),
     )
     title = f"{spec.cluster_name}: control plane {node.name} ({node.address}), {spec.kubernetes_version}"
     return Plan("join", title, step_order.with_common_order(steps), {node.name: node.role})

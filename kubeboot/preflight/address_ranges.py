@@ -6,9 +6,8 @@ import ipaddress
 import itertools
 from collections.abc import Callable, Iterable
 
-from kubeboot.components import kernel
+from kubeboot.components import coredns, kernel
 from kubeboot.config import node_cidrs
-from kubeboot.config.rules.kubelet_and_proxy import dns_address
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -81,7 +80,7 @@ def _parse_ipv4(digits: str) -> ipaddress.IPv4Address:
 
 def resolvers(context: PreflightContext) -> Iterable[Finding]:
     """A machine of the cluster may ask the cluster's own DNS, as those of kubespray do."""
-    own = dns_address(context.spec) if _is_in_use(context) else ""
+    own = coredns.service_address(context.spec) if _is_in_use(context) else ""
     servers = (server for server in context.facts.nameservers if server != own)
     for server, (kind, subnet) in itertools.product(servers, _subnets(context)):
         if _contains(subnet, server):

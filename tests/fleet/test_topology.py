@@ -57,7 +57,8 @@ def test_balancers_choose_the_mode_and_the_first_is_the_endpoint() -> None:
 )
 def test_what_disagrees_is_refused(spec: dict[str, Any], roles: dict[str, str], why: str) -> None:
     with pytest.raises(errors.ConfigInvalid, match=why) as raised:
-        topology.with_inventory_roles(ClusterSpec(**spec), inventory(**roles))
+        machines = inventory(**roles)
+        topology.require_etcd_roles(topology.with_inventory_roles(ClusterSpec(**spec), machines), machines)
     assert raised.value.reason == "KB_FLEET_ROLE"
 
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from kubeboot.config.spec import Etcd, ExternalEtcd
+from kubeboot.config.spec import ApiServer, Argument, Etcd, ExternalEtcd, HostPathMount
 from kubeboot.host.model import Nic
 from tests.preflight import seeds
 from tests.preflight.seeds import FIT, Seed, Stage
@@ -64,8 +64,18 @@ def test_no_error_hides_another_whether_it_is_ignored_or_not() -> None:
         "CIDROverlap": with_link("eth1"),
         "FileAvailable--etc-kubernetes-manifests-a.bak": seeds.put("/etc/kubernetes/manifests/a.bak"),
     }
-    draw = random.Random(16)
+    draw = random.Random(16)  # noqa: S311 - test data
     for _ in range(12):
         present = draw.sample(sorted(faults), 3)
         ignored = draw.sample(present, draw.randrange(3))
         assert errors(machine(*(faults[name] for name in present)), *ignored) == {*present} - {*ignored}
+
+
+@pytest.mark.parametrize("flag", ["encryption-provider-config", "audit-policy-file"])
+def test_a_control_plane_does_not_join_without_the_files_of_adopted_volumes(flag: str) -> None:
+    volume = HostPathMount(name="own", host_path="/srv", mount_path="/own", path_type="DirectoryOrCreate")
+    server = ApiServer(extra_args=(Argument(name=flag, value="/own/a.yaml"),), extra_volumes=(volume,))
+    joining = machine(seeds.spec(api_server=server), seeds.cluster("control_plane"), is_running=False)
+    assert errors(joining) == {"ConfiguredPath-srv-a.yaml"}
+    seeds.put("/srv/a.yaml")(joining)
+    assert errors(joining) == set()

@@ -30,6 +30,8 @@ def external_names(context: DoctorContext) -> Iterable[Finding]:
     host, settings = context.host, context.spec.dns
     if not isinstance(host, SendsDatagrams) or (settings.corefile and "forward . " not in settings.corefile):
         return
+    if not settings.managed:
+        return
     name = f"kubeboot-{secrets.token_hex(6)}.example.com"
     working = _answering(host, (*filter(is_ip, settings.upstream), *_current_servers(context)), name)
     if not working and not settings.upstream:
@@ -52,7 +54,7 @@ def external_names(context: DoctorContext) -> Iterable[Finding]:
 
 def stale_name_servers(context: DoctorContext) -> Iterable[Finding]:
     """CoreDNS forwards to the name servers that its machine had when the pod was created."""
-    if "/etc/resolv.conf" not in coredns.corefile(context.spec):
+    if not context.spec.dns.managed or "/etc/resolv.conf" not in coredns.corefile(context.spec):
         return
     processes = (p for p in context.host.processes() if p.name == "coredns" and "kubepods" in p.cgroup)
     for process in processes:

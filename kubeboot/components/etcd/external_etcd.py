@@ -72,11 +72,20 @@ def certificate_files(etcd: ExternalEtcd) -> Mapping[str, str]:
     return dict(zip(sealed.EXTERNAL_ETCD_FILES, (etcd.ca_file, etcd.cert_file, etcd.key_file), strict=True))
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureClientFile(file_steps.EnsureFile):
+    """Outside of the cluster's PKI a correct file keeps its owner and mode: etcd itself may read it too."""
+
+    def check(self, view: View, values: Values) -> Check:
+        is_provided = not _is_below(self.path, (PKI,)) and view.host.read(self.path) == self.data
+        return Ok() if is_provided else super().check(view, values)
+
+
 def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> tuple[Step, ...]:
     """One step for each file in `given`; files that the user has installed are left alone."""
     paths = certificate_files(spec.etcd.external) if spec.etcd.external else {}
     return tuple(
-        file_steps.EnsureFile(
+        EnsureClientFile(
             id=f"pki/{name.replace('.', '-')}",
             title=f"Install {path}",
             on=node.name,

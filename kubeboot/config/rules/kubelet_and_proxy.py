@@ -31,11 +31,12 @@ def dns_address(spec: ClusterSpec) -> str | None:
 
 def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
     """Fields of KubeletConfiguration that users cannot change."""
+    cluster_dns = ("it is derived from networking.serviceSubnet", ([dns_address(spec)],))
     return {
         "staticPodPath": ("kubeboot uses /etc/kubernetes/manifests", ("/etc/kubernetes/manifests",)),
         "staticPodURL": ("kubeboot uses /etc/kubernetes/manifests", ("",)),
         "staticPodURLHeader": ("kubeboot uses /etc/kubernetes/manifests", ({},)),
-        "clusterDNS": ("it is derived from networking.serviceSubnet", ([dns_address(spec)],)),
+        **({"clusterDNS": cluster_dns} if spec.dns.managed else {}),
         "clusterDomain": ("set networking.dnsDomain instead", (spec.networking.dns_domain,)),
         "cgroupDriver": (_CGROUP_DRIVER, ("systemd",)),
         "containerRuntimeEndpoint": (

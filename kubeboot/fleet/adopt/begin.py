@@ -68,7 +68,7 @@ def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
     api = staged_run.require_cluster(run).api
     if record.started_at:
         use_recorded_spec(run)
-    else:
+    elif run.factory.spec.dns.managed:
         staged_run.use_spec(run, network_addons.with_dns_edits(api, run.factory.spec))
     foreign = _find_foreign(run)
     tasks, pods = staged_run.plan_tasks(run, "KB_ADOPTION"), dict[str, Mapping[str, PodSettings]]()

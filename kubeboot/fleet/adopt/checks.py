@@ -11,12 +11,12 @@ from kubeboot.components import adopted_machine, adopted_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config import etcd_flags, versions
-from kubeboot.config.problems import format_path
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import connect, health, staged_run
+from kubeboot.fleet import connect, health, owners_parts, staged_run
 from kubeboot.fleet.adopt import machine_checks, network_addons, settings, workloads
 from kubeboot.fleet.adopt.begin import FoundCluster
+from kubeboot.fleet.adopt.installers import cluster_configuration, cluster_dns, recognition
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import node_of
 from kubeboot.fleet.tasks import Task
@@ -31,8 +31,11 @@ from kubeboot.preflight.model import Finding, PreflightContext
 from kubeboot.steps import waits
 
 _KEYS = "encryption-provider-config"
-_NEVER_IGNORED = frozenset({"EtcdDataDir", "ControlPlaneMissing"})
-"""etcd would start on another directory than that of its data; a machine would be left behind half-way."""
+_NEVER_IGNORED = frozenset(
+    {"EtcdDataDir", "ControlPlaneMissing", recognition.CLUSTER_API, cluster_configuration.RANGES}
+)
+"""etcd would start on another directory than that of its data; a machine would be left behind half-way;
+a controller would undo the adoption; the ranges cannot work."""
 
 
 def require_ready(run: FleetRun, found: FoundCluster) -> None:
@@ -58,7 +61,10 @@ def find_problems(run: FleetRun, found: FoundCluster) -> tuple[Finding, ...]:
     tasks = {node_of(task).name: task for task in foreign.values()}
     adopted = [node for node in nodes if node["metadata"]["name"] in tasks]
     problems = (
+        *recognition.find_problems(nodes, run.lead.view()),
         *_find_in_settings(spec),
+        *cluster_configuration.find_replaced_endpoint(api),
+        *owners_parts.find_for_adoption(api, spec),
         *_find_missing(nodes, {node_of(task).name for task in found.tasks.values()}),
         *_find_in_nodes(adopted, tasks, spec),
         *_find_in_etcd(health.find_etcd(run, staged_run.require_cluster(run)), spec.kubernetes_version),
@@ -101,13 +107,8 @@ def _find_in_settings(spec: ClusterSpec) -> Iterator[Finding]:
             f"{versions.list_supported()}",
             "`kubeadm upgrade` brings it there first",
         )
-        return
-    for problem in all_rules.check(spec):
-        yield Finding(
-            "Setting",
-            f"{format_path(problem.path)}, as `adopt --dry-run` prints it: {problem.message}",
-            f"{problem.fix or 'give it another value'}: where the cluster has it, or in --config FILE",
-        )
+    problems = (each for each in all_rules.check(spec) if each.path != ("kubernetesVersion",))
+    yield from map(cluster_configuration.as_finding, problems)
 
 
 def _find_missing(nodes: Iterable[Object], known: set[str]) -> Iterator[Finding]:
@@ -202,12 +203,21 @@ def _find_in_addons(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
             "nothing; after an upgrade, give a kube-proxy of kubeadm the new image",
             "warning",
         )
+    if not spec.dns.managed:
+        why = cluster_dns.difference(api, spec) or "you have chosen that"
+        yield Finding(
+            "ClusterDNS",
+            f"the cluster DNS stays as it is, and yours: {why}",
+            "nothing: `kubeboot upgrade` leaves it out as well",
+            "warning",
+        )
+        return
     files = network_addons.read_dns_files(api)
     if "Corefile" not in files:
         yield Finding(
             "CoreDNS",
             "the cluster has no ConfigMap kube-system/coredns with a Corefile, and kubeboot installs CoreDNS",
-            "if that may take over Service kube-dns: --ignore-preflight-errors CoreDNS",
+            "keep your own DNS with `dns: {managed: false}` in --config FILE",
         )
     if others := sorted(files.keys() - {"Corefile", "Corefile-backup"}):
         yield Finding(

@@ -13,6 +13,7 @@ from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd, endpoint
 from kubeboot.fleet.adopt import settings
+from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.preflight import checks, static_pods
 from kubeboot.preflight.model import Check, Finding, PreflightContext
 from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
@@ -204,4 +205,12 @@ def packages(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
-_CHECKS: tuple[Check, ...] = (kubelet_flags, runtime, image_collection, haproxy_place, address, packages)
+_CHECKS: tuple[Check, ...] = (
+    kubelet_flags,
+    runtime,
+    image_collection,
+    haproxy_place,
+    address,
+    packages,
+    recognition.renewal_timer,
+)

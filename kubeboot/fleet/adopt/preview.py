@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.config import syntax
 from kubeboot.config.spec import API_VERSION, ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet import login, staged_run
@@ -49,6 +50,8 @@ def _as_finding(result: HostFinished) -> Finding:
 
 def _document(spec: ClusterSpec) -> dict[str, Any]:
     fields = spec.model_dump(mode="json", by_alias=True, exclude=_OF_MACHINES, exclude_defaults=True)
+    if syntax.check_subdomain(spec.cluster_name):  # The cluster keeps a name that no file can have.
+        del fields["clusterName"]
     return {
         "apiVersion": API_VERSION,
         "kind": "Cluster",

@@ -8,10 +8,12 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.components import adopted_machine, adopted_pods
 from kubeboot.components.kubelet import config as kubelet_config
-from kubeboot.config import derived, loader
+from kubeboot.config import derived
 from kubeboot.config.rules import all_rules, kubelet_and_proxy
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Dns
 from kubeboot.fleet.adopt import network_addons
+from kubeboot.fleet.adopt.installers import cluster_configuration, cluster_dns
+from kubeboot.host.api import HostView
 from kubeboot.kube import cluster, configmaps
 from kubeboot.kube.adoption_record import Adoption
 from kubeboot.kube.api import ApiView
@@ -24,21 +26,22 @@ _NOT_SETTINGS = ("apiVersion", "kind", "bindAddress", "healthzBindAddress", "clu
 _PROXY_KUBECONFIG = "/var/lib/kube-proxy/kubeconfig.conf"
 
 
-def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
+def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView | None = None) -> ClusterFacts:
     """The cluster as `kube.cluster.read_facts` gives one of kubeboot.
 
     ConfigProblems names the settings that kubeboot does not have.
     """
-    spec = read_spec(api)
+    spec = read_spec(api, control_plane)
     kubelet = render.dump(kubelet_config.kubelet_config(spec))
     return ClusterFacts(
         authority, spec, kubelet, cluster.control_planes(api), api.version(), adoption=Adoption()
     )
 
 
-def read_spec(api: ApiView) -> ClusterSpec:
+def read_spec(api: ApiView, control_plane: HostView | None = None) -> ClusterSpec:
     """The cluster's configuration, but for its static pods: their manifests say what runs."""
-    spec = _load(api)
+    spec = cluster_configuration.read_spec(api, control_plane)
+    spec = spec.model_copy(update={"dns": Dns(managed=cluster_dns.difference(api, spec) is None)})
     pod_subnet = spec.networking.pod_subnet if "pod_subnet" in spec.networking.model_fields_set else ""
     has_flannel = network_addons.flannel_difference(api, pod_subnet) is None
     networking = {"pod_network": "flannel" if has_flannel else "none", "pod_subnet": pod_subnet}
@@ -50,21 +53,9 @@ def read_spec(api: ApiView) -> ClusterSpec:
             "kubelet": _without_defaults(spec, read_shared_kubelet(api, spec)),
             "kube_proxy": _read_proxy(api, spec) if has_proxy else {},
             "network_policies": spec.network_policies.model_copy(update={"enforced": False}),
-            "dns": network_addons.read_dns(api, spec),
+            "dns": network_addons.read_dns(api, spec) if spec.dns.managed else spec.dns,
         }
     )
-
-
-def _load(api: ApiView) -> ClusterSpec:
-    text = _read_text(api, configmaps.KUBEADM, configmaps.KUBEADM_KEY)
-    name = f"ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEADM}"
-    if not text:
-        raise errors.Unreachable(
-            f"the cluster has no {name}, which describes it",
-            hint="`kubeadm init phase upload-config all --config FILE` writes it again",
-            reason=cluster.NOT_KUBEBOOT,
-        )
-    return loader.load(loader.Sources(texts=((name, text.encode()),))).spec
 
 
 def _read_text(api: ApiView, name: str, key: str) -> str:

@@ -78,7 +78,7 @@ class ClusterAdoption(KubeletRestarts):
             Stage(self.record, "save etcd's data and the objects that will change", lead),
             Stage(self.grant_rights, "apply RBAC objects, and approve kubelets' certificates", planes),
             Stage(self.replace_kubelets, "restart the kubelet, under running pods", (*workers, *planes)),
-            Stage(self.replace_addons, f"restart {self._addons}, pod by pod", lead),
+            Stage(self.replace_addons, f"restart {self._addons}, pod by pod" if self._addons else "", lead),
             Stage(self.replace_static_pods, "restart the static pods, one machine at a time", planes),
             Stage(self.finish, "the cluster's settings", lead),
         )
@@ -147,11 +147,11 @@ class ClusterAdoption(KubeletRestarts):
     @property
     def _addons(self) -> str:
         unused = endpoint.unused_components(self._spec)
-        return ", ".join(name for name in ("kube-proxy", "flannel", "CoreDNS") if name not in unused)
+        return ", ".join(name for name in ("kube-proxy", "flannel", "CoreDNS") if name.lower() not in unused)
 
     def replace_addons(self) -> None:
         """Replace kube-proxy, the pod network and DNS."""
-        self._announce(self._addons)
+        self._announce(self._addons or "the cluster's objects")
         self._apply_objects()
 
     def replace_static_pods(self) -> None:

@@ -18,12 +18,12 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.last_working import staged_path
 from kubeboot.engine.step import Blocked, Check, View
 from kubeboot.engine.values import Values
-from kubeboot.fleet import connect, edited_manifests, health
+from kubeboot.fleet import connect, edited_manifests, health, owners_parts
 from kubeboot.fleet.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.tasks import Task
-from kubeboot.fleet.upgrade import later_minors, snapshot_place
+from kubeboot.fleet.upgrade import kept_containerd, later_minors, snapshot_place
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.host import batch_reads
@@ -50,7 +50,7 @@ _SPARE = 1 << 30
 """Bytes that remain free after everything new has been copied."""
 _EXTERNAL_ETCD = Finding(
     "ExternalEtcd",
-    "etcd runs on machines that this run does not know: it is neither upgraded nor saved",
+    "etcd is external, and this run does not manage its members: it is neither upgraded nor saved",
     "save its data there before the upgrade, with `etcdctl snapshot save`",
     "warning",
 )
@@ -106,6 +106,7 @@ def find_problems(
         *(finding for findings in by_machine.values() for finding in findings),
         *_addon_problems(tasks, cluster),
         *_edited_objects(tasks, cluster),
+        *owners_parts.find_for_upgrade(cluster.api, spec, change.source, changes[-1].target),
         *([_EXTERNAL_ETCD] if run.etcd is None and spec.etcd.external is not None else ()),
     )
     return tuple(with_level(finding, run.factory.ignored) for finding in found)
@@ -191,7 +192,7 @@ class _MachineChecks:
 
         checks = (
             self._disk_space, self._certificates, self._flags, self._edited_manifests, self._edited_kubelet,
-            self._data_locations,
+            self._data_locations, self._containerd,
         )  # fmt: skip
         found = (finding for check in checks for finding in complete(check))
         return tuple(dataclasses.replace(finding, host=self.task.name) for finding in found)
@@ -263,6 +264,9 @@ class _MachineChecks:
         guards = (step for step in self.task.plan.steps if isinstance(step, KeepDataLocations))
         for conflict in (conflict for guard in guards for conflict in guard.conflicts(view)):
             yield Finding("DataLocation", conflict.message, conflict.hint or "")
+
+    def _containerd(self, view: HostView) -> Iterator[Finding]:
+        return kept_containerd.find_problems(view, self.task.plan, self.spec)
 
     def _static_pods(self) -> Iterator[StaticPod]:
         return (step.pod for step in self.task.plan.steps if isinstance(step, EnsureStaticPod))

@@ -12,9 +12,11 @@ from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components import drain, upgrade_steps
-from kubeboot.config import endpoint, versions
+from kubeboot.components.etcd import v2_store
+from kubeboot.config import endpoint, etcd_flags, versions
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Step
 from kubeboot.fleet import connect, execute
 from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.connect import ConnectedMachine
@@ -22,7 +24,7 @@ from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.tasks import Task
-from kubeboot.fleet.upgrade import begin, checks
+from kubeboot.fleet.upgrade import begin, checks, kept_containerd
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.kube.api import Object
@@ -57,7 +59,7 @@ class ClusterUpgrade(StagedRun):
         prepare = Stage(
             self.prepare_machines, "copy images and executables to all machines", (*etcd, *planes, *others)
         )
-        settings = ", ".join(("CoreDNS", *self._network_addons, "the cluster's settings"))
+        settings = ", ".join((*self._addons, "the cluster's settings"))
         objects = Stage(self.update_cluster_objects, settings, (self._lead,))
         save = Stage(self.save_etcd, f"save etcd's data in {path}", keeper)
         members = Stage(self.replace_etcd, "etcd: one member at a time, the leader last", holders)
@@ -108,7 +110,19 @@ class ClusterUpgrade(StagedRun):
 
     def _plan_preparation(self, task: Task) -> Plan:
         source = self._run.factory.sources.source_for(task.machine)
-        return plans.plan_preparation(task.plan, node_of(task), source)
+        plan = plans.plan_preparation(task.plan, node_of(task), source)
+        trials = () if self._has_begun() else self._trial_steps(task)
+        return dataclasses.replace(plan, steps=(*plan.steps, *trials))
+
+    def _trial_steps(self, task: Task) -> tuple[Step, ...]:
+        """The checks that run a program on the machine, and that `upgrade plan` therefore leaves out."""
+        ignored = {name.lower() for name in self._run.factory.ignored}
+        steps = () if ignored & {"containerdconfig", "all"} else kept_containerd.preparation_steps(task.plan)
+        before, after = map(etcd_flags.etcd_minor, (self._record.source, self._record.destination))
+        if before == v2_store.LAST_MINOR != after and not ignored & {"etcdv2store", "all"}:
+            title = "Look for keys of etcd's API of version 2"
+            steps += (v2_store.RequireEmptyV2Store(id="upgrade/v2-store", title=title, on=task.on),)
+        return steps
 
     def record(self) -> None:
         """Record the upgrade, so that every workstation can continue it and no other run interferes."""
@@ -142,7 +156,7 @@ class ClusterUpgrade(StagedRun):
 
     def update_cluster_objects(self) -> None:
         """Replace CoreDNS, kube-proxy and flannel, and the settings that joining machines read."""
-        self._announce(f"{', '.join(('CoreDNS', *self._network_addons))} and the cluster's settings")
+        self._announce(" and ".join(filter(None, (", ".join(self._addons), "the cluster's settings"))))
         self._require_images()
         lead = self._tasks[self._lead]
         self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
@@ -275,6 +289,10 @@ class ClusterUpgrade(StagedRun):
             self._run.runner.emit(Notice("info", f"waiting for its pods: {text}", task.name))
 
     # What the stages ask.
+
+    @property
+    def _addons(self) -> tuple[str, ...]:
+        return (*(("CoreDNS",) if self._cluster.facts.spec.dns.managed else ()), *self._network_addons)
 
     @property
     def _network_addons(self) -> tuple[str, ...]:

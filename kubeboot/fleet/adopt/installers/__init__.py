@@ -1,0 +1,1 @@
+"""The installers that drive kubeadm: how each is recognised, and the layouts that they leave."""

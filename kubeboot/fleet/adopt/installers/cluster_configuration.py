@@ -1,0 +1,138 @@
+"""The ClusterConfiguration of a running cluster: ConfigMap kubeadm-config, corrected by the manifests.
+
+The rules for new clusters do not apply while it is read. What they find is reported with all other findings.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from kubeboot import errors, render
+from kubeboot.components.etcd import external_etcd, local_member
+from kubeboot.config import derived, existing_cluster, syntax, versions, yaml_document
+from kubeboot.config.kubeadm import kubeadm_documents
+from kubeboot.config.problems import ConfigProblems, Problem, format_path
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.validate import validate
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.kube import cluster, configmaps
+from kubeboot.kube.api import ApiView
+from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.pki import addresses
+from kubeboot.preflight.model import Finding, read_each
+
+RANGES = "AddressRanges"
+"""The finding on ranges that kubeboot does not support."""
+_NAME = f"ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEADM}"
+_KIND = "ClusterConfiguration"
+_IN_MANIFESTS = frozenset(
+    {"certificatesDir", "extraArgs", "extraEnvs", "extraVolumes", "timeoutForControlPlane"}
+)
+"""Fields that are read from the machines instead. Without them v1beta3 is a subset of v1beta4."""
+
+
+def read_document(api: ApiView) -> dict[str, Any]:
+    """The document as kubeadm has stored it."""
+    found = api.get("v1", "ConfigMap", configmaps.KUBEADM, KUBE_SYSTEM) or {}
+    text = str((found.get("data") or {}).get(configmaps.KUBEADM_KEY, ""))
+    hint = "`kubeadm init phase upload-config all --config FILE` writes it again"
+    if not text:
+        message = f"the cluster has no {_NAME}, which describes it"
+        raise errors.Unreachable(message, hint=hint, reason=cluster.NOT_KUBEBOOT)
+    try:
+        return dict(render.load_untrusted(text))
+    except (ValueError, TypeError) as error:
+        message = f"{_NAME} has no valid {_KIND}: {error}"
+        raise errors.ConfigInvalid(message, hint=hint, reason="KB_CLUSTER_CONFIG") from None
+
+
+def read_spec(api: ApiView, control_plane: HostView | None) -> ClusterSpec:
+    """The cluster's settings; ConfigProblems only for fields that kubeadm would not read either."""
+    fields = {**_without_manifest_fields(read_document(api)), "apiVersion": kubeadm_documents.API_VERSION}
+    [document], _ = yaml_document.parse(render.dump(fields).encode(), _NAME)
+    translated = kubeadm_documents.translate(document, _KIND)
+    spec, problems = validate(translated.layer.data, translated.layer.origins)
+    if spec is None or translated.problems:
+        raise ConfigProblems(translated.problems or problems)
+    if control_plane is not None:
+        running = batch_reads.fetch_and_read(control_plane, lambda: _read_manifests(control_plane))
+        spec = existing_cluster.merge(spec, running)
+    version = versions.normalize(spec.kubernetes_version)
+    return spec.model_copy(update={"kubernetes_version": version, "control_plane_endpoint": _endpoint(spec)})
+
+
+def _without_manifest_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        name: _without_manifest_fields(value) if isinstance(value, Mapping) else value
+        for name, value in fields.items()
+        if name not in _IN_MANIFESTS
+    }
+
+
+def _read_manifests(host: HostView) -> ClusterSpec:
+    """Settings that the ConfigMap lacks, such as the port, or that people change only in the manifests."""
+    server, manager = read_each(
+        lambda name: local_member.manifest_flags(local_member.read_manifest(host, name)),
+        ("kube-apiserver", "kube-controller-manager"),
+    ).values()
+    port = server.get("secure-port", "")
+    is_stacked = local_member.read_manifest(host, "etcd") is not None
+    external = None if is_stacked else external_etcd.read_manifest(host)
+    return existing_cluster.from_data(
+        {
+            "apiServer": {"bindPort": int(port) if port.isdecimal() else None},
+            "networking": {
+                "podSubnet": manager.get("cluster-cidr") or None,
+                "serviceSubnet": server.get("service-cluster-ip-range") or None,
+            },
+            "etcd": {"external": external and external.model_dump(by_alias=True, exclude_unset=True)},
+        }
+    )
+
+
+def _endpoint(spec: ClusterSpec) -> str | None:
+    """With the port that kubeadm assumes. A proxy on each machine is no endpoint for new machines."""
+    text = spec.control_plane_endpoint
+    if not text or is_loopback(text):
+        return None
+    return addresses.join(*addresses.split(text, spec.api_server.bind_port))
+
+
+def is_loopback(endpoint: str) -> bool:
+    """Whether HOST or HOST:PORT names the machine on which it is used."""
+    host = addresses.split(endpoint, 0)[0]
+    address = syntax.parse_ip(host)
+    return host == "localhost" or (address is not None and address.is_loopback)
+
+
+def find_replaced_endpoint(api: ApiView) -> Iterator[Finding]:
+    """Report an endpoint that `read_spec` has left out."""
+    stored = str(derived.value_at(read_document(api), "controlPlaneEndpoint") or "")
+    if stored and is_loopback(stored):
+        yield Finding(
+            "LoopbackEndpoint",
+            f"a new machine cannot reach the endpoint {stored}, so the cluster gets another one: by default "
+            "haproxy on its first control plane",
+            "nothing: your own proxies stay; or choose one with `controlPlaneEndpoint` in --config FILE",
+            "warning",
+        )
+
+
+def as_finding(problem: Problem) -> Finding:
+    """What a rule for new clusters means for one that runs."""
+    field = format_path(problem.path)
+    finding = Finding(
+        "Setting",
+        f"{field}, as `adopt --dry-run` prints it: {problem.message}",
+        f"{problem.fix or 'give it another value'}: where the cluster has it, or in --config FILE",
+    )
+    if field == "clusterName":
+        message = f"no new cluster could have this name: {problem.message}"
+        return Finding("ClusterName", message, "nothing: it stays; leave it out of Cluster files", "warning")
+    if field in ("networking.podSubnet", "networking.serviceSubnet"):
+        hint = "go on with kubeadm: the ranges of a running cluster cannot change, so it cannot be adopted"
+        return dataclasses.replace(finding, name=RANGES, hint=hint)
+    return finding

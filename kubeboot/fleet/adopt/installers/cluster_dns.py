@@ -1,0 +1,27 @@
+"""A cluster DNS that kubeadm has not installed, such as the CoreDNS of kubespray. It stays its owner's."""
+
+from __future__ import annotations
+
+from kubeboot.components import coredns
+from kubeboot.config import derived
+from kubeboot.config.spec import ClusterSpec, Dns
+from kubeboot.fleet.adopt.installers import cluster_configuration
+from kubeboot.kube.api import ApiView
+from kubeboot.kube.rbac import KUBE_SYSTEM
+
+
+def difference(api: ApiView, spec: ClusterSpec) -> str | None:
+    """Why kubeboot's CoreDNS cannot take its place; None if it can."""
+    deployment = api.get("apps/v1", "Deployment", "coredns", KUBE_SYSTEM)
+    service = api.get("v1", "Service", "kube-dns", KUBE_SYSTEM)
+    usual = coredns.service_address(spec.model_copy(update={"dns": Dns()}))
+    if deployment is None:
+        return "the cluster has no Deployment coredns"
+    if (deployment["metadata"].get("labels") or {}).get("app.kubernetes.io/managed-by") == "Helm":
+        return "Helm manages Deployment coredns"
+    if service is None and api.get("v1", "Service", "coredns", KUBE_SYSTEM) is not None:
+        return "its Service is called coredns, not kube-dns"
+    if service is not None and (address := service["spec"].get("clusterIP", usual)) != usual:
+        return f"Service kube-dns has the address {address}, not {usual}"
+    is_disabled = derived.value_at(cluster_configuration.read_document(api), "dns.disabled")
+    return "kubeadm has not installed it" if is_disabled else None

@@ -1,0 +1,95 @@
+"""Which installer has made a cluster, and whether it would go on changing the cluster after an adoption."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Sequence
+
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.kube.api import Object
+from kubeboot.kube.names import shortened
+from kubeboot.preflight.model import Finding, PreflightContext, read_each
+
+CLUSTER_API = "ClusterAPI"
+_MACHINE = "cluster.x-k8s.io/machine"
+_MACHINE_CONTROLLER = "machine-controller/owned-by"
+_RENEWAL_TIMER = "k8s-certs-renew.timer"
+
+
+@dataclasses.dataclass(frozen=True)
+class Installer:
+    """An installer that acts only when somebody runs its `commands`.
+
+    It is recognised by a `label` of Nodes, or by a text in one of the `files` of a control plane.
+    """
+
+    name: str
+    commands: str
+    label: str = ""
+    files: tuple[tuple[str, bytes], ...] = ()
+
+
+INSTALLERS = (
+    Installer("KubeOne", "`kubeone apply`", label="v1.kubeone.io/operating-system"),
+    Installer(
+        "KubeKey",
+        "`kk`",
+        files=(("/etc/hosts", b"# kubekey "), ("/etc/kubernetes/admin.conf", b"//lb.kubesphere.local")),
+    ),
+    Installer("kubespray", "its playbooks", files=(("/etc/kubernetes/kubelet.env", b"kubelet-config.yaml"),)),
+)
+
+
+def recognise(nodes: Sequence[Object], control_plane: HostView) -> Installer | None:
+    """The installer; None for kubeadm alone."""
+    paths = [path for installer in INSTALLERS for path, _ in installer.files]
+    files = batch_reads.fetch_and_read(control_plane, lambda: read_each(control_plane.read, paths))
+    for installer in INSTALLERS:
+        has_file = any(text in (files[path] or b"") for path, text in installer.files)
+        if has_file or _marked(nodes, "labels", installer.label):
+            return installer
+    return None
+
+
+def find_problems(nodes: Sequence[Object], control_plane: HostView) -> Iterator[Finding]:
+    """Name the installer. A controller that replaces machines is an error."""
+    if installer := recognise(nodes, control_plane):
+        yield Finding(
+            "Installer",
+            f"{installer.name} has made this cluster",
+            f"after the adoption, do not run {installer.commands} on it: that would overwrite the kubelets "
+            "and the control plane",
+            "warning",
+        )
+    if managed := _marked(nodes, "annotations", _MACHINE):
+        yield Finding(
+            CLUSTER_API,
+            f"Cluster API manages {shortened(managed)}: its controllers would go on replacing machines with "
+            "kubeadm, and updating CoreDNS and kube-proxy",
+            "go on with Cluster API; only if its management cluster is gone for good: "
+            f"kubectl annotate nodes --all {_MACHINE}-",
+        )
+    if managed := _marked(nodes, "labels", _MACHINE_CONTROLLER):
+        yield Finding(
+            "MachineController",
+            f"KubeOne's machine-controller manages {shortened(managed)}: it would go on replacing them by "
+            "machines without kubeboot's kubelet",
+            "go on with KubeOne, or replace these machines by its staticWorkers first",
+        )
+
+
+def _marked(nodes: Iterable[Object], field: str, key: str) -> list[str]:
+    return [node["metadata"]["name"] for node in nodes if key in (node["metadata"].get(field) or {})]
+
+
+def renewal_timer(context: PreflightContext) -> Iterator[Finding]:
+    """The timer of kubespray and KubeKey runs kubeadm by its full path, past the guard on the PATH."""
+    timer = context.host.unit(_RENEWAL_TIMER)
+    if timer.enabled or timer.active == "active":
+        yield Finding(
+            "RenewalTimer",
+            f"{_RENEWAL_TIMER} renews certificates with kubeadm and kills the control plane's pods; "
+            "kubeboot renews them itself",
+            f"systemctl disable --now {_RENEWAL_TIMER}",
+        )
