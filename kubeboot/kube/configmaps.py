@@ -47,7 +47,7 @@ def kubeadm_config(spec: ClusterSpec, control_plane: str) -> Object:
 
 
 def is_by_kubeadm(config: Object | None) -> bool:
-    """Whether ConfigMap kubeadm-config is that of a cluster by kubeadm: it has written it, or has an addon."""
+    """Whether ConfigMap kubeadm-config is kubeadm's: by its field manager, or by an enabled addon."""
     managers = {each.get("manager") for each in (config or {}).get("metadata", {}).get("managedFields") or ()}
     if "kubeadm" in managers and FIELD_MANAGER not in managers:
         return True
