@@ -1,0 +1,241 @@
+"""Reads and writes YAML by the rules of kubectl, Helm and kubeadm (sigs.k8s.io/yaml).
+
+PyYAML parses and emits the syntax, but its types differ: to Kubernetes `2024-01-31`, `=` and `1:30` are
+strings, `y` is true, and `1e+06` and `0o17` are numbers. Every result can be written as JSON.
+"""
+
+from __future__ import annotations
+
+import base64
+import decimal
+import functools
+import math
+import re
+import struct
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+import yaml
+
+Scalar = str | int | float | bool | None
+
+MAX_DEPTH = 128
+MAX_ALIAS_BYTES = 3 << 20
+"""How much aliases may add to one document."""
+
+_TAG = "tag:yaml.org,2002:"
+_MERGE = "<<"
+_WORDS: Mapping[str, Scalar] = {
+    spelling: value
+    for value, words in (
+        (True, ("y", "yes", "true", "on")),
+        (False, ("n", "no", "false", "off")),
+        (None, ("", "~", "null")),
+    )
+    for word in words
+    for spelling in (word, word.title(), word.upper())
+}
+_NOT_FINITE = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)")
+_INTEGER = re.compile(r"[-+]?(0[xX][0-9a-fA-F]+|0[oO][0-7]+|0[bB][01]+|(?P<octal>0[0-7]*)|[1-9][0-9]{0,19})")
+_SIGNED_BINARY = re.compile(r"0b([-+][01]{1,63})")
+_FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
+_MISPLACED_UNDERSCORE = re.compile(r"(?<![0-9])_|_(?![0-9])")
+_INT64 = range(-(1 << 63), 1 << 63)
+
+
+def resolve(text: str) -> Scalar:
+    """The value of a scalar without quotes."""
+    if text in _WORDS:
+        return _WORDS[text]
+    if text[0] not in "+-.0123456789" or (text[0] == "." and _MISPLACED_UNDERSCORE.search(text)):
+        return text
+    if _NOT_FINITE.fullmatch(text):
+        return float(text.replace(".", ""))
+    digits = text.replace("_", "")
+    if integer := _INTEGER.fullmatch(digits):
+        number = int(digits, 8 if integer["octal"] else 0)
+        if number in _INT64 or (digits[0].isdigit() and number < 1 << 64):
+            return number
+    if _FLOAT.fullmatch(digits) and math.isfinite(float(digits)):
+        return float(digits)
+    binary = _SIGNED_BINARY.fullmatch(digits)
+    return int(binary[1], 2) if binary else text
+
+
+def to_json(value: Scalar) -> Scalar:
+    """The value after Kubernetes has converted it to JSON, where `1.0` and `1e+06` are integers."""
+    if isinstance(value, float):
+        if not math.isfinite(value):
+            raise ValueError("JSON has no infinite or undefined numbers; quote the value")
+        value = int(decimal.Decimal(repr(value))) if value.is_integer() else value
+    return float(value) if isinstance(value, int) and value not in _INT64 else value
+
+
+def to_key(value: object) -> str:
+    """The string that a value becomes as the key of a mapping."""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, float):
+        return _format_float32(value)
+    if isinstance(value, int):
+        return str(value).lower()
+    raise ValueError("a key is null, a list or a mapping")
+
+
+def _format_float32(value: float) -> str:
+    """Go's shortest notation of a number with single precision."""
+    packed = struct.pack("f", value) if abs(value) < 3.4e38 else None
+    if packed is None:
+        return ".nan" if math.isnan(value) else ".inf" if value > 0 else "-.inf"
+    candidates = (f"{struct.unpack('f', packed)[0]:.{places}e}" for places in range(9))
+    shortest = next(text for text in candidates if struct.pack("f", float(text)) == packed)
+    return f"{decimal.Decimal(shortest):f}" if -4 <= int(shortest.partition("e")[2]) < 6 else shortest
+
+
+def _is_string_in_yaml_1_1(text: str) -> bool:
+    return not any(form.match(text) for _, form in yaml.SafeLoader.yaml_implicit_resolvers.get(text[:1], ()))
+
+
+def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
+    """The documents that are not empty. A ValueError names the line, and never quotes a value.
+
+    `compatible` is for the templates of addons, which earlier versions wrote and read with PyYAML's types:
+    what was a string remains one, and a merge key does not replace the keys before it.
+    """
+    parser = yaml.CSafeLoader(text)
+    reader = _Reader(parser.get_event, compatible)
+    try:
+        while (event := reader.next_event()) is not None:
+            if isinstance(event, yaml.DocumentStartEvent) and (document := reader.document()) is not None:
+                yield document
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line + 1 if error.problem_mark else 1
+        raise ValueError(f"line {line}: {error.problem}") from None
+    except yaml.YAMLError as error:
+        raise ValueError(str(error).splitlines()[0]) from None
+
+
+@functools.lru_cache(4096)
+def _plain(text: str, compatible: bool) -> Scalar:
+    """The cache also lets the objects of a large chart share their keys."""
+    value = resolve(text)
+    return text if compatible and value is not text and _is_string_in_yaml_1_1(text) else value
+
+
+class _Reader:
+    """Builds values directly from the parser's events, in a fraction of the time of PyYAML's constructor."""
+
+    def __init__(self, next_event: Callable[[], Any], compatible: bool) -> None:
+        self.next_event = next_event
+        self._compatible = compatible
+        self._anchors: dict[str, tuple[Any, int, int]] = {}
+        self._alias_bytes = 0
+
+    def document(self) -> Any:  # noqa: ANN401 - YAML is untyped
+        self._anchors, self._alias_bytes = {}, 0
+        return self._node(self.next_event(), 0)
+
+    def _node(self, event: Any, depth: int, *, is_key: bool = False) -> Any:  # noqa: ANN401
+        kind = type(event)
+        try:
+            if kind is yaml.AliasEvent:
+                value = self._alias(event.anchor, depth)
+            else:
+                value = self._scalar(event) if kind is yaml.ScalarEvent else self._collection(kind, depth + 1)
+                if event.anchor:
+                    self._anchors[event.anchor] = (value, *_measure(value))
+            return value if type(value) is str else to_key(value) if is_key else to_json(value)
+        except ValueError as error:
+            raise yaml.MarkedYAMLError(problem=str(error), problem_mark=event.start_mark) from None
+
+    def _scalar(self, event: yaml.ScalarEvent) -> Scalar:
+        if event.tag is None:
+            return event.value if event.style else _plain(event.value, self._compatible)
+        tag = event.tag.removeprefix(_TAG)
+        if tag == "binary":
+            return base64.b64decode(event.value).decode(errors="replace")
+        return resolve(event.value) if tag in ("bool", "float", "int", "null") else event.value
+
+    def _alias(self, anchor: str, depth: int) -> Any:  # noqa: ANN401
+        if anchor not in self._anchors:
+            raise ValueError("an alias has no anchor; quote a string that begins with `*`")
+        value, size, height = self._anchors[anchor]
+        self._alias_bytes += size
+        if self._alias_bytes > MAX_ALIAS_BYTES:
+            raise ValueError(f"aliases add more than {MAX_ALIAS_BYTES >> 20} MiB to this document")
+        _check_depth(depth + height)
+        return value
+
+    def _collection(self, kind: type, depth: int) -> Any:  # noqa: ANN401
+        _check_depth(depth)
+        next_event, node = self.next_event, self._node
+        if kind is yaml.SequenceStartEvent:
+            items = []
+            while type(event := next_event()) is not yaml.SequenceEndEvent:
+                items.append(node(event, depth))
+            return items
+        mapping: dict[str, Any] = {}
+        while type(event := next_event()) is not yaml.MappingEndEvent:
+            key, value = node(event, depth, is_key=True), node(next_event(), depth)
+            if key == _MERGE and not getattr(event, "style", None):
+                mapping = _merged(value) | mapping if self._compatible else mapping | _merged(value)
+            else:
+                mapping[key] = value
+        return mapping
+
+
+def _check_depth(depth: int) -> None:
+    if depth > MAX_DEPTH:
+        raise ValueError(f"nested more than {MAX_DEPTH} levels deep")
+
+
+def _measure(value: object) -> tuple[int, int]:
+    """The approximate size of a value as JSON, and the number of its levels."""
+    if not isinstance(value, dict | list):
+        return len(str(value)) + 3, 0
+    parts = [_measure(each) for each in ((*value, *value.values()) if isinstance(value, dict) else value)]
+    return 3 + sum(size for size, _ in parts), 1 + max((height for _, height in parts), default=0)
+
+
+def _merged(value: object) -> dict[str, Any]:
+    sources: list[Any] = value if isinstance(value, list) else [value]
+    if not all(isinstance(source, dict) for source in sources):
+        raise ValueError(f"`{_MERGE}` needs a mapping or a list of mappings")
+    return {key: inner for source in reversed(sources) for key, inner in source.items()}
+
+
+_MAPPING = yaml.MappingStartEvent(None, None, True, flow_style=False), yaml.MappingEndEvent()
+_SEQUENCE = yaml.SequenceStartEvent(None, None, True, flow_style=False), yaml.SequenceEndEvent()
+
+
+def dump(document: Mapping[str, Any]) -> str:
+    """One document that means the same to Kubernetes and to PyYAML."""
+    events: list[yaml.Event] = [yaml.StreamStartEvent(), yaml.DocumentStartEvent()]
+    _add_events(document, events.append)
+    events += yaml.DocumentEndEvent(), yaml.StreamEndEvent()
+    return str(yaml.emit(events, Dumper=yaml.CSafeDumper, width=1 << 30))
+
+
+def _add_events(value: Any, add: Callable[[yaml.Event], None]) -> None:  # noqa: ANN401
+    if isinstance(value, dict):
+        add(_MAPPING[0])
+        for key, inner in value.items():
+            add(_scalar_event(key))
+            _add_events(inner, add)
+        add(_MAPPING[1])
+    elif isinstance(value, list):
+        add(_SEQUENCE[0])
+        for inner in value:
+            _add_events(inner, add)
+        add(_SEQUENCE[1])
+    else:
+        add(_scalar_event(value))
+
+
+@functools.lru_cache(4096, typed=True)
+def _scalar_event(value: Scalar) -> yaml.ScalarEvent:
+    if not isinstance(value, str):
+        text = yaml.representer.SafeRepresenter().represent_data(value).value
+        return yaml.ScalarEvent(None, None, (True, False), text)
+    is_plain = resolve(value) is value and _is_string_in_yaml_1_1(value)
+    return yaml.ScalarEvent(None, None, (is_plain, True), value, style="|" if "\n" in value else None)
