@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import functools
+import hashlib
 import json
 import re
 from collections.abc import Mapping
@@ -50,6 +52,8 @@ def _sandbox() -> jinja2.Environment:
     environment = _environment_of(jinja2.sandbox.ImmutableSandboxedEnvironment)
     environment.loader = None
     environment.filters["tojson"] = json.dumps  # jinja2's own is for HTML
+    environment.filters["b64encode"] = lambda value: base64.b64encode(str(value).encode()).decode()
+    environment.filters["sha256"] = lambda value: hashlib.sha256(str(value).encode()).hexdigest()
     return environment
 
 

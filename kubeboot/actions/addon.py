@@ -29,6 +29,8 @@ from kubeboot.kube.api import Api, ApiView
 from kubeboot.kube.service_addresses import outside_addresses
 from kubeboot.plans import addon as plans
 
+_OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
+
 
 @dataclasses.dataclass(frozen=True)
 class AddonOptions:
@@ -83,6 +85,9 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     plan = plans.plan_enable(host.name, node, addon, spec, source)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
+    if _OPTIONS_IN_ANNOTATIONS in addon.template:
+        message = f"an earlier version imported {addon.name}, so its options are in annotations of its pods"
+        emit(Notice("warning", f"{message}: if one is secret, import the chart again with --replace"))
     result = _run(plan, options, host, api, emit)
     return result if options.dry_run else dataclasses.replace(result, addresses=_addresses(api, addon))
 

@@ -17,6 +17,7 @@ from kubeboot.config.problems import did_you_mean
 from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
 
 DESCRIPTION, OBJECTS = "addon.yaml", "objects.yaml.j2"
+MAX_TEMPLATE_BYTES = 32 << 20
 ENABLED = "enabled"
 """The option that every addon has: false removes it."""
 IMAGE_PREFIX = "addon-"
@@ -40,13 +41,14 @@ _KINDS: Mapping[str, type | tuple[type, ...]] = {
 class Option(Model):
     """An option of an addon; without a default it must be given.
 
-    `replaces`: an addon that is not needed where this option has a value.
+    `replaces`: an addon that is not needed where this option has a value. `secret`: it is never shown.
     """
 
     title: str
     type: Literal["string", "number", "boolean", "list", "mapping"] = "string"
     default: Any = None
     replaces: str = ""
+    secret: bool = False
 
 
 class Question(Model):
@@ -101,6 +103,13 @@ class Addon:
         """All options with their values."""
         defaults = {name: option.default for name, option in self.description.options.items()}
         return {**defaults, **{name: value for name, value in given.items() if name != ENABLED}}
+
+    def shown_options(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """All options, with asterisks for the values of secret ones."""
+        secret = {name for name, option in self.description.options.items() if option.secret}
+        return {
+            name: "***" if name in secret and value else value for name, value in self.options(given).items()
+        }
 
     def typed_values(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """What was typed on a command line, where a list of one needs no brackets."""

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from kubeboot import errors
+from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.ownership import has_label
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.kube import built_in_kinds, kinds
 from kubeboot.kube.addon_records import LABEL, ObjectKey
 from kubeboot.kube.api import ApiAccessDenied, ApiError, ApiView, Object, describe_object
 from kubeboot.kube.names import shortened
@@ -17,7 +20,9 @@ from kubeboot.kube.rbac import KUBE_SYSTEM
 from kubeboot.steps.objects import EnsureObject, check_api
 
 _NOT_FOUND, _INVALID = 404, 422
-_WEBHOOK_FAILED = "failed calling webhook"
+_TOO_EARLY = re.compile("failed calling webhook|error looking up service account")
+_SYSTEM_NAMESPACES = ("default", "kube-node-lease", "kube-public", KUBE_SYSTEM)
+"""A new API server creates them within its first seconds."""
 _TRIAL = "kubeboot-trial"
 """The name of objects that are tried, and never made: Jobs, and those whose namespace does not exist yet."""
 
@@ -29,6 +34,9 @@ class RequireApplicable(Step):
     addon: str
     objects: tuple[Object, ...] = dataclasses.field(repr=False)
     """Without those that the API server accepts only when the addon's controller runs."""
+    expected_kinds: frozenset[Kind] = frozenset()
+    """The kinds that addons of the same run define."""
+    expected_namespaces: frozenset[str] = frozenset()
 
     def check(self, view: View, values: Values) -> Check:
         return check_api(view, lambda: self._check(view.api))
@@ -50,10 +58,36 @@ class RequireApplicable(Step):
                 if missing := _missing_labels(obj, foreign[key]):
                     return _lacks(key, missing)
             elif error := _refusal(api, _on_trial(obj) if key.namespace in new else _as_new(obj)):
-                return self._refused(key, live[key], error)
+                is_missing = isinstance(error, ApiError) and error.status == _NOT_FOUND
+                if blocked := self._missing(api, obj) if is_missing else self._refused(obj, live[key], error):
+                    return blocked
         return Ok()
 
-    def _refused(self, key: ObjectKey, live: Object | None, error: errors.KubebootError) -> Blocked:
+    def _missing(self, api: ApiView, obj: Object) -> Blocked | None:
+        """Refuse an object whose kind or namespace does not exist, unless this run creates it."""
+        key, kind = ObjectKey.of(obj), Kind.of(obj)
+        resource = _find_resource(api, kind)
+        if resource is None:
+            if kind.is_among(self.expected_kinds):
+                return None
+            problem = f"the cluster does not have the kind {kind}"
+            hint = (
+                "first enable the addon with its CustomResourceDefinition, or list both in one Cluster file"
+                if built_in_kinds.is_custom(kind.api_version)
+                else "`kubectl api-resources` lists its kinds; import a chart with --kubernetes-version"
+            )
+        elif not resource["namespaced"] or key.namespace in (*self.expected_namespaces, *_SYSTEM_NAMESPACES):
+            return None
+        elif not key.namespace:
+            problem, hint = "it has no metadata.namespace", "add that field in the addon's template"
+        elif api.get("v1", "Namespace", key.namespace) is None:
+            problem, hint = "its namespace does not exist", f"run `kubectl create namespace {key.namespace}`"
+        else:
+            return None
+        return Blocked(f"{key} of {self.addon} cannot be applied: {problem}", hint, "KB_ADDON")
+
+    def _refused(self, obj: Object, live: Object | None, error: errors.KubebootError) -> Blocked:
+        key = ObjectKey.of(obj)
         hint = error.hint or f"`kubeboot addon show {self.addon}` describes the options"
         if key.kind == "PersistentVolumeClaim" and live is not None:
             spec = live["spec"]
@@ -63,16 +97,35 @@ class RequireApplicable(Step):
                 f" {self.addon} with these values; or `kubeboot addon disable {self.addon} --delete-volumes`"
                 " first, which deletes the data"
             )
-        reason = error.message.splitlines()[0]  # a diff may follow
+        reason = _reason(obj, error.message)
         return Blocked(f"{key} of {self.addon} cannot be applied: {reason}", hint, "KB_ADDON")
 
     def apply(self, target: Target, values: Values) -> None:
         """Nothing to change: the addon's other steps do not run."""
 
 
+def _find_resource(api: ApiView, kind: Kind) -> Object | None:
+    try:
+        resources: list[Object] = api.ask(kinds.api_path(kind.api_version))["resources"]
+    except ApiError as error:
+        if error.status != _NOT_FOUND:
+            raise
+        return None
+    return next((each for each in resources if each["kind"] == kind.name and "/" not in each["name"]), None)
+
+
+def _reason(obj: Object, message: str) -> str:
+    """The server's answer with its list of errors, but without a diff, or the values of a Secret."""
+    first, *rest = message.splitlines()
+    reason = f"{first} {shortened(map(str.strip, rest))}" if first.rstrip().endswith(":") else first
+    return re.sub(r", got .*?(?=, \.|$)", "", reason) if obj["kind"] == "Secret" else reason
+
+
 def _on_trial(obj: Object) -> Object:
     """An object whose namespace does not exist yet, in one that does."""
-    return {**obj, "metadata": {**obj["metadata"], "name": _TRIAL, "namespace": KUBE_SYSTEM}}
+    is_custom = built_in_kinds.is_custom(obj["apiVersion"])  # its schema may allow only one name
+    name = obj["metadata"]["name"] if is_custom else _TRIAL
+    return {**obj, "metadata": {**obj["metadata"], "name": name, "namespace": KUBE_SYSTEM}}
 
 
 def _as_new(obj: Object) -> Object:
@@ -103,8 +156,7 @@ def _refusal(api: ApiView, obj: Object) -> errors.KubebootError | None:
     try:
         api.dry_run(obj)
     except (ApiError, ApiAccessDenied) as error:
-        is_early = error.status == _NOT_FOUND or _WEBHOOK_FAILED in error.message
-        return None if is_early else error
+        return None if _TOO_EARLY.search(error.message) else error
     return None
 
 

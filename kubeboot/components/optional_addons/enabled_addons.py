@@ -5,13 +5,16 @@ The cluster's own parts, such as CoreDNS, are in components/addons.py.
 
 from __future__ import annotations
 
+import collections
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
+from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.held_pods import ReplaceHeldPods
-from kubeboot.components.optional_addons import apply, removal
+from kubeboot.components.optional_addons import apply, dependencies, removal
 from kubeboot.components.optional_addons.apply import RequireApplicable
+from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
 from kubeboot.components.optional_addons.objects import WORKLOADS, load
 from kubeboot.components.optional_addons.question import AddonWorks
 from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObjects, Gone, stage
@@ -43,29 +46,50 @@ def steps(
     `receivers`: the Nodes that get the catalog's images in this run; None: all.
     """
     requires = tuple(requires)
-    disabled = (name for name in spec.addons if not addons.is_enabled(spec, name))
-    return (
-        *(
-            step
-            for addon in addons.enabled(spec)
-            for step in _steps(addon, spec, catalog, requires, receivers)
-        ),
-        *(step for name in disabled for step in removal.steps(name, requires=requires)),
+    enabled, names = addons.enabled(spec), {image.component: image.name for image in catalog.images}
+    objects = {addon.name: load(addon, spec, names) for addon in enabled}
+    order = dependencies.order(
+        objects, {addon.name: addon.needs(spec.addons[addon.name]) for addon in enabled}
     )
+    found: list[Step] = []
+    for addon in enabled:
+        before = (*requires, *_preceding_steps(order[addon.name], objects))
+        found += _steps(addon, spec, names, objects, before, receivers)
+    disabled = [name for name in spec.addons if not addons.is_enabled(spec, name)]
+    for name in disabled:
+        found += removal.steps(name, requires=requires, together_with=set(disabled) - {name})
+    return tuple(found)
+
+
+def _preceding_steps(
+    predecessors: Iterable[Predecessor], objects: Mapping[str, tuple[Object, ...]]
+) -> Iterator[StepRef]:
+    for each in predecessors:
+        group = f"{GROUP}/{each.name}"
+        if each.is_mutual:
+            ids = _step_ids(group, map(ObjectKey.of, objects[each.name]))
+            yield from (step for key, step in ids.items() if _rank(key) != _CUSTOM)
+        else:
+            yield f"{group}/recorded"
 
 
 def _steps(
     addon: Addon,
     spec: ClusterSpec,
-    catalog: Catalog,
+    names: Mapping[str, str],
+    objects_by_addon: Mapping[str, tuple[Object, ...]],
     requires: tuple[StepRef, ...],
     receivers: frozenset[str] | None,
 ) -> tuple[Step, ...]:
     group = f"{GROUP}/{addon.name}"
-    names = {image.component: image.name for image in catalog.images}
-    objects = load(addon, spec, names)
+    objects = objects_by_addon[addon.name]
+    own_kinds = dependencies.defined_kinds(objects)
+    of_run = [obj for each in objects_by_addon.values() for obj in each]
     options = {name: value for name, value in spec.addons[addon.name].items() if name != ENABLED}
     record = record_of(addon, options, objects)
+    if problem := record.size_problem():
+        hint = "divide its objects among several addons"
+        raise errors.ConfigInvalid(f"{addon.name} is too large: {problem}", hint=hint, reason="KB_ADDON")
     images = RequireImages(
         id=f"{group}/images",
         title=f"Look for the images of {addon.name}",
@@ -82,7 +106,9 @@ def _steps(
         on=CLUSTER,
         requires=frozenset(needs),
         addon=addon.name,
-        objects=tuple(obj for obj in objects if _rank(ObjectKey.of(obj), record.objects) != _CUSTOM),
+        objects=tuple(obj for obj in objects if not Kind.of(obj).is_among(own_kinds)),
+        expected_kinds=frozenset(dependencies.defined_kinds(of_run)),
+        expected_namespaces=dependencies.defined_namespaces(of_run),
     )
     begin = EnsureRecord(
         id=f"{group}/record",
@@ -138,21 +164,25 @@ def _object_steps(group: str, objects: tuple[Object, ...], record: StepRef) -> t
     """A step for each object, after those that it needs."""
     keys = tuple(map(ObjectKey.of, objects))
     ids = _step_ids(group, keys)
-    ranks = {key: _rank(key, keys) for key in keys}
+    ranks = {key: _rank(key) for key in keys}
+    earlier = {
+        rank: frozenset((record, *(ids[key] for key in keys if ranks[key] < rank)))
+        for rank in set(ranks.values())
+    }
     found: list[Step] = []
     for key, obj in zip(keys, objects, strict=True):
-        before = (record, *(ids[other] for other in keys if ranks[other] < ranks[key]))
+        before = earlier[ranks[key]]
         if ranks[key] == _CUSTOM:
             accepted = waits.Await(
                 id=f"{ids[key]}-accepted",
                 title=f"Wait for the kind {key.kind}",
                 on=CLUSTER,
-                requires=frozenset(before),
+                requires=before,
                 condition=Accepted(obj),
                 cost=2.0,
             )
             found.append(accepted)
-            before = (accepted.id,)
+            before = frozenset({accepted.id})
         step = ensure_object(obj, group, before, apply.STEPS.get(key.kind, EnsureObject))
         found.append(dataclasses.replace(step, id=ids[key]))
     return tuple(found)
@@ -161,20 +191,23 @@ def _object_steps(group: str, objects: tuple[Object, ...], record: StepRef) -> t
 _NAMESPACE, _SETTING, _WORKLOAD, _ENTRANCE, _CUSTOM = range(5)
 
 
-def _rank(key: ObjectKey, keys: tuple[ObjectKey, ...]) -> int:
+def _rank(key: ObjectKey) -> int:
     """The place of an object in the order in which they are applied."""
     if key.kind in _FIRST:
         return _NAMESPACE
     if key.kind in WORKLOADS:
         return _WORKLOAD
-    return {ENTRANCES: _ENTRANCE, CUSTOM: _CUSTOM}.get(stage(key, keys), _SETTING)
+    return {ENTRANCES: _ENTRANCE, CUSTOM: _CUSTOM}.get(stage(key), _SETTING)
 
 
 def _step_ids(group: str, keys: Iterable[ObjectKey]) -> Mapping[ObjectKey, str]:
     """`addons/NAME/role-KUBE-SYSTEM-READER`: kinds and names alone are not unique."""
-    return {
-        key: f"{group}/{'-'.join(filter(None, (key.kind.lower(), key.namespace, key.name)))}" for key in keys
-    }
+    ids, counts = {}, collections.Counter[str]()
+    for key in keys:
+        name = "-".join(filter(None, (key.kind.lower(), key.namespace, key.name)))
+        counts[name] += 1  # two API groups can have the same kind
+        ids[key] = f"{group}/{name}" if counts[name] == 1 else f"{group}/{name}_{counts[name]}"
+    return ids
 
 
 @dataclasses.dataclass(frozen=True)
@@ -230,7 +263,7 @@ class EnsureRecord(Step):
         return dataclasses.replace(known, objects=tuple(sorted(objects, key=str)))
 
     def apply(self, target: Target, values: Values) -> None:
-        target.api.apply(self._wanted(addon_records.read(target.api, self.record.name)).to_object())
+        addon_records.write(target.api, self._wanted(addon_records.read(target.api, self.record.name)))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

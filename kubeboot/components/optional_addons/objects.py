@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-import yaml
-
 from kubeboot import errors, render
-from kubeboot.config import cron, endpoint, syntax
-from kubeboot.config.addons import OBJECTS, Addon, image_component
+from kubeboot.config import cron, endpoint, kubernetes_yaml, syntax
+from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.addon_records import LABEL
 from kubeboot.kube.api import Object
 
 WORKLOADS = ("DaemonSet", "Deployment", "StatefulSet")
+MAX_OBJECT_BYTES = 3 << 19
+"""etcd accepts no larger request by default, which a dry run does not show."""
 
 
 def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> dict[str, Any]:
@@ -56,11 +57,8 @@ def load(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Ob
     """The objects, each with the addon's label; ConfigInvalid if the template is wrong."""
     try:
         text = render.untrusted_template(addon.template, **template_values(addon, spec, images))
-        render.check_size(text)
-        objects = render.load_all(text)
-        for obj in objects:
-            _require_object(obj)
-    except (ValueError, yaml.YAMLError) as error:
+        objects = _parse(text)
+    except ValueError as error:
         raise errors.ConfigInvalid(
             f"{OBJECTS} of the addon {addon.name} cannot be used: {str(error).splitlines()[0]}",
             hint=f"`kubeboot addon show {addon.name}` has its options; docs/addons.md describes the template",
@@ -69,23 +67,71 @@ def load(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Ob
     return tuple(_with_labels(obj, addon.name) for obj in objects)
 
 
-def _require_object(obj: object) -> None:
-    meta = obj.get("metadata") if isinstance(obj, dict) else None
-    if not (
-        isinstance(obj, dict)
-        and isinstance(obj.get("apiVersion"), str)
-        and isinstance(obj.get("kind"), str)
-        and isinstance(meta, dict)
-        and isinstance(meta.get("name"), str)
-    ):
-        start = render.dump(obj)[:60].strip() if isinstance(obj, dict) else repr(obj)[:60]
-        raise ValueError(f"a document needs apiVersion, kind and metadata.name: {start!r}")
+@functools.lru_cache(16)
+def _parse(text: str) -> tuple[Object, ...]:
+    """A command plans an addon several times."""
+    if len(text) > MAX_TEMPLATE_BYTES:
+        raise ValueError(f"it renders more than {MAX_TEMPLATE_BYTES >> 20} MiB")
+    objects = tuple(without_lists(kubernetes_yaml.load_all(text, compatible=True)))
+    for obj in objects:
+        require_object(obj)
+        require_storable(obj)
+    return objects
+
+
+def without_lists(documents: Iterable[Any]) -> Iterator[Any]:
+    """The documents, with the items of each List or ConfigMapList in its place, as kubectl reads them."""
+    for document in documents:
+        kind = str(document.get("kind")) if isinstance(document, dict) else ""
+        if kind != "List" and not (kind.endswith("List") and "items" in document):
+            yield document
+            continue
+        items = document.get("items") or []
+        implied = {"apiVersion": document.get("apiVersion"), "kind": kind.removesuffix("List")}
+        for item in items if isinstance(items, list) else [items]:
+            yield from without_lists([implied | item if isinstance(item, dict) else item])
+
+
+def require_object(obj: Any, names: Sequence[str] = ("name",)) -> None:  # noqa: ANN401 - not validated yet
+    """Raise ValueError unless the fields that kubeboot reads have their types. No value is quoted in it."""
+    fields = obj if isinstance(obj, dict) else {}
+    meta = fields["metadata"] if isinstance(fields.get("metadata"), dict) else {}
+    kind, name = fields.get("kind"), next(filter(None, map(meta.get, names)), None)
+    if not all(isinstance(each, str) and each for each in (fields.get("apiVersion"), kind, name)):
+        found = f"a {kind}" if kind else f"one with {', '.join(list(fields)[:5]) or 'no fields'}"
+        raise ValueError(f"a document needs apiVersion, kind and metadata.name as strings: {found}")
+    paths = ["metadata.labels", "metadata.annotations"]
+    if is_workload(obj):
+        paths += "spec", "spec.template", "spec.template.metadata", "spec.template.metadata.labels"
+    elif kind in ("APIService", "CustomResourceDefinition"):
+        paths += "spec", "spec.names"
+    for path in paths:
+        value = functools.reduce(lambda outer, part: (outer or {}).get(part), path.split("."), obj)
+        if not isinstance(value, dict) and (value or path in ("spec", "spec.template")):
+            raise ValueError(f"{path} of {kind} {name} must be a mapping")
+    if not isinstance(meta.get("namespace") or "", str):
+        raise ValueError(f"metadata.namespace of {kind} {name} must be a string")
+    versions = (obj["spec"].get("versions") or []) if kind == "CustomResourceDefinition" else []
+    if not isinstance(versions, list) or not all(isinstance(each, dict) for each in versions):
+        raise ValueError(f"spec.versions of {kind} {name} must be a list of mappings")
+
+
+def require_storable(obj: Object) -> None:
+    """Raise ValueError for an object that is too large for etcd."""
+    if len(json.dumps(obj, separators=(",", ":"), ensure_ascii=False).encode()) > MAX_OBJECT_BYTES:
+        name, limit = obj["metadata"].get("name"), MAX_OBJECT_BYTES / (1 << 20)
+        raise ValueError(f"{obj['kind']} {name} is larger than the {limit} MiB that etcd stores of an object")
+
+
+def is_workload(obj: Object) -> bool:
+    """Whether this is a DaemonSet, Deployment or StatefulSet."""
+    return obj["kind"] in WORKLOADS
 
 
 def _with_labels(obj: Object, name: str) -> Object:
     """The object, and the pods that it makes, with the label by which they are found."""
     labelled = _with_label(obj, name)
-    if obj["kind"] not in WORKLOADS:
+    if not is_workload(obj):
         return labelled
     spec = obj["spec"]
     return {**labelled, "spec": {**spec, "template": _with_label(spec["template"], name)}}

@@ -18,6 +18,7 @@ CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 CLAIM = ("v1", "PersistentVolumeClaim")
 _MAKERS = (FIELD_MANAGER, "kube-controller-manager")
 """kubeboot, and the controllers that make pods, endpoints and claims for its objects."""
+_POLICY = "helm.sh/resource-policy"
 _NAMES_SHOWN = 4
 _NOT_FOUND = 404
 
@@ -35,6 +36,11 @@ def is_made_by_kubeboot(live: Object) -> bool:
 def has_label(live: Object) -> bool:
     """Whether an object has the label of an addon, whichever."""
     return LABEL in (live["metadata"].get("labels") or {})
+
+
+def is_kept(live: Object) -> bool:
+    """Whether an object has the annotation with which Helm never deletes it."""
+    return str((live["metadata"].get("annotations") or {}).get(_POLICY)).strip().lower() == "keep"
 
 
 def _is_other_maker(entry: Mapping[str, Any]) -> bool:
@@ -65,8 +71,8 @@ def claims_of(api: ApiView, stateful_set: Object) -> tuple[Object, ...]:
     )
 
 
-def custom_objects(api: ApiView, definition: Object) -> tuple[Object, ...]:
-    """The objects of a custom kind that neither kubeboot nor the addon's own pods have made."""
+def custom_objects(api: ApiView, definition: Object, addon: str) -> tuple[Object, ...]:
+    """The objects of a custom kind that do not go with this addon or with their owner."""
     spec = definition["spec"]
     version = next(version["name"] for version in spec["versions"] if version.get("storage"))
     try:
@@ -75,7 +81,10 @@ def custom_objects(api: ApiView, definition: Object) -> tuple[Object, ...]:
         if error.status != _NOT_FOUND:
             raise
         return ()  # the API server is about to remove this kind
-    return tuple(obj for obj in found if not has_label(obj) and not obj["metadata"].get("ownerReferences"))
+    unowned = (obj for obj in found if not obj["metadata"].get("ownerReferences"))
+    return tuple(
+        obj for obj in unowned if is_kept(obj) or (obj["metadata"].get("labels") or {}).get(LABEL) != addon
+    )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,12 +100,14 @@ class Leftovers:
         key = ObjectKey.of(live)
         if not is_made_by_kubeboot(live):
             return "kubeboot did not make it"
+        if is_kept(live):
+            return f"it has the annotation {_POLICY}: keep"
         if users := [name for name, objects in self._other_addons.items() if key in objects]:
             return f"{', '.join(users)} has it too"
         if key.kind == CLAIM[1] and not self.volumes:
             return "--delete-volumes deletes it with its data"
         if key.kind == CRD[1]:
-            return _list(custom_objects(self.api, live), "there is {}")
+            return _list(custom_objects(self.api, live, self.record.name), "there is {}")
         if key.kind == "Namespace" and "deletionTimestamp" not in live["metadata"]:
             return _list(self._contents(key.name), "it has {}")
         return None
@@ -117,7 +128,8 @@ class Leftovers:
         ending = frozenset(f"{group}/{version}" for version, _, group in services)
         found = namespaces.contents(self.api, namespace, ending)
         uids = {obj["metadata"].get("uid") for obj in found}
-        going = {ObjectKey.of(claim) for claim in claims(self.api, self.record)} if self.volumes else set()
+        deleted = claims(self.api, self.record) if self.volumes else ()
+        going = {ObjectKey.of(claim) for claim in deleted if not is_kept(claim)}
         return tuple(obj for obj in found if ObjectKey.of(obj) not in going and not self._goes(obj, uids))
 
     def _goes(self, obj: Object, uids: Iterable[object]) -> bool:
@@ -128,7 +140,7 @@ class Leftovers:
         if obj["kind"] == CLAIM[1] or (meta.get("labels") or {}).get(LABEL) != self.record.name:
             return False
         live = self.api.get(*ObjectKey.of(obj))  # a list has no managedFields
-        return live is None or is_made_by_kubeboot(live)
+        return live is None or (is_made_by_kubeboot(live) and not is_kept(live))
 
     def _exists(self, owner: Mapping[str, str], meta: Mapping[str, Any]) -> bool:
         live = self.api.get(owner["apiVersion"], owner["kind"], owner["name"], meta["namespace"])

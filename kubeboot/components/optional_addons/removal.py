@@ -6,17 +6,19 @@ Their list is in the cluster (kube/addons.py). It goes last, so that an interrup
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from kubeboot.components.optional_addons import ownership
+from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
 from kubeboot.config.addons import ENABLED
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import addon_records
+from kubeboot.kube import addon_records, built_in_kinds
 from kubeboot.kube.addon_records import LABEL, ObjectKey, Record
 from kubeboot.kube.api import Api, ApiView, Object
 from kubeboot.kube.names import full_name, shortened
+from kubeboot.kube.selectors import selects
 from kubeboot.steps.objects import check_api
 
 _ENTRANCES = ("APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
@@ -34,16 +36,15 @@ STAGES = {
 """In their order: the controllers that remove finalizers end after the custom objects are gone."""
 
 
-def stage(key: ObjectKey, objects: Iterable[ObjectKey]) -> int:
-    """The stage in which an object of an addon with these objects is removed."""
+def stage(key: ObjectKey) -> int:
+    """The stage in which an object of an addon is removed."""
     if key.kind in _ENTRANCES:
         return ENTRANCES
     if key.kind == "Namespace":
         return NAMESPACES
     if key.kind == CRD[1]:
         return DEFINITIONS
-    groups = {other.name.partition(".")[2] for other in objects if other.kind == CRD[1]}
-    return CUSTOM if key.api_version.partition("/")[0] in groups else ORDINARY
+    return CUSTOM if built_in_kinds.is_custom(key.api_version) else ORDINARY
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -73,10 +74,17 @@ class DeleteObjects(Step):
         if record is None:
             return ()
         leftovers = Leftovers(api, record, self.volumes)
-        numbered = ((stage(key, record.objects), key) for key in _keys(api, record) if key not in self.keep)
+        numbered = ((stage(key), key) for key in _keys(api, record) if key not in self.keep)
         chosen = sorted((number, str(key), key) for number, key in numbered if number in self.stages)
         found = (api.get(*key) for _, _, key in chosen)
-        return tuple(live for live in found if live is not None and leftovers.reason(live) is None)
+        unwanted = (live for live in found if live is not None and not self._has_other_key(api, live))
+        return tuple(live for live in unwanted if leftovers.reason(live) is None)
+
+    def _has_other_key(self, api: ApiView, live: Object) -> bool:
+        """Whether the addon still has this object, in another API version or without an unused namespace."""
+        meta = live["metadata"]
+        kept = (api.get(*key) for key in self.keep if (key.kind, key.name) == (live["kind"], meta["name"]))
+        return any(each is not None and each["metadata"].get("uid") == meta.get("uid") for each in kept)
 
     def apply(self, target: Target, values: Values) -> None:
         for live in self._doomed(target.api):
@@ -122,7 +130,7 @@ class Gone:
             return result.summary.replace("delete ", "still there: ", 1)
         if not self.wholly:
             return None
-        left = check_pods(view.api, f"{LABEL}={self.step.addon}")
+        left = _remaining_pods(view.api, f"{LABEL}={self.step.addon}")
         if self.step.volumes:
             left += _released_volumes(view.api, addon_records.read(view.api, self.step.addon))
         return f"still there: {', '.join(left)}" if left else None
@@ -131,9 +139,13 @@ class Gone:
         return "an object that stays has finalizers: `kubectl get KIND NAME -o yaml` shows whose"
 
 
-def check_pods(api: ApiView, labels: str) -> tuple[str, ...]:
-    """The names of the pods with these labels."""
-    return tuple(f"pod {pod['metadata']['name']}" for pod in api.list("v1", "Pod", labels=labels))
+def _remaining_pods(api: ApiView, labels: str) -> tuple[str, ...]:
+    """The pods with these labels, except for those that stay, or whose workload does."""
+    pods = [pod for pod in api.list("v1", "Pod", labels=labels) if not ownership.is_kept(pod)]
+    for kind in WORKLOADS if pods else ():
+        for workload in filter(ownership.is_kept, api.list("apps/v1", kind, labels=labels)):
+            pods = [pod for pod in pods if not selects(workload["spec"]["selector"], pod)]
+    return tuple(f"pod {pod['metadata']['name']}" for pod in pods)
 
 
 def _released_volumes(api: ApiView, record: Record | None) -> tuple[str, ...]:
@@ -144,7 +156,9 @@ def _released_volumes(api: ApiView, record: Record | None) -> tuple[str, ...]:
         claim = volume["spec"].get("claimRef") or {}
         is_deleted = volume["spec"].get("persistentVolumeReclaimPolicy") == "Delete"
         if is_deleted and (claim.get("namespace"), claim.get("name")) in claims:
-            found.append(f"volume {volume['metadata']['name']}")
+            live = api.get(*CLAIM, claim["name"], claim["namespace"])
+            if live is None or not ownership.is_kept(live):
+                found.append(f"volume {volume['metadata']['name']}")
     return tuple(found)
 
 
@@ -169,9 +183,9 @@ class Forget(Step):
     def apply(self, target: Target, values: Values) -> None:
         record = addon_records.read(target.api, self.addon)
         if left := self._remainder(target.api, record):
-            target.api.apply(left.to_object())
+            addon_records.write(target.api, left)
         elif record is not None:
-            target.api.delete(*ObjectKey.of(record.to_object()))
+            addon_records.delete(target.api, self.addon)
 
     def _remainder(self, api: ApiView, record: Record | None) -> Record | None:
         """The record of a disabled addon with what stays and is its alone; None if that is nothing."""
@@ -287,8 +301,17 @@ class VolumesGone:
         return "see `kubectl get persistentvolumes`, and `kubectl describe persistentvolume NAME`"
 
 
-def steps(name: str, *, delete_volumes: bool = False, requires: Iterable[StepRef] = ()) -> tuple[Step, ...]:
-    """The steps that remove an addon, from its entrances to its record."""
+def steps(
+    name: str,
+    *,
+    delete_volumes: bool = False,
+    requires: Iterable[StepRef] = (),
+    together_with: Collection[str] = (),
+) -> tuple[Step, ...]:
+    """The steps that remove an addon, from its entrances to its record.
+
+    Addons that are removed together go stage by stage: one may have the operator of another's objects.
+    """
     group = f"addons/{name}"
     found: list[Step] = []
 
@@ -309,6 +332,7 @@ def steps(name: str, *, delete_volumes: bool = False, requires: Iterable[StepRef
             addon=name,
             volumes=delete_volumes,
             stages=(number,),
+            after=frozenset(f"addons/{other}/delete-{number}" for other in together_with if number),
         )
         add(dataclasses.replace(step, settle=Gone(step, wholly=number >= ORDINARY)))
     add(
