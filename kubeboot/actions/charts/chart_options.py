@@ -12,9 +12,16 @@ from kubeboot import errors
 from kubeboot.config.addons import ENABLED
 
 _NAME = re.compile(r"[A-Za-z_]\w*")
+MARK = "kubeboot-Option-"
+"""It has letters of both cases, so that `upper` and `lower` in a chart are noticed."""
+_CREDENTIAL = re.compile(r"(password|passphrase|token|(api|access|secret|private)_?key)$", re.IGNORECASE)
 _FIRST_NUMBER = 41017
 """Numbers from here on are marks: ports that nothing uses."""
 _TYPES: Mapping[type, str] = {bool: "boolean", int: "number", float: "number", list: "list", dict: "mapping"}
+
+
+class NotAnOption(Exception):
+    """No template gives what the chart renders for every value. The message says why."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -26,6 +33,16 @@ class ChartOption:
     default: Any
     mark: Any
     """Of the default's type, and found again in what Helm renders."""
+
+    @property
+    def is_credential(self) -> bool:
+        """Whether its name says that the value is secret."""
+        return isinstance(self.default, str) and any(map(_CREDENTIAL.search, (self.name, self.path)))
+
+    @property
+    def mark_text(self) -> str:
+        """The mark as it occurs in a text."""
+        return str(next(iter(self.mark)) if isinstance(self.mark, list | dict) else self.mark)
 
     @property
     def decides(self) -> bool:
@@ -66,7 +83,7 @@ def choose(wanted: Iterable[str], values: Mapping[str, Any]) -> tuple[ChartOptio
 
 
 def _mark(index: int, default: object) -> Any:  # noqa: ANN401 - of the default's type
-    text = f"kubeboot-option-{index}-x"
+    text = f"{MARK}{index}-x"
     if isinstance(default, bool):
         return True
     if isinstance(default, int | float):
@@ -108,12 +125,3 @@ def overlay(values: Mapping[str, Any], changes: Mapping[str, Any]) -> Mapping[st
 
 def _key(place: object, part: str) -> str | int:
     return int(part) if isinstance(place, list) else part
-
-
-def merge(values: Mapping[str, Any], over: Mapping[str, Any]) -> Mapping[str, Any]:
-    """As Helm merges values: null removes one."""
-    merged = dict(values)
-    for name, value in over.items():
-        below = merged.get(name)
-        merged[name] = merge(below, value) if isinstance(below, dict) and isinstance(value, dict) else value
-    return {name: value for name, value in merged.items() if value is not None or name not in over}

@@ -1,92 +1,167 @@
-"""`helm`: what a chart is, and the objects that it renders."""
+"""Runs `helm`: the description of a chart, its values, and the manifest that it renders."""
 
 from __future__ import annotations
 
 import dataclasses
+import json
+import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
-
-from kubeboot import errors, render
-from kubeboot.actions.charts import chart_options
-from kubeboot.config import versions
+from kubeboot import errors
+from kubeboot.actions.charts import chart_values
+from kubeboot.actions.charts.chart_values import ValuesFile
+from kubeboot.config import kubernetes_yaml, versions
+from kubeboot.config.addons import MAX_TEMPLATE_BYTES
 from kubeboot.host.local import SEARCH_PATH
-from kubeboot.kube.api import Object
+from kubeboot.kube import built_in_kinds
+
+_SKIP_SCHEMA = "--skip-schema-validation"
+_GIVE_VALUES = "--values FILE and --set PATH=VALUE give the chart its values"
+LEAVE_PARTS_OUT = "disable parts of the chart with --values, or import them as separate addons"
+_HINTS = (
+    ("kubeVersion", "--kubernetes-version VERSION names the version of your cluster"),
+    ("missing in charts/", "`helm dependency build CHART` downloads the charts that it depends on"),
+    (
+        r"\.[a-z]+/v\d(\w*\d)?\b(?!\.)|\bCRDs?\b",
+        f"--api-versions GROUP/VERSION tells the chart what your cluster serves; {_GIVE_VALUES}",
+    ),
+    ("", _GIVE_VALUES),
+)
+"""The hint for an error of `helm template` is that of the first pattern which occurs in it."""
+
+
+class HelmFailed(errors.ConfigInvalid):
+    """Helm has ended with an error."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Chart:
-    """A chart's archive or directory, and a file with values for it."""
+    """A chart's archive or directory, the user's values, and what the chart is told about the cluster."""
 
     path: str
-    values_file: str | None = None
+    files: tuple[ValuesFile, ...] = ()
+    assignments: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
+    """A flag such as --set, and its argument."""
+    api_versions: tuple[str, ...] = ()
+    kubernetes_version: str = versions.RELEASES[versions.NEWEST].version
 
     def about(self) -> Mapping[str, Any]:
         """Its Chart.yaml."""
-        return dict(render.load_untrusted(_run("show", "chart", self.path)))
+        return self._mapping(_run(("show", "chart", self.path)))
 
     def values(self) -> Mapping[str, Any]:
-        """Its values, with those of the file."""
-        own = render.load_untrusted(_run("show", "values", self.path)) or {}
-        given = render.load_untrusted(Path(self.values_file).read_bytes()) if self.values_file else {}
-        return chart_options.merge(own, given or {})
+        """Its values with the user's. Helm merges them, for a chart that only prints them."""
+        defaults = _run(("show", "values", self.path))
+        with tempfile.TemporaryDirectory(prefix="kubeboot-chart-") as directory:
+            Path(directory, "Chart.yaml").write_text("{apiVersion: v2, name: values, version: 1.0.0}")
+            Path(directory, "values.yaml").write_bytes(defaults)
+            Path(directory, "templates").mkdir()
+            Path(directory, "templates/values.yaml").write_text("values: {{ toJson .Values }}")
+            merged = self._mapping(self._template(("values", directory), self.files, ()))["values"]
+        return _with_nulls(merged or {}, self._mapping(defaults))
 
-    def render(self, name: str, namespace: str, values: Mapping[str, Any]) -> list[Object]:
-        """The objects of a release with this name, hooks included. `values`: over those of the file."""
-        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as more:
-            more.write(render.dump(values))
-            more.flush()
-            files = [path for path in (self.values_file, more.name if values else None) if path]
-            text = _run(
-                "template",
-                name,
-                self.path,
-                f"--namespace={namespace}",
-                "--include-crds",
-                f"--kube-version={versions.RELEASES[versions.NEWEST].version}",
-                *(f"--values={path}" for path in files),
-            )
+    def render(self, name: str, namespace: str, overlay: Mapping[str, Any], paths: Sequence[str]) -> bytes:
+        """The manifest of a release, with hooks. `overlay` replaces the user's values at these `paths`."""
+        arguments = (
+            *(name, self.path, f"--namespace={namespace}", "--include-crds"),
+            f"--kube-version={self.kubernetes_version}",
+            f"--api-versions={','.join((*built_in_kinds.ALWAYS_SERVED, *self.api_versions))}",
+        )
+        if not paths:
+            return self._template(arguments, self.files, ())
+        files = (*self.files, ValuesFile("--option", json.dumps(overlay, ensure_ascii=False).encode()))
         try:
-            found = render.load_all(text)
-        except yaml.YAMLError as error:
-            raise unusable(self.path, str(error).splitlines()[0]) from None
-        lists = (obj.get("items") or () if obj.get("kind") == "List" else [obj] for obj in found)
-        return [obj for each in lists for obj in each]
+            return self._template((*arguments, _SKIP_SCHEMA), files, paths)  # no schema allows the marks
+        except HelmFailed as error:
+            if f"unknown flag: {_SKIP_SCHEMA}" not in error.message:
+                raise
+        return self._template(arguments, files, paths)
+
+    def _template(self, arguments: Sequence[str], files: Sequence[ValuesFile], paths: Sequence[str]) -> bytes:
+        with tempfile.TemporaryDirectory(prefix="kubeboot-values-") as directory:
+            names = {}
+            for number, file in enumerate(files):
+                path = file.name if file.content is None else f"{directory}/{number}.yaml"
+                if file.content is not None:
+                    Path(path).write_bytes(file.content)
+                names[path] = file.name
+            values = (
+                *(f"--values={path}" for path in names),
+                *chart_values.set_flags(self.assignments, paths),
+            )
+            return _run(("template", *arguments, *values), names)
+
+    def _mapping(self, text: bytes) -> dict[str, Any]:
+        try:
+            return {
+                key: value for each in kubernetes_yaml.load_all(text) for key, value in dict(each).items()
+            }
+        except (TypeError, ValueError) as error:
+            raise unusable(self.path, str(error), "`helm lint CHART` checks its files") from None
 
 
-def _run(*arguments: str) -> str:
-    """What `helm` prints. sudo's PATH may lack /usr/local/bin, where its installer puts it."""
+def _with_nulls(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:
+    """Helm drops values whose default is null, but they can be options too."""
+    restored = dict(values)
+    for name, default in defaults.items():
+        if default is None:
+            restored.setdefault(name, None)
+        elif isinstance(default, dict) and isinstance(values.get(name), dict):
+            restored[name] = _with_nulls(values[name], default)
+    return restored
+
+
+def _run(arguments: Sequence[str], names: Mapping[str, str] | None = None) -> bytes:
+    """What `helm` prints. `names`: the user's names of temporary files, for errors."""
+    # sudo's PATH may lack /usr/local/bin, where Helm's installer puts it.
     helm = shutil.which("helm") or shutil.which("helm", path=SEARCH_PATH) or "helm"
-    try:
-        done = subprocess.run(
-            (helm, *arguments), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
-        )
-    except FileNotFoundError:
-        raise errors.UsageProblem(
-            "a chart is rendered by `helm`, which is not installed here",
-            hint="install it from https://helm.sh/docs/intro/install; the cluster's machines do not need it",
-            reason="KB_ADDON",
-        ) from None
-    if done.returncode:
-        lines = done.stderr.strip().splitlines() or [f"exit code {done.returncode}"]
-        raise errors.ConfigInvalid(
-            f"helm {arguments[0]}: {lines[-1].removeprefix('Error: ')}",
-            hint="--values FILE gives the chart its values" if arguments[0] == "template" else None,
-            reason="KB_ADDON",
-            output=done.stderr if len(lines) > 1 else None,
-        )
-    return done.stdout
+    with tempfile.TemporaryFile() as output:
+        try:
+            done = subprocess.run(
+                (helm, *arguments),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.PIPE,
+                check=False,
+            )
+        except FileNotFoundError:
+            raise errors.UsageProblem(
+                "a chart is rendered by `helm`, which is not installed here",
+                hint="install it from https://helm.sh/docs/intro/install; only this computer needs it",
+                reason="KB_ADDON",
+            ) from None
+        if done.returncode:
+            messages = done.stderr.decode(errors="replace")
+            for path, name in (names or {}).items():
+                messages = messages.replace(path, name)
+            raise _failure(arguments[0], messages.strip() or f"exit code {done.returncode}")
+        if output.tell() > MAX_TEMPLATE_BYTES:
+            raise unusable(
+                arguments[2], f"it renders more than {MAX_TEMPLATE_BYTES >> 20} MiB", LEAVE_PARTS_OUT
+            )
+        output.seek(0)
+        return output.read()
 
 
-def unusable(name: str, why: str) -> errors.ConfigInvalid:
-    """The error for a chart that cannot become an addon."""
-    return errors.ConfigInvalid(
-        f"{name} cannot become an addon: {why}",
-        hint="--values FILE gives the chart its values, such as the versions of images",
+def _failure(command: str, messages: str) -> HelmFailed:
+    """Helm prints warnings before its line `Error:`, and details and advice after it."""
+    lines = [line for line in messages.splitlines() if line.strip() and not line.startswith("Use --debug")]
+    start = next((number for number, line in enumerate(lines) if line.startswith("Error: ")), -1)
+    headline = " ".join(line.strip() for line in lines[start:][:3]).removeprefix("Error: ")
+    hint = next(hint for pattern, hint in _HINTS if re.search(pattern, headline))
+    return HelmFailed(
+        f"helm {command}: {headline}",
+        hint=hint if command == "template" else None,
         reason="KB_ADDON",
+        output="\n".join(lines) if len(lines) > len(lines[start:][:3]) else None,
     )
+
+
+def unusable(name: str, why: str, hint: str = _GIVE_VALUES) -> errors.ConfigInvalid:
+    """The error for a chart that cannot become an addon."""
+    return errors.ConfigInvalid(f"{name} cannot become an addon: {why}", hint=hint, reason="KB_ADDON")

@@ -1,66 +1,53 @@
 """`kubeboot addon import`: a Helm chart becomes an addon's directory, which people read, change and commit.
 
-Helm renders the chart once, with the values of that moment. From then on it is an addon like any other.
+Helm renders the chart with the values of that moment. From then on it is an addon like any other.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
-
-from kubeboot import errors, render
-from kubeboot.actions.charts import chart_options, chart_secrets, chart_template, helm
-from kubeboot.actions.charts.chart_options import ChartOption
-from kubeboot.actions.charts.chart_privileges import needs_machine
-from kubeboot.actions.charts.chart_template import ChartTemplate, Render, without_checksums
+from kubeboot import errors, render, user_files
+from kubeboot.actions.charts import chart_options, chart_sources, chart_template, chart_values, helm
+from kubeboot.actions.charts.chart_images import with_registry
+from kubeboot.actions.charts.chart_objects import Release
+from kubeboot.actions.charts.chart_options import ChartOption, NotAnOption
+from kubeboot.actions.charts.chart_secrets import GeneratedValues
+from kubeboot.actions.charts.chart_template import Template
 from kubeboot.actions.charts.helm import Chart
-from kubeboot.components.optional_addons import objects
-from kubeboot.components.optional_addons.objects import WORKLOADS
-from kubeboot.config import addons
+from kubeboot.actions.charts.other_addons import OtherAddons
+from kubeboot.actions.charts.renderings import Renderings
+from kubeboot.components.optional_addons import dependencies, objects
+from kubeboot.components.optional_addons.dependencies import Kind
+from kubeboot.config import addons, syntax, versions
 from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
-from kubeboot.config.spec import AddonTemplate, ClusterSpec
-from kubeboot.kube.addon_records import ObjectKey
+from kubeboot.config.spec import AddonTemplate
+from kubeboot.kube import addon_records
 from kubeboot.kube.api import Object
-from kubeboot.kube.rbac import KUBE_SYSTEM
 
-_HOOK = "helm.sh/hook"
-_AT_START = {"crd-install", "pre-install", "post-install"}
-"""Hooks that Helm runs when it installs a chart."""
-_CRD = "CustomResourceDefinition"
-_CLUSTER_KINDS = frozenset((
-    "APIService", "CSIDriver", _CRD, "FlowSchema", "GatewayClass", "IngressClass", "MutatingAdmissionPolicy",
-    "MutatingAdmissionPolicyBinding", "MutatingWebhookConfiguration", "Namespace", "PersistentVolume",
-    "PriorityClass", "PriorityLevelConfiguration", "RuntimeClass", "StorageClass",
-    "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding", "ValidatingWebhookConfiguration",
-    "VolumeSnapshotClass",
-))  # fmt: skip
-"""Kinds whose objects are in no namespace, beside all Cluster…; a chart's own kinds say it themselves."""
-_PRIVILEGED = {"pod-security.kubernetes.io/enforce": "privileged"}
 _AVAILABLE = {
     "Deployment": "availableReplicas",
     "StatefulSet": "availableReplicas",
     "DaemonSet": "numberAvailable",
 }
-_ARGUMENT = re.compile(r"(--[\w.-]+=)((?:[\w-]+\.)+[\w-]+(?:/[\w.-]+)+:[\w.-]+)")
-"""An option with an image: a program that starts pods of its own."""
-_LINE = re.compile(r"^([ -]*image: *[\"']?)([\w./:-]+:(?!latest\b)[\w.-]+)(?=[\"']?$)", re.MULTILINE)
-"""The same in a text of several lines, such as a pod in a ConfigMap."""
 
 
 @dataclasses.dataclass(frozen=True)
 class ImportOptions:
-    """`values`: a file for the chart. `directory`: of all addons; `replace`: also one that is there.
+    """`directory`: of all addons; `replace`: also one that is there.
 
+    `values`: files for the chart. `assignments`: Helm's flags such as --set, each with its argument.
     `options`: the chart's values that become options, as PATH or NAME=PATH.
     """
 
     chart: str
-    values: str | None = None
+    values: tuple[str, ...] = ()
+    assignments: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
+    api_versions: tuple[str, ...] = ()
+    kubernetes_version: str | None = None
     options: tuple[str, ...] = ()
     name: str | None = None
     namespace: str | None = None
@@ -70,251 +57,181 @@ class ImportOptions:
 
 @dataclasses.dataclass(frozen=True)
 class Imported:
-    """The new addon and its directory. `hooks`: what only Helm runs. `secrets`: those with content.
-
-    `jobs`: what runs once.
-    """
+    """The new addon, its directory, and what differs from an installation with Helm."""
 
     addon: Addon
     directory: Path
     hooks: tuple[str, ...]
+    """What only Helm runs."""
     jobs: tuple[str, ...]
     secrets: tuple[str, ...]
+    """Those with content."""
+    foreign_kinds: tuple[str, ...]
+    """The custom kinds that the chart uses and does not define."""
+    possible_images: tuple[str, ...]
+    """What looks like an image, and is not among the addon's images."""
+    notes: tuple[str, ...]
 
 
-def import_chart(options: ImportOptions) -> Imported:
+def import_chart(options: ImportOptions, progress: Callable[[str], None] = lambda _: None) -> Imported:
     """Write the addon's two files."""
-    chart = Chart(options.chart, options.values)
+    chart = _chart(options)
     about = chart.about()
     name = options.name or str(about["name"])
+    directory = Path(options.directory, name)
+    _require_usable_names(name, directory, options)
+    others = OtherAddons(directory)
+    release = Release(name, options.namespace or name, others)
+    values = chart.values() if options.options else {}
+    chosen = chart_options.choose(options.options, values)
+
+    def start(tried: Sequence[ChartOption]) -> Renderings:
+        if tried:
+            progress(f"rendering the chart with several values of {', '.join(each.path for each in tried)}")
+        marks = [option.mark for option in tried if isinstance(option.mark, str)]
+        return Renderings(chart, release, values, tried, GeneratedValues(others.replaced_objects, marks))
+
+    renderings, template = _make_template(start, chosen)
+    addon = _to_addon(name, str(about.get("description") or name), template, renderings)
+    made = renderings.all_objects()
+    secrets = tuple(str(key) for key, obj in made.items() if addon_records.has_secret_content(obj))
+    _save(addon, directory, is_secret=bool(secrets) or renderings.generated.has_secrets)
+    foreign, listed = dependencies.foreign_kinds(made.values()), set(addon.description.images.values())
+    possible = (image for image in renderings.images.possible if with_registry(image) not in listed)
+    return Imported(
+        addon,
+        directory,
+        hooks=renderings.hooks,
+        jobs=tuple(str(key) for key in renderings.objects({}) if key.kind == "Job"),
+        secrets=secrets,
+        foreign_kinds=tuple(map(str, foreign)),
+        possible_images=tuple(image for image in possible if "kubeboot-" not in image),
+        notes=(
+            *_describe_kinds(foreign, others),
+            *chart_sources.unanswered_questions(chart.path, chart.api_versions),
+            *_describe_generated(renderings.generated),
+        ),
+    )
+
+
+def _chart(options: ImportOptions) -> Chart:
+    version = versions.parse(options.kubernetes_version or Chart.kubernetes_version)
+    if version is None:
+        raise errors.UsageProblem(
+            f"--kubernetes-version: `{options.kubernetes_version}` is not a version",
+            hint=f"write it like 1.{versions.NEWEST}, or {Chart.kubernetes_version}",
+        )
+    api_versions = tuple(name for text in options.api_versions for name in text.split(",") if name)
+    files = chart_values.read_files(options.values)
+    return Chart(options.chart, files, options.assignments, api_versions, str(version))
+
+
+def _require_usable_names(name: str, directory: Path, options: ImportOptions) -> None:
+    if not addons.NAME.fullmatch(name):
+        why = "its name must have only small letters, digits and dashes, and 40 at most"
+        raise helm.unusable(name, why, "--name NAME gives the addon another name")
+    if options.namespace and (wrong := syntax.check_label(options.namespace)):
+        raise errors.UsageProblem(f"--namespace: `{options.namespace}` {wrong}", reason="KB_ADDON")
     if name in addons.shipped():
         raise errors.UsageProblem(
             f"kubeboot has an addon `{name}` already: nothing was changed",
             hint="--name gives this one another name",
             reason="KB_ADDON",
         )
-    directory = Path(options.directory, name)
     if directory.exists() and not options.replace:
         raise errors.UsageProblem(
             f"{directory} exists: nothing was changed",
             hint="--replace writes the chart over it, and --name gives the addon another name",
             reason="KB_ADDON",
         )
-    namespace = options.namespace or name
-    values = chart.values() if options.options else {}
-    chosen = chart_options.choose(options.options, values)
-    hooks = dict[str, str]()
-
-    def rendered(changes: Mapping[str, Any]) -> list[Object]:
-        found = chart.render(name, namespace, chart_options.overlay(values, changes))
-        hooks.update((str(ObjectKey.of(obj)), _annotations(obj)[_HOOK]) for obj in found if _is_left_out(obj))
-        kept = [_as_ordinary(obj) for obj in found if not _is_left_out(obj)]
-        return _with_namespaces(_without_copies(kept), namespace)
-
-    earlier = _read_earlier(name, directory)
-    addon = _to_addon(
-        name, str(about.get("description") or name), chart_secrets.keep_drawn(rendered, earlier), chosen
-    )
-    directory.mkdir(parents=True, exist_ok=True)
-    (directory / DESCRIPTION).write_text(render.dump(addon.own.description if addon.own else {}))
-    (directory / OBJECTS).write_text(addon.template)
-    made = objects.load(addon, ClusterSpec(), {})
-    return Imported(
-        addon,
-        directory,
-        tuple(f"{key} ({kind})" for key, kind in hooks.items() if kind != "test"),
-        tuple(str(ObjectKey.of(obj)) for obj in made if obj["kind"] == "Job"),
-        tuple(
-            str(ObjectKey.of(obj))
-            for obj in made
-            if obj["kind"] == "Secret" and any(map(obj.get, chart_secrets.CONTENT))
-        ),
-    )
 
 
-def _read_earlier(name: str, directory: Path) -> tuple[Object, ...]:
-    """The objects of the addon that is replaced; none if it cannot be read."""
+def _make_template(
+    start: Callable[[Sequence[ChartOption]], Renderings], options: Sequence[ChartOption]
+) -> tuple[Renderings, Template]:
+    """The template; ConfigInvalid names the value that cannot be an option."""
+    renderings = start(options)
     try:
-        files = AddonTemplate(
-            description=render.load((directory / DESCRIPTION).read_bytes()),
-            objects=(directory / OBJECTS).read_text(),
-        )
-        return objects.load(addons.parse(name, files), ClusterSpec(), {})
-    except (OSError, ValueError, yaml.YAMLError, errors.KubebootError):
-        return ()
+        return renderings, chart_template.write(renderings.objects, options)
+    except NotAnOption as error:
+        why = str(error)
+    except helm.HelmFailed as error:
+        if not options:
+            raise
+        renderings.manifest({})  # raises the chart's own error, if the options are not its cause
+        why = f"the chart does not accept every value: {error.message}"
+    for option in options if options[1:] else ():
+        _make_template(start, (option,))
+    names = " and ".join(option.path for option in options)
+    raise errors.ConfigInvalid(
+        f"{names} cannot be {'options together' if options[1:] else 'an option'}: {why}",
+        hint=f"--set {options[0].path}=VALUE gives the chart this value once and for all",
+        reason="KB_ADDON",
+    )
 
 
-def _annotations(obj: Object) -> Mapping[str, str]:
-    return obj["metadata"].get("annotations") or {}
-
-
-def _is_left_out(obj: Object) -> bool:
-    """Whether only Helm runs it: tests, and what belongs to upgrades and removals."""
-    events = {event.strip() for event in _annotations(obj).get(_HOOK, "pre-install").split(",")}
-    return (obj["kind"] == "Pod" and _HOOK in _annotations(obj)) or not events & _AT_START
-
-
-def _as_ordinary(obj: Object) -> Object:
-    """The object as the addon has it, without what is for Helm, and for people who read its custom kinds."""
-    meta = obj["metadata"]
-    if _HOOK in _annotations(obj):
-        others = {name: text for name, text in _annotations(obj).items() if not name.startswith(_HOOK)}
-        obj = {**obj, "metadata": {**meta, "annotations": others}}
-    if obj["kind"] == "Job":  # one that is deleted when it has ended would run again
-        spec = {name: value for name, value in obj["spec"].items() if name != "ttlSecondsAfterFinished"}
-        obj = {**obj, "spec": spec}
-    return _without_descriptions(obj)
-
-
-def _without_copies(found: Iterable[Object]) -> Iterable[Object]:
-    """Each object once: some charts have one as a hook too."""
-    return {ObjectKey.of(obj): obj for obj in found}.values()
-
-
-def _with_namespaces(found: Iterable[Object], namespace: str) -> list[Object]:
-    """The objects with the namespace that Helm would create them in, and that namespace itself."""
-    found = list(found)
-    scopes = {obj["spec"]["names"]["kind"]: obj["spec"]["scope"] for obj in found if obj["kind"] == _CRD}
-    first: Object = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}
-    has_own = any(ObjectKey.of(obj) == ObjectKey.of(first) for obj in found)
-    if namespace != KUBE_SYSTEM and any(map(needs_machine, found)):
-        first = {**first, "metadata": {**first["metadata"], "labels": _PRIVILEGED}}
-    return [*(() if has_own else (first,)), *(_with_namespace(obj, namespace, scopes) for obj in found)]
-
-
-def _with_namespace(obj: Object, namespace: str, scopes: Mapping[str, str]) -> Object:
-    kind, meta = obj["kind"], obj["metadata"]
-    default = "Cluster" if kind in _CLUSTER_KINDS or re.match("Cluster.", kind) else "Namespaced"
-    if "namespace" in meta or scopes.get(kind, default) == "Cluster":
-        return obj
-    return {**obj, "metadata": {"name": meta["name"], "namespace": namespace, **meta}}
-
-
-def _to_addon(name: str, title: str, rendered: Render, options: Sequence[ChartOption]) -> Addon:
-    """The addon; ConfigInvalid if kubeboot could not use it, or a value cannot be an option."""
-    if not options:
-        return _write(name, title, rendered, ())
-    rendered = chart_template.steady(rendered)
-    for tried in (*((option,) for option in options), options):  # each alone, to name the one that cannot be
-        addon = _write(name, title, rendered, tried)
-        for values in ({}, {option.path: option.another for option in tried}):
-            plain = _write(name, title, _always(rendered, values), ())
-            _require_same(plain, addon, tried, values)
-    return addon
-
-
-def _always(rendered: Render, values: Mapping[str, Any]) -> Render:
-    return lambda _: rendered(values)
-
-
-def _write(name: str, title: str, rendered: Render, options: Sequence[ChartOption]) -> Addon:
-    images = _Images()
-    template = ChartTemplate(options)
-    text = images.insert(template.text(lambda changes: [images.replaced(obj) for obj in rendered(changes)]))
-    description = {"title": title, "images": images.names}
-    description |= {"options": {each.name: each.description for each in options}} if options else {}
-    description |= {"question": _question(rendered({}))}
+def _to_addon(name: str, title: str, template: Template, renderings: Renderings) -> Addon:
+    """The addon; ConfigInvalid if kubeboot could not use it."""
+    text, images = renderings.images.insert(template.text)
+    made = renderings.objects({}).values()
+    description: dict[str, Any] = {"title": title, "images": images}
+    for option in renderings.options:
+        secret = {"secret": True} if option.is_credential or option.name in template.secret_options else {}
+        description.setdefault("options", {})[option.name] = {**option.description, **secret}
+    description["question"] = _question(made)
     try:
         addon = addons.parse(name, AddonTemplate(description=description, objects=text))
     except ValueError as error:
         raise helm.unusable(name, str(error)) from None
-    objects.load(addon, ClusterSpec(), {})
+    if problem := addon_records.record_of(addon, {}, made).size_problem():
+        raise helm.unusable(name, problem, helm.LEAVE_PARTS_OUT)
     return addon
 
 
-def _require_same(
-    plain: Addon, addon: Addon, options: Sequence[ChartOption], values: Mapping[str, Any]
-) -> None:
-    """The addon has the objects that Helm renders with these values: some charts compute with a value."""
-    given = {option.name: values[option.path] for option in options if option.path in values}
-    wanted, made = (
-        {str(ObjectKey.of(obj)): without_checksums(obj) for obj in objects.load(each, spec, {})}
-        for each, spec in ((plain, ClusterSpec()), (addon, ClusterSpec(addons={addon.name: given})))
-    )
-    if different := [key for key in {**wanted, **made} if wanted.get(key) != made.get(key)]:
-        names, places = " and ".join(option.path for option in options), ", ".join(different[:3])
-        raise errors.ConfigInvalid(
-            f"{names} cannot be an option: the chart does not write it as it is, in {places}",
-            hint="--values FILE gives the chart this value once and for all",
+def _save(addon: Addon, directory: Path, *, is_secret: bool) -> None:
+    """A file with secret values is never readable by others, not even while it is written."""
+    description = render.dump(addon.own.description if addon.own else {})
+    has_secret_default = any(each.secret and each.default for each in addon.description.options.values())
+    files = ((OBJECTS, addon.template, is_secret), (DESCRIPTION, description, has_secret_default))
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, text, is_private in files:
+            with user_files.replacing(directory / name, 0o600 if is_private else 0o644) as file:
+                file.write(text.encode())
+    except OSError as error:
+        raise errors.UsageProblem(
+            f"{directory} cannot be written: {(error.strerror or str(error)).lower()}",
+            hint="--templates DIR names another directory",
             reason="KB_ADDON",
+        ) from None
+
+
+def _describe_kinds(kinds: Iterable[Kind], others: OtherAddons) -> Iterator[str]:
+    for kind in kinds:
+        addon = others.definition(kind).addon
+        first = f"enable the addon {addon}" if addon else "install its CustomResourceDefinition"
+        yield f"the chart uses the kind {kind} and does not define it: {first} first"
+
+
+def _describe_generated(generated: GeneratedValues) -> Iterator[str]:
+    for key, end in generated.expiry.items():
+        yield f"{key} has a generated certificate that expires on {end:%Y-%m-%d}"
+    if generated.expiry:
+        yield (
+            "to renew the certificates, import the chart with --replace and enable the addon again;"
+            " each import generates a new certificate authority too"
         )
-
-
-class _Images:
-    """The images of objects, by the names that the template has for them."""
-
-    def __init__(self) -> None:
-        self.names: dict[str, str] = {}
-
-    def replaced(self, value: Any) -> Any:  # noqa: ANN401 - YAML's
-        """The value with a mark for each image."""
-        if isinstance(value, str) and "\n" in value:
-            return _LINE.sub(lambda found: f"{found[1]}{self._mark(found[2])}", value)
-        if isinstance(value, list):
-            return [self._argument(each) if isinstance(each, str) else self.replaced(each) for each in value]
-        if not isinstance(value, dict):
-            return value
-        is_container = isinstance(value.get("image"), str) and "name" in value
-        return {
-            key: self._mark(inner) if is_container and key == "image" else self.replaced(inner)
-            for key, inner in value.items()
-        }
-
-    def insert(self, text: str) -> str:
-        """The text with the template's expressions for the marks."""
-        return re.sub(r"kubeboot-image-(\w+)-", r"{{ images.\1 }}", text)
-
-    def _argument(self, text: str) -> str:
-        found = _ARGUMENT.fullmatch(text)
-        return f"{found[1]}{self._mark(found[2])}" if found else text
-
-    def _mark(self, image: str) -> str:
-        reference = _with_registry(image)
-        path = reference.partition("@")[0].rpartition("/")[2].partition(":")[0]
-        base = re.sub(r"\W", "_", path)
-        names = (base, *(f"{base}_{number}" for number in range(2, len(self.names) + 2)))
-        name = next(name for name in names if self.names.get(name, reference) == reference)
-        self.names[name] = reference
-        return f"kubeboot-image-{name}-"
-
-
-def _with_registry(image: str) -> str:
-    """`nginx:1.29` as docker.io/library/nginx:1.29."""
-    first, slash, _ = image.partition("/")
-    if slash and (first == "localhost" or re.search("[.:]", first)):
-        return image
-    return f"docker.io/{image}" if slash else f"docker.io/library/{image}"
-
-
-def _without_descriptions(obj: Object) -> Object:
-    """A custom kind without its fields' descriptions: the cluster keeps the template, in 1 MiB at most."""
-    if obj["kind"] != _CRD:
-        return obj
-    versions_ = [{**each, "schema": _short(each["schema"])} for each in obj["spec"]["versions"]]
-    return {**obj, "spec": {**obj["spec"], "versions": versions_}}
-
-
-def _short(schema: Any, *, is_schema: bool = True) -> Any:  # noqa: ANN401 - YAML's
-    """`is_schema`: no mapping of fields, one of which may have this name."""
-    if isinstance(schema, list):
-        return [_short(each) for each in schema]
-    if not isinstance(schema, dict):
-        return schema
-    return {
-        key: value
-        if is_schema and key in ("default", "enum")
-        else _short(value, is_schema=not is_schema or key != "properties")
-        for key, value in schema.items()
-        if not (is_schema and key == "description")
-    }
+    for key in generated.renewed:
+        what = "a new certificate and key" if key in generated.expiry else "a newly generated value"
+        yield f"{key} has {what}: restart the pods that use it after you have enabled the addon"
 
 
 def _question(found: Iterable[Object]) -> Mapping[str, str]:
     """Whether its first workload runs; the addon's pods are looked at anyway."""
     found = tuple(found)
-    for obj in found:
+    for obj in filter(objects.is_workload, found):
         kind, name = obj["kind"], obj["metadata"]["name"]
-        if kind in WORKLOADS:
+        if obj["spec"].get("replicas") != 0:
             path = f"/apis/apps/v1/namespaces/{obj['metadata']['namespace']}/{kind.lower()}s/{name}"
             return {"ask": f"Does {name} run?", "path": path, "expect": f"status.{_AVAILABLE[kind]}"}
     namespace = next(obj["metadata"]["name"] for obj in found if obj["kind"] == "Namespace")

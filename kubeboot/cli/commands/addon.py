@@ -97,7 +97,7 @@ def _data(state: AddonState) -> dict[str, Any]:
         "name": state.addon.name,
         "title": description.title,
         "enabled": state.record is not None,
-        "options": state.addon.options(state.record.options if state.record else {}),
+        "options": state.addon.shown_options(state.record.options if state.record else {}),
         "images": list(state.addon.images.values()),
         "needs": list(description.needs),
     }
@@ -115,7 +115,7 @@ def _describe(state: AddonState) -> str:
     lines += [f"needs:    {name}" for name in addon.description.needs]
     lines += [f"address:  {address}" for address in state.addresses]
     lines += [f"image:    {image}" for image in addon.images.values()]
-    values = addon.options(record.options if record else {})
+    values = addon.shown_options(record.options if record else {})
     rows = [
         (name, option.type, "" if values[name] is None else str(values[name]), option.title)
         for name, option in addon.description.options.items()
@@ -199,8 +199,24 @@ def _parse_value(text: str) -> tuple[str, Any]:
         return name, render.load_untrusted(value)
     except ValueError as error:
         raise errors.UsageProblem(
-            f"--set {text}: {error}", hint="write it like --set replicas=2, or --set 'names=[one, two]'"
+            f"--set {name or text}: {error}",
+            hint="write it like --set replicas=2, or --set 'names=[one, two]'",
         ) from None
+
+
+_SET_FLAGS = {
+    "--set": "a value of the chart, as with Helm; repeatable",
+    "--set-string": "like --set, but always a string",
+    "--set-json": "like --set, but in JSON",
+    "--set-file": "like --set, but the content of this file",
+    "--set-literal": "like --set, but exactly this string",
+}
+
+
+def _set_options(command: F) -> F:
+    for flag, text in reversed(_SET_FLAGS.items()):
+        command = click.option(flag, multiple=True, metavar="PATH=VALUE", help=text)(command)
+    return command
 
 
 @addon.command(
@@ -214,7 +230,21 @@ def _parse_value(text: str) -> tuple[str, Any]:
     ),
 )
 @click.argument("chart", metavar="CHART.tgz")
-@click.option("--values", metavar="FILE", help="the chart's values")
+@click.option(
+    "--values",
+    "-f",
+    multiple=True,
+    metavar="FILE",
+    help="the chart's values; repeatable; `-` is standard input",
+)
+@_set_options
+@click.option(
+    "--api-versions",
+    multiple=True,
+    metavar="GROUP/VERSION",
+    help="an API that the cluster serves; repeatable",
+)
+@click.option("--kubernetes-version", metavar="VERSION", help="the cluster's version; default: the newest")
 @click.option(
     "--option",
     multiple=True,
@@ -222,7 +252,7 @@ def _parse_value(text: str) -> tuple[str, Any]:
     help="this value of the chart, such as ui.message, becomes an option of the addon; repeatable",
 )
 @click.option("--name", metavar="NAME", help="the addon's name; default: the chart's")
-@click.option("--namespace", metavar="NAME", help="where its objects are; default: the addon's name")
+@click.option("--namespace", "-n", metavar="NAME", help="where its objects are; default: the addon's name")
 @click.option("--templates", metavar="DIR", default="addons", help="the directory of your addons")
 @click.option("--replace", is_flag=True, help="write over the addon of this name")
 @click.pass_context
@@ -237,16 +267,26 @@ def import_(
     from kubeboot.actions.charts import import_chart as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
-    done = action.import_chart(action.ImportOptions(directory=templates, options=option, **params))
+    assignments = tuple(
+        (flag, text) for flag in _SET_FLAGS for text in params.pop(flag[2:].replace("-", "_"))
+    )
+    wanted = action.ImportOptions(directory=templates, options=option, assignments=assignments, **params)
+    done = action.import_chart(wanted, runtime.say)
     for hook in done.hooks:
         runtime.say(f"{hook} is a hook, which only Helm runs: the addon does not have it")
     for job in done.jobs:
         runtime.say(f"{job} runs when the addon is enabled, and again when it has changed")
     for secret in done.secrets:
-        runtime.say(f"{secret} is in the addon with its content: whoever reads the directory has it")
+        runtime.say(f"{secret} is in the addon with its content: do not commit objects.yaml.j2 unencrypted")
+    for image in done.possible_images:
+        runtime.say(f"{image} may be an image too: for bundles, add it with a version to addon.yaml")
+    for note in done.notes:
+        runtime.say(note)
     name = done.addon.name
     data = {"name": name, "directory": str(done.directory), "images": list(done.addon.images.values())}
     data |= {"hooks": list(done.hooks), "jobs": list(done.jobs), "secrets": list(done.secrets)}
+    data |= {"foreignKinds": list(done.foreign_kinds), "possibleImages": list(done.possible_images)}
+    data |= {"notes": list(done.notes)}
     text = f"{done.directory} is an addon: sudo kubeboot addon enable {name} --templates {templates}"
     command_output.print_result(runtime, "AddonImport", data, text)
     return 0

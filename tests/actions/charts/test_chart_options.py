@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.actions.charts import chart_options, import_chart
-from kubeboot.actions.charts.helm import Chart
+from kubeboot.actions.charts import import_chart
 from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.api import Object
+from tests.fakes.charts import an_object, use_chart
 
 VALUES = {
     "replicaCount": 2,
@@ -61,14 +61,9 @@ def rendered(values: Mapping[str, Any]) -> list[Object]:
 
 
 @pytest.fixture(autouse=True)
-def chart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def chart(monkeypatch: pytest.MonkeyPatch) -> None:
     """`helm` renders this chart."""
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Chart, "about", lambda _: {"name": "shop"})
-    monkeypatch.setattr(Chart, "values", lambda _: VALUES)
-    monkeypatch.setattr(
-        Chart, "render", lambda _, __, ___, values: rendered(chart_options.merge(VALUES, values))
-    )
+    use_chart(monkeypatch, rendered, VALUES)
 
 
 def import_with(*options: str) -> None:
@@ -149,12 +144,35 @@ def test_what_cannot_be_an_option_is_named_and_nothing_is_written(options: list[
 
 def test_a_value_that_the_chart_computes_with_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     def doubled(values: Mapping[str, Any]) -> list[Object]:
-        merged = chart_options.merge(VALUES, values)
-        return rendered({**merged, "replicaCount": merged["replicaCount"] * 2})
+        return rendered({**values, "replicaCount": values["replicaCount"] * 2})
 
-    monkeypatch.setattr(Chart, "render", lambda _, __, ___, values: doubled(values))
+    use_chart(monkeypatch, doubled, VALUES)
     with pytest.raises(
         errors.ConfigInvalid,
         match=r"^replicaCount cannot be an option: the chart does not write it as it is.*Deployment shop/web",
     ):
         import_with("ui.message", "replicaCount")
+
+
+@pytest.mark.parametrize("limit", [0, 1, 5])
+def test_a_number_can_decide_about_objects(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
+    def with_budget(values: Mapping[str, Any]) -> list[Object]:
+        budget = an_object("policy/v1", "PodDisruptionBudget", "web")
+        return [*rendered(values), *([budget] if values["replicaCount"] > limit else [])]
+
+    use_chart(monkeypatch, with_budget, VALUES)
+    import_with("replicaCount")
+    for number in range(8):
+        found = made(replicaCount=number)
+        assert found["Deployment"]["spec"]["replicas"] == number
+        assert ("PodDisruptionBudget" in found) == (number > limit)
+
+
+def test_a_checksum_is_a_hash_of_the_options_that_change_it() -> None:
+    import_with("ui.message", "replicaCount")
+    usual, scaled, changed = (
+        made(**options)["Deployment"]["spec"]["template"]["metadata"]["annotations"]["checksum/config"]
+        for options in ({}, {"replicaCount": 3}, {"message": "hunter2"})
+    )
+    assert usual == scaled != changed
+    assert len(bytes.fromhex(changed)) == 32

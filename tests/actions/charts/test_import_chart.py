@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import io
+import os
+import tarfile
 from pathlib import Path
 
 import pytest
 
 from kubeboot import errors, render
 from kubeboot.actions.charts import import_chart
+from kubeboot.actions.charts.helm import Chart
 from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
@@ -97,14 +101,12 @@ def helm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     program.write_text(f'#!/bin/sh\necho "$@" >>{tmp_path}/calls\nexec cat "{tmp_path}/$1"\n')
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{program.parent}:/usr/bin:/bin")
-    monkeypatch.chdir(tmp_path)
     return tmp_path
 
 
 def test_a_chart_becomes_an_addon_with_the_same_objects(helm: Path) -> None:
-    done = import_chart.import_chart(ImportOptions("shop-1.2.3.tgz", values="mine.yaml"))
+    done = import_chart.import_chart(ImportOptions("shop-1.2.3.tgz"))
     assert "shop-1.2.3.tgz --namespace=shop --include-crds" in (helm / "calls").read_text()
-    assert "--values=mine.yaml" in (helm / "calls").read_text()
     assert (done.directory, done.hooks) == (Path("addons/shop"), ("Job farewell (pre-delete)",))
     assert done.jobs == ("Job shop/migrate",)
     assert done.secrets == ("Secret shop/password",)
@@ -227,3 +229,67 @@ def test_without_helm_the_error_says_where_it_is(helm: Path, monkeypatch: pytest
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(errors.UsageProblem, match="`helm`, which is not installed here"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
+
+
+def test_all_values_reach_helm_in_their_order(helm: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Helm runs twice here, and standard input and a pipe can be read only once."""
+    program = helm / "bin/helm"
+    note = f'for each; do case $each in --values=*) cat "${{each#*=}}" >>{helm}/values;; esac; done\nexec'
+    program.write_text(program.read_text().replace("exec", note))
+    (helm / "base.yaml").write_text("base ")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"input ")))
+    reading, writing = os.pipe()
+    os.write(writing, b"pipe ")
+    os.close(writing)
+    options = ImportOptions(
+        "shop.tgz",
+        values=("base.yaml", "-", f"/dev/fd/{reading}"),
+        assignments=(("--set", "a=1,b={2,3}"),),
+        api_versions=("monitoring.coreos.com/v1",),
+        kubernetes_version="1.34.1",
+    )
+    import_chart.import_chart(options)
+    os.close(reading)
+    assert (helm / "values").read_text() == "base input pipe " * 2
+    for words in (" --set=a=1,b={2,3}", ",monitoring.coreos.com/v1 ", "=v1.34.1 ", ",apps/v1/Deployment,"):
+        assert words in (helm / "calls").read_text()
+
+
+def test_marks_are_neither_validated_nor_overridden(helm: Path) -> None:
+    chart = Chart("shop.tgz", assignments=(("--set", "log.level=debug,b={2,3}"),))
+    chart.render("shop", "shop", {}, ())
+    chart.render("shop", "shop", {"log": {"level": "mark"}}, ("log.level",))
+    plain, marked = (helm / "calls").read_text().splitlines()
+    assert "--skip-schema-validation" not in plain and "log.level=debug" in plain
+    assert "--skip-schema-validation" in marked and marked.endswith(".yaml --set=b={2,3}")
+
+
+def test_the_headline_is_helms_error_and_not_its_advice(helm: Path) -> None:
+    said = "WARNING: old\nError: give a host\n\nUse --debug flag to render out invalid YAML"
+    (helm / "bin/helm").write_text(f"#!/bin/sh\necho '{said}' >&2; exit 1\n")
+    with pytest.raises(errors.ConfigInvalid, match=r"^helm template: give a host$"):
+        Chart("shop.tgz").render("shop", "shop", {}, ())
+
+
+def test_a_chart_with_dots_in_its_name_needs_another(helm: Path) -> None:
+    (helm / "show").write_text("name: crds.example.org")
+    with pytest.raises(errors.ConfigInvalid) as caught:
+        import_chart.import_chart(ImportOptions("shop.tgz"))
+    assert str(caught.value.hint).startswith("--name")
+
+
+def test_too_long_a_manifest_is_refused_before_it_is_parsed(helm: Path) -> None:
+    os.truncate(helm / "template", addons.MAX_TEMPLATE_BYTES + 1)
+    with pytest.raises(errors.ConfigInvalid, match="renders more than 32 MiB"):
+        import_chart.import_chart(ImportOptions("shop.tgz"))
+
+
+def test_the_apis_that_a_chart_tests_for_are_named(helm: Path) -> None:
+    asked = ("monitoring.coreos.com/v1", "cert-manager.io/v1", "policy/v1")
+    (helm / "a.yaml").write_text(
+        "".join(f'{{{{ .Capabilities.APIVersions.Has "{each}" }}}}' for each in asked)
+    )
+    with tarfile.open("shop.tgz", "w:gz") as archive:
+        archive.add("a.yaml", "shop/templates/a.yaml")
+    [note] = import_chart.import_chart(ImportOptions("shop.tgz", api_versions=asked[1:2])).notes
+    assert "without monitoring.coreos.com/v1: " in note

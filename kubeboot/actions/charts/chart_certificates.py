@@ -1,0 +1,43 @@
+"""The certificates and private keys in what a chart generates."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+from collections.abc import Iterable, Iterator
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+
+from kubeboot.actions.charts.generated_text import PEM
+
+
+def _decode(block: str) -> bytes:
+    if not block.startswith("-"):
+        return base64.b64decode(block)
+    return "\n".join(map(str.strip, block.replace("\\n", "\n").splitlines())).encode()
+
+
+def find(text: str) -> Iterator[x509.Certificate]:
+    """The certificates in a text."""
+    for block in PEM.findall(text):
+        with contextlib.suppress(ValueError):
+            yield from x509.load_pem_x509_certificates(_decode(block))
+
+
+def names(text: str) -> list[object]:
+    """The subjects and alternative names of the certificates in a text."""
+    return [
+        (each.subject, [e.value for e in each.extensions if isinstance(e.value, x509.SubjectAlternativeName)])
+        for each in find(text)
+    ]
+
+
+def is_separate_key(block: str, certificates: Iterable[x509.Certificate]) -> bool:
+    """Whether this is a private key that belongs to none of the certificates, such as a signing key."""
+    try:
+        key = serialization.load_pem_private_key(_decode(block), None, unsafe_skip_rsa_key_validation=True)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return False
+    return all(key.public_key() != certificate.public_key() for certificate in certificates)

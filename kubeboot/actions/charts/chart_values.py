@@ -1,0 +1,61 @@
+"""The values that a user gives a chart, with Helm's own flags."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import sys
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+
+from kubeboot import errors, user_files
+from kubeboot.config.addons import MAX_TEMPLATE_BYTES
+
+_ASSIGNMENT = re.compile(r"(?:\\.|=\{[^}]*\}|[^,])+", re.DOTALL)
+_UNSPLIT_FLAGS = ("--set-json", "--set-literal")
+
+
+@dataclasses.dataclass(frozen=True)
+class ValuesFile:
+    """A file of --values. `content` is None for a URL, which Helm downloads."""
+
+    name: str
+    content: bytes | None = dataclasses.field(repr=False)
+
+
+def read_files(arguments: Iterable[str]) -> tuple[ValuesFile, ...]:
+    """Read each file once: Helm runs several times, and a pipe would be empty the second time."""
+    names = [name for text in arguments for name in _split(text)]
+    if names.count("-") > 1:
+        raise errors.UsageProblem("standard input can be read only once, and `-` is given more than once")
+    return tuple(ValuesFile(name, None if "://" in name else _read(name)) for name in names)
+
+
+def _split(text: str) -> Iterable[str]:
+    return filter(None, text.split(",") if "," in text and not Path(text).exists() else (text,))
+
+
+def _read(name: str) -> bytes:
+    limit = MAX_TEMPLATE_BYTES
+    try:
+        content = sys.stdin.buffer.read(limit + 1) if name == "-" else user_files.read(name, limit + 1)
+    except OSError as error:
+        reason = (error.strerror or str(error)).lower()
+    else:
+        if len(content) <= limit:
+            return content
+        reason = f"it is larger than {limit >> 20} MiB"
+    raise errors.ConfigInvalid(
+        f"--values {name} cannot be read: {reason}",
+        hint="name a YAML file with the chart's values, or `-` for standard input",
+        reason="KB_ADDON",
+    )
+
+
+def set_flags(assignments: Iterable[tuple[str, str]], replaced: Collection[str]) -> Iterator[str]:
+    """--set and its variants, without those for the `replaced` paths: in Helm they override every file."""
+    for flag, text in assignments:
+        for part in _ASSIGNMENT.findall(text) if replaced and flag not in _UNSPLIT_FLAGS else (text,):
+            key = re.sub(r"\[(\d+)\]", r".\1", part.partition("=")[0])
+            if not any(f"{key}.".startswith(f"{path}.") or path.startswith(f"{key}.") for path in replaced):
+                yield f"{flag}={part}"

@@ -1,0 +1,75 @@
+"""Reads the addons in the directory of an import: the one that it replaces, and those that define kinds."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from typing import NamedTuple
+
+import yaml
+
+from kubeboot import errors, render
+from kubeboot.components.optional_addons import objects
+from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
+from kubeboot.config import addons
+from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
+from kubeboot.config.spec import AddonTemplate, ClusterSpec
+from kubeboot.kube.api import Object
+from kubeboot.kube.built_in_kinds import group_of
+
+_UNREADABLE = (OSError, ValueError, yaml.YAMLError, errors.KubebootError)
+
+
+class Definition(NamedTuple):
+    """The addon that defines a kind, and the kind's scope; both are empty if there is none."""
+
+    addon: str = ""
+    scope: str = ""
+
+
+class OtherAddons:
+    """The addons around `directory`, which is that of the imported one."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._groups: dict[str, dict[Kind, Definition]] = {}
+
+    def replaced_objects(self) -> tuple[Object, ...]:
+        """The objects of the earlier import, with those that its options can add."""
+        if not (self._directory / OBJECTS).exists():
+            return ()
+        try:
+            addon = _read(self._directory)
+            found = objects.load(addon, ClusterSpec(), {})
+            off = {name: True for name, each in addon.description.options.items() if each.default is False}
+            return (*objects.load(addon, ClusterSpec(addons={addon.name: off}), {}), *found) if off else found
+        except _UNREADABLE as error:
+            raise errors.ConfigInvalid(
+                f"the generated passwords in {self._directory} cannot be kept: {str(error).splitlines()[0]}",
+                hint="repair its files, or remove the directory to get new passwords",
+                reason="KB_ADDON",
+            ) from None
+
+    def definition(self, kind: Kind) -> Definition:
+        """Where a kind is defined that the chart does not define."""
+        group = group_of(kind.api_version)
+        if group not in self._groups:
+            self._groups[group] = self._definitions(group)
+        return self._groups[group].get(kind, Definition())
+
+    def _definitions(self, group: str) -> dict[Kind, Definition]:
+        found = {}
+        homes = (render.template_directory("addons"), self._directory.parent)
+        for directory in (path.parent for home in homes for path in sorted(home.glob(f"*/{OBJECTS}"))):
+            with contextlib.suppress(*_UNREADABLE):
+                addon = _read(directory)
+                if directory != self._directory and group in addon.template and CRD in addon.template:
+                    kinds = defined_kinds(objects.load(addon, ClusterSpec(), {}))
+                    found.update({kind: Definition(addon.name, scope) for kind, scope in kinds.items()})
+        return found
+
+
+def _read(directory: Path) -> Addon:
+    description = render.load_untrusted((directory / DESCRIPTION).read_bytes())
+    text = (directory / OBJECTS).read_text(encoding="utf-8-sig")
+    return addons.parse(directory.name, AddonTemplate(description=description, objects=text))
