@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pathlib
 import re
+import textwrap
 
 import click
 import pytest
@@ -79,14 +80,18 @@ def test_examples_of_configuration_are_valid(page: pathlib.Path, tmp_path: pathl
     """A part of a Cluster file is valid as one."""
     for text in re.findall(r"```yaml\n(.*?)```", page.read_text(), re.DOTALL):
         path = tmp_path / "cluster.yaml"
+        text = textwrap.dedent(text)
         path.write_text(text if text.startswith("apiVersion") else f"{CLUSTER}{text}")
         assert loader.load(Sources(files=[str(path)])).warnings == ()
 
 
 def commands(text: str) -> list[str]:
     """Each up to its comment, its pipe or its redirection."""
-    blocks = re.findall(r"^```\w*\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
-    found = [*SAID.findall(text), *(line for block in blocks for line in TYPED.findall(block))]
+    blocks = re.findall(r"^ *```\w*\n(.*?)^ *```", text, re.DOTALL | re.MULTILINE)
+    found = [
+        *SAID.findall(text),
+        *(line for block in blocks for line in TYPED.findall(textwrap.dedent(block))),
+    ]
     return [re.split(r" #| \|{1,2} | > | && |;|\\$", line)[0].rstrip("|,:.") for line in found]
 
 

@@ -27,6 +27,8 @@ COMMANDS = {
     "down": (f"{_COMMANDS}.up:down", "remove a whole cluster from its machines"),
     "upgrade": (f"{_COMMANDS}.upgrade:upgrade", "move a cluster to another Kubernetes version, and back"),
     "adopt": (f"{_COMMANDS}.adopt:adopt", "take over a cluster that kubeadm made, under running pods"),
+    "backup": (f"{_COMMANDS}.backup:backup", "save everything that a restore needs in one encrypted file"),
+    "restore": (f"{_COMMANDS}.restore:restore", "bring a backup's cluster back on empty control planes"),
     "exec": (f"{_COMMANDS}.exec:exec_", "run a command on machines of a fleet"),
     "status": (f"{_COMMANDS}.status:status", "show nodes, components, versions and certificates"),
     "doctor": (f"{_COMMANDS}.doctor:doctor", "find what is wrong with this machine and its cluster"),

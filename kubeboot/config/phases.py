@@ -19,6 +19,7 @@ GROUPS: Mapping[str, str] = {
     "load-balancer": "haproxy",
     "virtual-ip": "keepalived",
     "etcd": "etcd",
+    "defrag": "etcd's automatic defragmentation",
     "snapshots": "etcd's snapshots by schedule",
     "control-plane": "API server, controller-manager and scheduler",
     "cluster": "ConfigMaps and RBAC",

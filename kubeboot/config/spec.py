@@ -120,6 +120,17 @@ class Snapshots(Model):
     directory: str = "/var/lib/etcd-snapshots"
     s3: ObjectStore | None = None
     command: str = ""
+    # Earlier versions refuse unknown fields, so the stored configuration has this one only if it is set.
+    recipients: tuple[str, ...] = Field(default=(), exclude_if=lambda keys: not keys)
+
+
+class Defragmentation(Model):
+    """Automatic defragmentation of the etcd members whose free space reaches both minimums."""
+
+    enabled: bool = True
+    schedule: str = "45 * * * *"
+    min_free_megabytes: Annotated[int, Field(ge=1, le=1048576)] = 100
+    min_free_percent: Annotated[int, Field(ge=1, le=99)] = 45
 
 
 class Etcd(Component):
@@ -129,6 +140,9 @@ class Etcd(Component):
     server_cert_sans: tuple[str, ...] = Field(default=(), alias="serverCertSANs")
     peer_cert_sans: tuple[str, ...] = Field(default=(), alias="peerCertSANs")
     snapshots: Snapshots = Snapshots()
+    defragmentation: Defragmentation = Field(
+        default=Defragmentation(), exclude_if=lambda value: value == Defragmentation()
+    )
     external: ExternalEtcd | None = None
 
 

@@ -7,6 +7,7 @@ import dataclasses
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
+from typing import Self
 
 from kubeboot.fleet import discover, hooks, workers
 from kubeboot.fleet import etcd as fleet_etcd
@@ -34,7 +35,7 @@ class NewCluster:
         self._machines = {m.name: m for m in (self._first, self._control_plane, *run.selected.values())}
         self._tasks: dict[str, Task] = {}
 
-    def __enter__(self) -> NewCluster:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(

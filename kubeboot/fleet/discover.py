@@ -120,7 +120,7 @@ def read_cluster(inventory: Inventory, connected: ConnectResult) -> Discovery:
     return _evaluate(inventory, connected, list(states.values()), None, corrected=True)
 
 
-def _require_same_time(machines: Sequence[ConnectedMachine]) -> None:
+def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
     """What this computer signs must be valid on the machines at once, and for some hours."""
     ahead = [-machine.clock_offset for machine in machines]
     early = all(seconds > build.CLOCK_TOLERANCE.total_seconds() for seconds in ahead)
@@ -371,7 +371,7 @@ def discover(
             return reached, _existing(existing, states, read_etcd_machines(etcd), corrected=corrected)
         wait((reading[machine.name] for machine in missing), return_when=FIRST_COMPLETED)
     connected, states = _combined(connector.connect_all(planes), etcd), _finished(reading)
-    _require_same_time(connected.machines)
+    require_same_time(connected.machines)
     if not any(state.has_api_server or state.is_first for state in states):
         require_no_cluster(_other_roles(inventory, connector))
     return connected, _evaluate(inventory, connected, states, read_foreign, corrected=corrected)

@@ -45,6 +45,7 @@ PACKAGES: Mapping[str, tuple[str | None, str | None, str | None]] = {
     "openssl": ("openssl", "openssl", "openssl"),
     "tar": ("tar", "tar", "tar"),
     "gzip": ("gzip", "gzip", "gzip"),
+    "age": ("age", "age", "age"),
     "curl": ("curl", "curl", "curl"),
     "restorecon": ("policycoreutils", "policycoreutils", "policycoreutils"),
     "apparmor_parser": ("apparmor", None, "apparmor-parser"),

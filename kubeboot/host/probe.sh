@@ -40,7 +40,7 @@ first_line apparmor /sys/module/apparmor/parameters/enabled
 first_line kept_containerd /etc/containerd/kept-by-kubeboot
 for name in sh systemctl journalctl modprobe ip nft mount umount flock sha256sum openssl conntrack ethtool iptables socat tc \
     swapoff tar ctr containerd runc crictl docker dockerd kubelet kubeadm kubectl firewall-cmd ufw apt-get dnf yum zypper \
-    rpm-ostree transactional-update awk find cmp findmnt gzip curl wget restorecon; do
+    rpm-ostree transactional-update awk find cmp findmnt gzip age curl wget restorecon; do
     command -v "$name" >/dev/null 2>&1 && printf 'command=%s\n' "$name"
 done
 printf 'arch=%s\n' "$(uname -m)"

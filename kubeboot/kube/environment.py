@@ -52,6 +52,14 @@ def with_values(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
     return _map_values(spec, lambda key, v: v.value or base64.b64decode(data.get(key, "")).decode())
 
 
+def with_values_of(spec: ClusterSpec, other: ClusterSpec) -> ClusterSpec:
+    """A stored spec with the values that another copy of it has."""
+    values = {
+        f"{section}.{v.name}": v.value for section in _SECTIONS for v in getattr(other, section).extra_envs
+    }
+    return _map_values(spec, lambda key, v: v.value or values.get(key, ""))
+
+
 def _map_values(spec: ClusterSpec, value_of: ValueOf) -> ClusterSpec:
     sections: dict[str, Component] = {section: getattr(spec, section) for section in _SECTIONS}
     changed = {

@@ -11,9 +11,9 @@ import hashlib
 import json
 import os
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO, BinaryIO
 
 from kubeboot import errors
 from kubeboot.kube import stored_objects
@@ -119,13 +119,26 @@ def _parsing(path: str) -> Iterator[None]:
 
 def read_values(path: str) -> Iterator[tuple[str, bytes]]:
     """Each key with its last value, without those that were deleted."""
-    seen: set[bytes] = set()
-    with _open(path) as database:
-        for revision, entry in database.bucket(b"key"):
-            key = stored_objects.field(entry, 1)
-            if key not in seen and len(revision) == _REVISION_SIZE:
-                yield key.decode(), stored_objects.field(entry, 5)
-            seen.add(key)
+    with Path(path).open("rb") as file:
+        yield from values_in(file, path, bool)
+
+
+def values_in(file: IO[bytes], name: str, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, bytes]]:
+    """The same for the wanted keys of an open file. Only those are kept in memory."""
+    seen: set[str] = set()
+    with _parsing(name):
+        for revision, entry in _Database(file).bucket(b"key"):
+            key = stored_objects.field(entry, 1).decode(errors="surrogateescape")
+            if key not in seen and is_wanted(key):
+                seen.add(key)
+                if len(revision) == _REVISION_SIZE:
+                    yield key, stored_objects.field(entry, 5)
+
+
+def revision_in(file: IO[bytes], name: str) -> int:
+    """The last revision of an open file."""
+    with _parsing(name):
+        return _revision(_Database(file))
 
 
 def snapshot_error(path: str, why: str) -> errors.KubebootError:
@@ -143,7 +156,7 @@ Element = tuple[bytes, bytes]
 class _Database:
     """Pages and buckets of a bbolt file."""
 
-    def __init__(self, file: BinaryIO) -> None:
+    def __init__(self, file: IO[bytes]) -> None:
         self._file = file
         metas = [meta for size in _PAGE_SIZES for meta in (self._read_meta(0), self._read_meta(size)) if meta]
         if not metas:

@@ -54,7 +54,7 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
     nodes = f"{prefix}{NODES}"
     return StoredCluster(
         prefix,
-        field(_object(objects.get(f"{prefix}{NAMESPACE}", b"")), 1, 5).decode(),
+        field(unwrap(objects.get(f"{prefix}{NAMESPACE}", b"")), 1, 5).decode(),
         _authorities(objects, prefix),
         config_map_text(objects.get(f"{prefix}{_SETTINGS}", b""), configmaps.KUBEBOOT_KEY),
         {key.removeprefix(nodes): value for key, value in objects.items() if key.startswith(nodes)},
@@ -74,16 +74,16 @@ def _authorities(objects: Mapping[str, bytes], prefix: str) -> bytes:
 
 def pod_range(node: bytes) -> str:
     """The pod range (spec.podCIDR) of a stored Node; empty if it has none."""
-    return field(_object(node), 2, 1).decode()
+    return field(unwrap(node), 2, 1).decode()
 
 
 def config_map_text(config_map: bytes, key: str) -> str:
     """The text with this key in a stored ConfigMap; empty if there is none."""
-    entries = (value for number, value in _fields(_object(config_map)) if number == 2)
+    entries = repeated_field(unwrap(config_map), 2)
     return next((field(entry, 2).decode() for entry in entries if field(entry, 1) == key.encode()), "")
 
 
-def _object(value: bytes) -> bytes:
+def unwrap(value: bytes) -> bytes:
     """The message in a stored value (apimachinery's runtime.Unknown.raw); empty if it is no protobuf."""
     return field(value.removeprefix(_MARK), 2) if value.startswith(_MARK) else b""
 
@@ -98,6 +98,11 @@ def field(message: bytes, *path: int) -> bytes:
     for number in path:
         message = next((value for found, value in _fields(message) if found == number), b"")
     return message
+
+
+def repeated_field(message: bytes, number: int) -> Iterator[bytes]:
+    """The items of a list, or the entries of a map."""
+    return (value for found, value in _fields(message) if found == number)
 
 
 def first_number(message: bytes) -> int:

@@ -43,6 +43,8 @@ ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "token delete": _ANY,
     "addon enable": _ANY,
     "addon disable": _ANY,
+    "backup create": _ANY,
+    "restore": _ANY,
     "etcd snapshot save": _ANY,
     "etcd snapshot restore": _ANY,
     "etcd recover": _ANY,

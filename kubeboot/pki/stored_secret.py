@@ -16,9 +16,18 @@ def can_decrypt(configuration: bytes, value: bytes) -> bool:
 
     With secretbox, which kubeboot uses, the key itself is tried. For other providers its name decides.
     """
-    _, _, provider, _, name, encrypted = value.split(b":", 5)
+    _, _, provider, _, name, _ = value.split(b":", 5)
     keys = [key for known, key in _keys(configuration, provider.decode()) if known == name.decode()]
-    return any(_opens(key, encrypted) for key in keys) if provider == b"secretbox" else bool(keys)
+    return decrypt(configuration, value) is not None if provider == b"secretbox" else bool(keys)
+
+
+def decrypt(configuration: bytes, value: bytes) -> bytes | None:
+    """The plaintext of a stored value; None without its key, or for a provider other than secretbox."""
+    if not value.startswith(b"k8s:enc:"):
+        return value
+    *_, name, encrypted = value.split(b":", 5)
+    keys = (key for known, key in _keys(configuration, "secretbox") if known == name.decode())
+    return next((plain for key in keys if (plain := _open(key, encrypted)) is not None), None)
 
 
 def _keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
@@ -30,9 +39,8 @@ def _keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
                 yield str(key.get("name")), str(key.get("secret"))
 
 
-def _opens(key: str, encrypted: bytes) -> bool:
+def _open(key: str, encrypted: bytes) -> bytes | None:
     try:
-        nacl.secret.SecretBox(base64.b64decode(key)).decrypt(encrypted)
+        return nacl.secret.SecretBox(base64.b64decode(key)).decrypt(encrypted)
     except (nacl.exceptions.CryptoError, ValueError):
-        return False
-    return True
+        return None

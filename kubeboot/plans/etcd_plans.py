@@ -16,7 +16,15 @@ from kubeboot.components import (
     node_registration,
     rotation_steps,
 )
-from kubeboot.components.etcd import data, etcd_machine, joining_member, repair, snapshots, stacked_etcd
+from kubeboot.components.etcd import (
+    data,
+    defragmentation,
+    etcd_machine,
+    joining_member,
+    repair,
+    snapshots,
+    stacked_etcd,
+)
 from kubeboot.components.etcd.local_member import ETCD, NOTE_FILE, PODS, REPAIR_DIR, LocalMember, Note
 from kubeboot.components.etcd.nodes import KeepNodes
 from kubeboot.components.kubelet import standalone
@@ -64,6 +72,7 @@ def plan(
         *standalone.steps(node, catalog, source, requires=before_kubelet),
         etcd_machine.ready_step(node),
         *snapshots.steps(spec, node, after={etcd_machine.READY}),
+        *defragmentation.steps(spec, node, after={etcd_machine.READY}),
     )
     command = "etcd-init" if invited is None else "etcd-join"
     title = f"etcd machine {node.name} ({node.address}), for Kubernetes {spec.kubernetes_version}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.components import certificate_approver, control_plane, coredns, kube_proxy
-from kubeboot.components.etcd import snapshots
+from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.steps import objects, waits
@@ -21,7 +21,7 @@ _STORED_ONLY = frozenset(
 """Kinds that need nothing of the API server but its storage; a Service needs its allocator."""
 _FIRST_WORKLOADS = frozenset({"proxy/daemonset-kube-proxy", "dns/deployment-coredns"})
 """No wait for the CA that their pods mount: the controller manager publishes it faster than a pod."""
-_AFTER_DNS = frozenset({certificate_approver.SERVICE_STEP, snapshots.TIMER_STEP})
+_AFTER_DNS = frozenset({certificate_approver.SERVICE_STEP, snapshots.TIMER_STEP, defragmentation.TIMER_STEP})
 """Units that no pod waits for."""
 
 

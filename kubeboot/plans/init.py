@@ -23,7 +23,8 @@ from kubeboot.components import (
     node_registration,
     shared_certs,
 )
-from kubeboot.components.etcd import external_etcd, snapshots, stacked_etcd
+from kubeboot.components.backup import key_copy
+from kubeboot.components.etcd import defragmentation, external_etcd, snapshots, stacked_etcd
 from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.optional_addons import enabled_addons
@@ -109,6 +110,8 @@ def _control_plane(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> t
         *control_plane.steps(spec, node, catalog),
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane.READY}),
+        *defragmentation.steps(spec, node, after={control_plane.READY}),
+        *key_copy.steps(spec, node),
     )
 
 

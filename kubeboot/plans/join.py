@@ -23,7 +23,7 @@ from kubeboot.components import (
     node_registration,
     shared_certs,
 )
-from kubeboot.components.etcd import external_etcd, joining_member, snapshots
+from kubeboot.components.etcd import defragmentation, external_etcd, joining_member, snapshots
 from kubeboot.components.haproxy import MANIFEST, Backend
 from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service, standalone
 from kubeboot.config import endpoint, existing_cluster
@@ -127,6 +127,7 @@ def plan_control_plane(
         *_after_promotion(spec, control_plane.steps(spec, node, catalog)),
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane.READY}),
+        *defragmentation.steps(spec, node, after={control_plane.READY}),
         *load_balancer,
         *pod_network,
         *haproxy.ready_steps(spec, node, control_plane.READY),

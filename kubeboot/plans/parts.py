@@ -30,6 +30,7 @@ GROUPS: Mapping[str, Part] = {
         Part.MACHINE,
     ),
     "control-plane": Part.API_SERVER,
+    "defrag": Part.PREREQUISITES,
     "etcd": Part.ETCD,
 }
 """The part of the steps that declare none. There is no default: a new group needs its row."""

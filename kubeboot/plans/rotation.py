@@ -6,6 +6,7 @@ import dataclasses
 
 from kubeboot.components import certificates, control_plane, rotation_steps, secret_encryption
 from kubeboot.components import service_account_tokens as tokens
+from kubeboot.components.backup import key_copy
 from kubeboot.components.rotation_steps import Pairs, Use
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -39,6 +40,11 @@ def plan_pairs(node: NodeSettings, pairs: Pairs) -> Plan:
         id="rotation/pairs", title="Store the old and the new one", on=node.name, pairs=Secret(pairs)
     )
     return _plan(node, (step,))
+
+
+def plan_key_copy(node: NodeSettings, spec: ClusterSpec) -> Plan:
+    """Update the encrypted copy of the keys, if the cluster has one."""
+    return _plan(node, key_copy.steps(spec, node, api_is_ready=True))
 
 
 def plan_use(plan: Plan, node: NodeSettings, spec: ClusterSpec, subject: str, use: Use) -> Plan:

@@ -89,6 +89,11 @@ def plan_accept(
     )
 
 
+def with_signing_certificate(plan: Plan) -> Plan:
+    """The plan of a control plane that is set up while ca.crt has two certificates."""
+    return dataclasses.replace(plan, steps=tuple(_signing_alone(plan.steps, alone=True)))
+
+
 def _signing_alone(steps: Sequence[Step], *, alone: bool) -> Iterator[Step]:
     """The controller manager signs with a file of one certificate, while ca.crt has two."""
     for step in steps:

@@ -19,6 +19,11 @@ def configured_paths(context: PreflightContext) -> Iterable[Finding]:
     """Without its files a component does not start, and the API server would take the API with it."""
     paths = machine_paths.list_paths(context.spec, context.node)
     kinds = read_each(lambda path: _read_kind(context.host, path), (each.path for each in paths))
+    for path in (path for path, kind in kinds.items() if kind is None):
+        if any(new.startswith(f"{path}/") for new in context.new_files):
+            kinds[path] = "dir"
+        elif path in context.new_files:
+            kinds[path] = "file"
     findings: dict[str, Finding] = {}
     for each in paths:
         if finding := _check(context, each, kinds[each.path]):

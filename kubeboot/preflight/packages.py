@@ -46,12 +46,21 @@ def openssl(context: PreflightContext) -> Iterable[Finding]:
 
 def archives(context: PreflightContext) -> Iterable[Finding]:
     """tar unpacks the machine's own downloads, and compares unpacked images with their gzipped layers."""
+    if _writes_backups(context):
+        yield from _command(context, "age", "so scheduled backups cannot be encrypted")
     for command in ("tar", "gzip"):
         if context.downloads_artifacts:
             yield from _command(context, command, "and `artifacts.delivery: fetch` needs it")
+        elif command == "tar" and _writes_backups(context):
+            yield from _command(context, command, "so scheduled backups cannot be written")
         else:
             consequence = "so images that a power loss has damaged are neither found nor repaired"
             yield from _command(context, command, consequence, "warning")
+
+
+def _writes_backups(context: PreflightContext) -> bool:
+    snapshots = context.spec.etcd.snapshots
+    return context.runs_etcd and snapshots.enabled and bool(snapshots.recipients)
 
 
 def downloads(context: PreflightContext) -> Iterable[Finding]:

@@ -14,6 +14,7 @@ from kubeboot.actions import status
 from kubeboot.actions.doctor import control_plane
 from kubeboot.actions.etcd import local, scheduled
 from kubeboot.components.etcd import snapshots
+from kubeboot.config.spec import ClusterSpec, Etcd, Snapshots
 from tests.fakes import commands
 from tests.fakes.healthy_cluster import well
 from tests.fakes.host import FakeHost
@@ -103,8 +104,16 @@ def test_one_that_is_too_old_is_a_finding(world: World, hours: int, problem: str
     assert findings == ([] if problem is None else ["EtcdSnapshotAge"])
 
 
-def _findings(found: scheduled.SnapshotStatus) -> list[control_plane.Finding]:
-    context = well()
+def test_keys_without_a_copy_are_a_warning() -> None:
+    (finding,) = _findings(scheduled.SnapshotStatus(DIRECTORY), recipients=())
+    assert (finding.name, finding.level) == ("BackupKeys", "warning")
+
+
+def _findings(
+    found: scheduled.SnapshotStatus, recipients: tuple[str, ...] = ("age1key",)
+) -> list[control_plane.Finding]:
+    spec = ClusterSpec(etcd=Etcd(snapshots=Snapshots(recipients=recipients)))
+    context = dataclasses.replace(well(), spec=spec)
     shown = dataclasses.replace(context.status, snapshot=found)
     assert shown.healthy == (found.problem is None)
     return list(control_plane.snapshots(dataclasses.replace(context, status=shown)))

@@ -96,6 +96,6 @@ def test_no_command_line_gives_a_traceback(line: list[str], stdin: str) -> None:
 def test_every_command_is_in_the_table() -> None:
     assert set(app.COMMANDS) == {
         "init", "join", "reset", "status", "preflight", "token", "kubeconfig", "config", "completion",
-        "version", "certs", "node", "artifacts", "bundle", "support", "doctor", "etcd",
+        "version", "certs", "node", "artifacts", "bundle", "support", "doctor", "etcd", "backup", "restore",
         "up", "plan", "down", "exec", "upgrade", "adopt", "addon", "open",
     }  # fmt: skip

@@ -253,7 +253,7 @@ def test_a_new_machine_takes_the_place_of_all_that_are_gone(lab: Lab) -> None:
         subprocess.run(("docker", "cp", "-", names[1]), input=data.stdout, check=True)
     power(lab, "kill", "cp-1", "cp-4", "cp-5")
     said = ""
-    for command in re.findall(r"^new\$ (.+?)(?: +#.*)?$", MANUAL.read_text(), re.MULTILINE):
+    for command in re.findall(r"^ *new\$ (.+?)(?: +#.*)?$", MANUAL.read_text(), re.MULTILINE):
         done = inside(lab, "cp-3", "sh", "-c", command, timeout=400)
         assert done.returncode == 0, f"{command}\n{done.stdout}\n{done.stderr}"
         said += done.stderr

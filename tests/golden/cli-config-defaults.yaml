@@ -62,6 +62,7 @@ featureGates: {}
 kubelet: {}
 kubeProxy: {}
 dns:
+  managed: true
   replicas: 2
   upstream: []
   extraCorefile: ''

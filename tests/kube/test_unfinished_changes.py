@@ -54,6 +54,7 @@ RECORDS: dict[ChangeKind, tuple[ChangeRecord, str, str]] = {
 """A change of each kind, its reason id, and the command that continues it."""
 CELLS = list(itertools.product(ALLOWED_DURING, get_args(ChangeKind)))
 CHANGES_NO_CLUSTER = {
+    "backup show", "backup verify", "backup extract",
     "status", "doctor", "preflight", "support", "kubeconfig", "open", "completion", "version", "token list",
     "token generate", "certs status", "etcd status", "etcd export", "etcd snapshot list",
     "etcd snapshot status", "addon list", "addon show", "addon import", "config", "artifacts", "bundle",

@@ -14,6 +14,7 @@ from kubeboot.actions.etcd import space
 from kubeboot.actions.etcd.space import RoomAdvice
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components import haproxy
+from kubeboot.components.etcd import defragmentation
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.kube import answers, client, etcd_usage
@@ -50,8 +51,18 @@ def etcd(context: DoctorContext) -> Iterable[Finding]:
 
 
 def snapshots(context: DoctorContext) -> Iterable[Finding]:
-    """Snapshots by schedule that fail, or are too old."""
+    """Scheduled snapshots that fail, are too old or lack the keys, and a failed defragmentation."""
+    if context.control_plane and context.host.unit(defragmentation.SERVICE).active == "failed":
+        hint = f"`journalctl -u {defragmentation.SERVICE}` shows the cause"
+        yield Finding("EtcdDefragmentation", "the last defragmentation of etcd failed", hint, "warning")
     found = context.status.snapshot
+    if found is not None and not context.spec.etcd.snapshots.recipients:
+        yield Finding(
+            "BackupKeys",
+            "the cluster's keys have no scheduled copy, and etcd's snapshots cannot restore it without them",
+            "add a public key to etcd.snapshots.recipients; until then, use `kubeboot backup create FILE`",
+            "warning",
+        )
     if found is None or found.problem is None:
         return
     hint = "to make one now and see what is wrong: sudo kubeboot etcd snapshot save"

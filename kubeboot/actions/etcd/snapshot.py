@@ -30,7 +30,7 @@ def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
     The file is only created when the snapshot is complete.
     """
     path = str(Path(options.path).absolute())
-    _require_writable(path, options.force)
+    require_writable(path, options.force)
     host = LocalView()
     member, etcd = local.find_local_member(host), local.connect(host)
     server = _server(etcd, member.client_url, emit)
@@ -102,7 +102,8 @@ def _server(etcd: Client, own_url: str, emit: Emit) -> str:
     )
 
 
-def _require_writable(path: str, force: bool) -> None:
+def require_writable(path: str, force: bool) -> None:
+    """UsageProblem if the path exists, unless it is a regular file and `force` is set."""
     try:
         entry = os.lstat(path)
     except FileNotFoundError:

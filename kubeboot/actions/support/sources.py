@@ -17,7 +17,7 @@ import kubeboot
 from kubeboot import log, render
 from kubeboot.actions import status
 from kubeboot.actions.support import redact
-from kubeboot.components.etcd import snapshots
+from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.config import containerd, versions
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
@@ -135,7 +135,7 @@ def _paths_in(host: HostView, directory: str) -> Iterator[str]:
 
 UNITS = (
     containerd.UNIT, "kubelet.service", "kubeboot-backends.service", "kubeboot-backends.timer",
-    snapshots.SERVICE, snapshots.TIMER,
+    snapshots.SERVICE, snapshots.TIMER, defragmentation.SERVICE,
     "kubeboot-certificates.service", "kubeboot-certificates.timer", "kubeboot-packet-rules.service",
     "kubeboot-cni-config.service",
 )  # fmt: skip

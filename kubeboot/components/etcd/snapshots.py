@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from kubeboot import render
 from kubeboot.components import cluster_description
+from kubeboot.components.backup import archive, saved_files
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
@@ -115,7 +116,8 @@ def _list_remaining(view: HostView, directory: str, machine: str) -> tuple[str, 
 def _removal(view: HostView, directory: str, names: Sequence[str]) -> str:
     """The command that removes these, and none that another machine has in a shared directory."""
     others = {saved.name for saved in _read_names(view, directory)} - set(names)
-    own = (name for name in names if not name.startswith(BEFORE_UPGRADE))
+    own = [name for name in names if not name.startswith(BEFORE_UPGRADE)]
+    own += sorted({f"{name.removesuffix('.db')}.backup" for name in own} & set(view.listdir(directory)))
     return f"cd {directory} && rm {' '.join(own)}" if others else f"rm -r {directory}"
 
 
@@ -135,7 +137,21 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         unfinished=_unfinished(node.name),
         s3=_server(snapshots.s3, node) if snapshots.s3 is not None else None,
         command=shlex.quote(snapshots.command) if snapshots.command else "",
+        backup=_backup(spec, node) if snapshots.recipients else None,
     )
+
+
+def _backup(spec: ClusterSpec, node: NodeSettings) -> dict[str, object]:
+    """The words of the script for complete backups. A dedicated etcd machine relies on `backup.key_copy`."""
+    required = saved_files.required(spec) if node.role == "control_plane" else ()
+    patterns = saved_files.PATTERNS if node.role == "control_plane" else ()
+    return {
+        "required": tuple(map(shlex.quote, required)),
+        "files": " ".join((shlex.join((*required, *saved_files.optional(spec, node))), *patterns)),
+        "max_bytes": archive.MAX_FILE_BYTES,
+        "manifest": shlex.quote(archive.manifest(node.name)),
+        "recipients": " ".join(f"-r {shlex.quote(key)}" for key in spec.etcd.snapshots.recipients),
+    }
 
 
 def _unfinished(machine: str) -> str:

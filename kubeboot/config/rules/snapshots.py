@@ -1,4 +1,4 @@
-"""Rules for etcd's snapshots by schedule."""
+"""Rules for etcd's scheduled snapshots and defragmentation."""
 
 from __future__ import annotations
 
@@ -20,12 +20,25 @@ _EMPTIED = ("/var/lib/kubeboot", "/etc/kubernetes", "/var/lib/kubelet", "/run", 
 
 
 def _schedule(spec: ClusterSpec) -> Iterator[Problem]:
-    text = spec.etcd.snapshots.schedule
-    try:
-        cron.parse(text)
-    except ValueError as wrong:
-        fix = "write it like `0 */12 * * *`: minute, hour, day, month, weekday"
-        yield Problem((*_SECTION, "schedule"), f"`{text}` {wrong}", fix)
+    schedules = {
+        "snapshots": spec.etcd.snapshots.schedule,
+        "defragmentation": spec.etcd.defragmentation.schedule,
+    }
+    for section, text in schedules.items():
+        try:
+            cron.parse(text)
+        except ValueError as wrong:
+            fix = "write it like `0 */12 * * *`: minute, hour, day, month, weekday"
+            yield Problem(("etcd", section, "schedule"), f"`{text}` {wrong}", fix)
+
+
+def _recipients(spec: ClusterSpec) -> Iterator[Problem]:
+    for index, key in enumerate(spec.etcd.snapshots.recipients):
+        from kubeboot.pki import age  # most runs never need the library
+
+        if wrong := age.check_recipient(key):
+            fix = "`age-keygen -y FILE` prints the public key of an identity"
+            yield Problem((*_SECTION, "recipients", index), wrong, fix)
 
 
 def _directory(spec: ClusterSpec) -> Iterator[Problem]:
@@ -91,6 +104,7 @@ def _check_endpoint(text: str) -> str | None:
 
 SNAPSHOT_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _schedule,
+    _recipients,
     _directory,
     _command,
     _server,

@@ -41,6 +41,8 @@ class ClusterRotation(StagedRun):
     def stages(self, until: str) -> tuple[Stage, ...]:
         """The stages that are left, up to the one with this name; in a rollback all that are left."""
         left = self._rollback_stages() if self._record.undone else self._forward_stages(until)
+        if self._run.factory.spec.etcd.snapshots.recipients:
+            left = (each for stage in left for each in (stage, Stage(self._copy_keys)))
         return (Stage(self.warn_of_edits), *left, Stage(self.report_finished))
 
     def _forward_stages(self, until: str) -> Iterator[Stage]:
@@ -146,6 +148,12 @@ class ClusterRotation(StagedRun):
             self._renew_tokens(use.signer)
         elif checks.aggregated_services(self._cluster.api):
             self._pause("API servers read their new certificate within a minute")
+
+    def _copy_keys(self) -> None:
+        """Keep the scheduled backups of dedicated etcd machines complete."""
+        plan = plans.plan_key_copy(node_of(self._control_planes()[0]), self._run.factory.spec)
+        if plan.steps:
+            self._run_on_lead(plan, "storing the keys for backups")
 
     def _encrypt_again(self, use: Use) -> None:
         plan = plans.plan_secrets(self._lead, self._run.factory.spec, use.signer)

@@ -1,0 +1,134 @@
+"""Opens and writes backup files. Plaintext is kept only in a temporary file that has no name."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+import io
+import os
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import IO
+
+from kubeboot import errors, user_files
+from kubeboot.actions.backup import contents
+from kubeboot.actions.backup.contents import Backup
+from kubeboot.components.backup import archive
+from kubeboot.pki import age
+
+_ON_DISK = "/var/tmp"  # noqa: S108 - /tmp is in memory on many systems
+
+
+@dataclasses.dataclass(frozen=True)
+class Credentials:
+    """What decrypts a backup: private keys, or else a passphrase."""
+
+    identities: tuple[age.Identity, ...]
+    ask_passphrase: Callable[[], str]
+
+
+@contextlib.contextmanager
+def open_backup(path: str, credentials: Credentials) -> Iterator[Backup]:
+    """Decrypt and verify the whole file; KB_BACKUP_KEY or KB_BACKUP if that fails."""
+
+    def decrypt(source: IO[bytes], plain: IO[bytes]) -> archive.Archive:
+        age.decrypt(source, plain, credentials.identities, credentials.ask_passphrase)
+        return archive.read(plain)
+
+    with _open_source(path) as source, scratch_file() as plain:
+        try:
+            with scratch_errors():
+                content = decrypt(source, plain)
+            backup = contents.examine(content, lambda copy: decrypt(io.BytesIO(copy), io.BytesIO()))
+        except age.WrongKey as error:
+            raise errors.KubebootError(
+                f"{path} cannot be decrypted: {error}",
+                hint="give its passphrase with --passphrase-file, or a private key with --identity",
+                reason="KB_BACKUP_KEY",
+            ) from None
+        except (ValueError, OSError) as error:
+            raise _unusable(path, error) from None
+        yield backup
+
+
+def _open_source(path: str) -> IO[bytes]:
+    try:
+        if Path(path).exists() and not Path(path).is_file():
+            raise ValueError("it is not a regular file")
+        return Path(path).open("rb")
+    except (OSError, ValueError) as error:
+        raise errors.KubebootError(
+            f"{path} cannot be read: {_describe(error)}",
+            hint="name a backup file that this user may read",
+            reason="KB_BACKUP",
+        ) from None
+
+
+def _unusable(path: str, error: Exception) -> errors.KubebootError:
+    return errors.KubebootError(
+        f"{path} is not a usable backup: {_describe(error)}",
+        hint="copy it again, or use another backup; for a plain etcd snapshot, use `kubeboot etcd snapshot`",
+        reason="KB_BACKUP",
+    )
+
+
+def _describe(error: Exception) -> str:
+    return error.strerror.lower() if isinstance(error, OSError) and error.strerror else str(error)
+
+
+def _is_full(error: OSError) -> bool:
+    return error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+def _scratch_directory() -> str:
+    use_default = os.environ.get("TMPDIR") or not os.access(_ON_DISK, os.W_OK)
+    return tempfile.gettempdir() if use_default else _ON_DISK
+
+
+@contextlib.contextmanager
+def scratch_file() -> Iterator[IO[bytes]]:
+    """A file that disappears with this process, even if that is killed."""
+    with scratch_errors():
+        file = tempfile.TemporaryFile(dir=_scratch_directory())  # noqa: SIM115 - closed below
+    try:
+        yield file
+    finally:
+        with contextlib.suppress(OSError):  # closing repeats a write that has failed
+            file.close()
+
+
+@contextlib.contextmanager
+def scratch_errors() -> Iterator[None]:
+    """Report a full disk as that of the scratch file."""
+    try:
+        yield
+    except OSError as error:
+        if not _is_full(error):
+            raise
+        raise errors.KubebootError(
+            f"{_scratch_directory()} has no room for a temporary copy of etcd's snapshot",
+            hint="make room there, or set TMPDIR to a directory on a larger disk",
+            reason="KB_DISK",
+        ) from None
+
+
+@contextlib.contextmanager
+def writing(path: str) -> Iterator[IO[bytes]]:
+    """A file that only its owner can read, and that appears only when it is complete."""
+    try:
+        with user_files.replacing(path, 0o600) as file:
+            yield file
+    except OSError as error:
+        raise errors.KubebootError(
+            f"{path} cannot be written: {_describe(error)}",
+            hint="name a file in a directory that has room, and that this user may write to",
+            reason="KB_DISK" if _is_full(error) else "KB_OUTPUT",
+        ) from None
+
+
+def extract_snapshot(backup: Backup, path: str) -> None:
+    """Write the backup's snapshot as `kubeboot etcd snapshot save` would."""
+    with writing(path) as file:
+        file.writelines(archive.read_chunks(backup.snapshot))

@@ -1,0 +1,120 @@
+"""The passphrases and keys with which backups are encrypted and decrypted."""
+
+from __future__ import annotations
+
+import functools
+import getpass
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from kubeboot import errors
+from kubeboot.cli import prompt, secret_options
+from kubeboot.cli.runtime import Runtime
+
+if TYPE_CHECKING:
+    from kubeboot.actions.backup.backup_file import Credentials
+
+F = TypeVar("F", bound=Callable[..., Any])
+_VARIABLE = "KUBEBOOT_PASSPHRASE"
+
+passphrase_option = click.option(
+    "--passphrase-file",
+    metavar="FILE",
+    help=f"read the passphrase from this file's first line; - for stdin; or set {_VARIABLE}",
+)
+_identity_option = click.option(
+    "--identity", multiple=True, metavar="FILE", help="decrypt with this age or SSH private key; repeatable"
+)
+
+
+def decryption_options(command: F) -> F:
+    """The options of every command that reads a backup."""
+    return passphrase_option(_identity_option(command))
+
+
+def _read_text(path: str, option: str) -> str:
+    from kubeboot.config import characters
+
+    data = secret_options.read_file(path, option)
+    try:
+        return data.decode(characters.detect_encoding(data)).removeprefix("\ufeff")
+    except UnicodeError:
+        raise errors.UsageProblem(f"{option} {path} is not a text file", hint="save it as UTF-8") from None
+
+
+def read_passphrase(runtime: Runtime, params: Mapping[str, Any]) -> str:
+    """The passphrase from the file or the environment, if there is one. No child process inherits it."""
+    path, passphrase = params["passphrase_file"], runtime.environ.pop(_VARIABLE, "")
+    others = (*params.get("identity", ()), *params.get("recipients_file", ()))
+    secret_options.require_one_stdin_reader(path, params.get("config", ()), *others)
+    if path is not None:
+        passphrase = _read_text(path, "--passphrase-file").partition("\n")[0].removesuffix("\r")
+        if not passphrase:
+            raise errors.UsageProblem(
+                f"the first line of --passphrase-file {path} is empty", hint="write the passphrase there"
+            )
+    runtime.redactor.add_secret(passphrase)
+    return passphrase
+
+
+def _ask(runtime: Runtime, question: str, alternative: str = "") -> str:
+    hint = f"give --passphrase-file FILE, or set {_VARIABLE}{alternative}"
+    if not prompt.is_interactive(runtime):
+        raise errors.UsageProblem(f"{question} is needed, and there is no terminal to ask on", hint=hint)
+    with runtime.pause_output():
+        answer = getpass.getpass(f"{question}: ")
+    if not answer:
+        raise errors.UsageProblem("the passphrase is empty", hint=f"type one, or {hint}")
+    runtime.redactor.add_secret(answer)
+    return answer
+
+
+def ask_new_passphrase(runtime: Runtime) -> str:
+    """Ask twice, because a typing error would make the backup useless."""
+    answer = _ask(runtime, "a passphrase for the backup", "; or encrypt to a public key with --recipient")
+    if _ask(runtime, "the same passphrase again") != answer:
+        raise errors.UsageProblem("the two passphrases differ", hint="run the same command again")
+    return answer
+
+
+def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
+    """The public keys of --recipient and --recipients-file. No error repeats one: it may be a private key."""
+    from kubeboot.pki import age
+
+    keys = [("a value of --recipient", key.strip()) for key in params["recipient"]]
+    for path in params["recipients_file"]:
+        lines = age.key_lines(_read_text(path, "--recipients-file")) or ("",)
+        keys += [(f"key {number} in {path}", line) for number, line in enumerate(lines, 1)]
+    for origin, key in keys:
+        if problem := age.check_recipient(key):
+            raise errors.UsageProblem(
+                f"{origin} {problem}", hint="`age-keygen -y FILE` prints the public key of an identity"
+            )
+    return tuple(key for _, key in keys)
+
+
+def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials:
+    """What the options give to decrypt with. With --identity, the passphrase is that of an SSH key."""
+    from kubeboot.actions.backup.backup_file import Credentials
+    from kubeboot.pki import age
+
+    given = read_passphrase(runtime, params)
+
+    def passphrase_of(path: str) -> str:
+        return given or _ask(runtime, f"the passphrase of {path}")
+
+    identities: list[age.Identity] = []
+    for path in params["identity"]:
+        try:
+            identities += age.parse_identities(
+                _read_text(path, "--identity"), functools.partial(passphrase_of, path)
+            )
+        except age.WrongKey as error:
+            raise errors.KubebootError(
+                f"--identity {path} cannot be used: {error}",
+                hint="name the private key file that age-keygen or ssh-keygen wrote",
+                reason="KB_BACKUP_KEY",
+            ) from None
+    return Credentials(tuple(identities), functools.partial(passphrase_of, params["file"]))

@@ -1,0 +1,211 @@
+"""kubeboot backup."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kubeboot.cli import backup_options, fleet_options, options
+from kubeboot.cli.command import Group
+from kubeboot.cli.output import command_output
+from kubeboot.cli.runtime import current_runtime
+
+if TYPE_CHECKING:
+    from kubeboot.actions.backup.contents import Backup
+
+_force_option = click.option("--force", is_flag=True, help="overwrite the file")
+
+
+@click.group(
+    cls=Group,
+    help="save everything that a restore needs in one encrypted file",
+    examples=("sudo kubeboot backup create prod.backup", "kubeboot backup verify prod.backup"),
+)
+def backup() -> None:
+    """The group; its commands do the work."""
+
+
+@backup.command(
+    help="write etcd's snapshot, the keys and the configuration to one encrypted file",
+    outputs=("text", "json"),
+    examples=(
+        "sudo kubeboot backup create prod.backup         # on a control plane",
+        "kubeboot backup create prod.backup -i hosts.ini --passphrase-file passphrase.txt",
+        "kubeboot backup create prod.backup -i hosts.ini --recipients-file ~/.ssh/id_ed25519.pub",
+    ),
+)
+@click.argument("file", metavar="FILE")
+@backup_options.passphrase_option
+@click.option(
+    "--recipient",
+    multiple=True,
+    metavar="KEY",
+    help="encrypt to this age or SSH public key; repeatable; default: etcd.snapshots.recipients",
+)
+@click.option(
+    "--recipients-file",
+    multiple=True,
+    metavar="FILE",
+    help="encrypt to the public keys in this file; repeatable",
+)
+@_force_option
+@fleet_options.inventory_option
+@fleet_options.from_option
+@options.config_option
+@fleet_options.login_options
+@click.pass_context
+def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Write the backup, and print what it holds."""
+    runtime = current_runtime(ctx)
+    passphrase = backup_options.read_passphrase(runtime, params)
+    recipients = backup_options.read_recipients(params)
+    fleet, prompter, _ = fleet_options.build_cluster_options(ctx, params)
+    from kubeboot.fleet.backup import create as create_backup
+
+    request = create_backup.CreateOptions(
+        params["file"],
+        fleet.inventory,
+        lambda: backup_options.ask_new_passphrase(runtime),
+        recipients,
+        passphrase,
+        params["force"],
+    )
+    with command_output.open_output(ctx) as emit:
+        data = _data(params["file"], create_backup.create(request, emit, prompter))
+    command_output.print_output(runtime, "Backup", data, lambda: _summary(data))
+    return 0
+
+
+@backup.command(
+    help="show the cluster, version, addons, machines and files in a backup",
+    outputs=("text", "json"),
+    examples=(
+        "kubeboot backup show prod.backup",
+        "kubeboot backup show prod.backup --identity key.txt -o json | jq .configuration",
+    ),
+)
+@click.argument("file", metavar="FILE")
+@backup_options.decryption_options
+@click.pass_context
+def show(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Print what the backup holds, without any key."""
+    with _open(ctx, params) as opened:
+        data = _data(params["file"], opened)
+    command_output.print_output(current_runtime(ctx), "Backup", data, lambda: _details(data))
+    return 0
+
+
+@backup.command(
+    help="check that a backup is intact, and that its keys fit its snapshot; exit code 1 if not",
+    outputs=("text", "json"),
+    examples=("kubeboot backup verify prod.backup", "kubeboot backup verify prod.backup --identity key.txt"),
+)
+@click.argument("file", metavar="FILE")
+@backup_options.decryption_options
+@click.pass_context
+def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Read the whole backup, and print one line about it."""
+    with _open(ctx, params) as opened:
+        data = _data(params["file"], opened)
+    command_output.print_output(current_runtime(ctx), "Backup", data, lambda: _summary(data))
+    return 0
+
+
+@backup.command(
+    help="write a backup's etcd snapshot to an unencrypted file",
+    outputs=("text", "json"),
+    examples=(
+        "kubeboot backup extract prod.backup etcd.db     # for `kubeboot etcd snapshot restore`",
+        "kubeboot backup extract prod.backup etcd.db --identity key.txt --force",
+    ),
+)
+@click.argument("file", metavar="FILE")
+@click.argument("snapshot", metavar="SNAPSHOT")
+@backup_options.decryption_options
+@_force_option
+@click.pass_context
+def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Verify the backup, then write its snapshot."""
+    from kubeboot.actions.backup import backup_file
+    from kubeboot.actions.etcd.snapshot import require_writable
+
+    path = params["snapshot"]
+    require_writable(path, params["force"])
+    with _open(ctx, params) as opened:
+        backup_file.extract_snapshot(opened, path)
+    data = {"path": path, "revision": opened.revision, "sha256": opened.sha256}
+    text = f"wrote the snapshot of revision {opened.revision} to {path}"
+    command_output.print_result(current_runtime(ctx), "BackupSnapshot", data, text)
+    return 0
+
+
+def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[Backup]:
+    from kubeboot.actions.backup import backup_file
+
+    runtime = command_output.open_log(ctx, dry_run=True)
+    return backup_file.open_backup(params["file"], backup_options.read_credentials(runtime, params))
+
+
+def _data(path: str, opened: Backup) -> dict[str, Any]:
+    from kubeboot.fleet import record
+    from kubeboot.kube import configmaps, environment
+
+    spec = opened.spec
+    return {
+        "path": path,
+        "createdAt": f"{opened.created:%Y-%m-%dT%H:%M:%SZ}",
+        "createdOn": opened.machine,
+        "kubebootVersion": opened.kubeboot_version,
+        "clusterName": spec.cluster_name,
+        "kubernetesVersion": spec.kubernetes_version,
+        "snapshot": {"revision": opened.revision, "sizeBytes": opened.size, "sha256": opened.sha256},
+        "addons": sorted(spec.addons),
+        "nodes": [
+            {
+                "name": node.name,
+                "role": "control_plane" if node.control_plane else "worker",
+                "address": next(iter(node.addresses), None),
+            }
+            for node in opened.nodes
+        ],
+        "inventory": [
+            {"name": each.name, "role": each.role, "address": each.address or each.access.host}
+            for each in record.read_machines(opened.api)
+        ],
+        "files": sorted(opened.files),
+        "unfinishedChanges": [change.sentence for change in opened.changes],
+        "configuration": configmaps.cluster_document(
+            environment.without_values(spec), spec.control_plane_endpoint or ""
+        ),
+    }
+
+
+def _summary(data: dict[str, Any]) -> str:
+    return (
+        f"{data['path']} is a complete backup of the cluster {data['clusterName']} "
+        f"({data['kubernetesVersion']}) at revision {data['snapshot']['revision']}, "
+        f"created at {data['createdAt']}"
+    )
+
+
+def _details(data: dict[str, Any]) -> str:
+    from kubeboot.cli.output import results
+
+    snapshot = data["snapshot"]
+    fields = (
+        ("cluster", data["clusterName"]),
+        ("Kubernetes", data["kubernetesVersion"]),
+        ("endpoint", data["configuration"]["controlPlaneEndpoint"]),
+        ("created", f"{data['createdAt']} on {data['createdOn']}, by kubeboot {data['kubebootVersion']}"),
+        ("snapshot", f"revision {snapshot['revision']}, {snapshot['sizeBytes'] / (1 << 20):.1f} MiB"),
+        ("addons", ", ".join(data["addons"]) or "none"),
+        *(("unfinished", change) for change in data["unfinishedChanges"]),
+    )
+    machines = {each["name"]: each for each in (*data["inventory"], *data["nodes"])}
+    rows = [(name, each["role"].replace("_", " "), each["address"] or "") for name, each in machines.items()]
+    table = results.format_table(("MACHINE", "ROLE", "ADDRESS"), rows)
+    return "\n".join(
+        (*(f"{name:<12}{value}" for name, value in fields), "", table, "", "FILES", *data["files"])
+    )

@@ -1,0 +1,100 @@
+"""kubeboot restore."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kubeboot import errors
+from kubeboot.cli import backup_options, fleet_options, options
+from kubeboot.cli.command import Command
+from kubeboot.cli.output import command_output
+from kubeboot.cli.runtime import Runtime, current_runtime
+
+if TYPE_CHECKING:
+    from kubeboot.fleet.backup.restore import RestoreResult
+    from kubeboot.fleet.options import FleetOptions
+
+
+@click.command(
+    cls=Command,
+    help="bring a backup's cluster back on empty control planes",
+    outputs=("text", "json"),
+    examples=(
+        "sudo kubeboot restore prod.backup               # this machine becomes the control plane",
+        "kubeboot restore prod.backup -i hosts.ini       # all control planes; workers are reconnected",
+        "kubeboot restore prod.backup -i hosts.ini --identity key.txt --dry-run",
+    ),
+)
+@click.argument("file", metavar="FILE")
+@backup_options.decryption_options
+@fleet_options.inventory_option
+@options.config_option
+@options.bundle_option
+@options.advertise_address_option
+@options.node_name_option
+@options.install_packages_option
+@options.ignore_preflight_errors_option
+@options.dry_run_option
+@click.option(
+    "-y", "--yes", is_flag=True, help="has no effect: a restore overwrites no data, and asks nothing"
+)
+@options.timeout_scale_option
+@fleet_options.login_options
+@click.pass_context
+def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Verify the backup, then restore it; exit code 1 when a machine is not finished."""
+    runtime, dry_run = current_runtime(ctx), params["dry_run"]
+    credentials = backup_options.read_credentials(runtime, params)
+    fleet, prompter, is_local = fleet_options.build_cluster_options(ctx, params)
+    if is_local:
+        fleet = _on_this_machine(fleet, install_packages=params["install_packages"])
+    elif params["node_name"] or params["apiserver_advertise_address"]:
+        raise errors.UsageProblem(
+            "--node-name and --apiserver-advertise-address apply only to a restore on this machine",
+            hint="set each machine's name and address in the inventory",
+        )
+    from kubeboot.actions.backup import backup_file
+    from kubeboot.fleet.backup import restore as fleet_restore
+
+    with (
+        backup_file.open_backup(params["file"], credentials) as backup,
+        command_output.open_output(ctx, dry_run=dry_run) as emit,
+    ):
+        result = fleet_restore.restore(
+            fleet_restore.RestoreOptions(fleet, backup, dry_run, is_local), emit, prompter
+        )
+    return _print_result(runtime, result)
+
+
+def _on_this_machine(fleet: FleetOptions, *, install_packages: bool) -> FleetOptions:
+    (machine,), node = fleet.inventory.machines, fleet.spec.node
+    machine = dataclasses.replace(machine, name=node.name or machine.name, address=node.advertise_address)
+    inventory = dataclasses.replace(fleet.inventory, machines=(machine,))
+    return dataclasses.replace(fleet, inventory=inventory, install_packages=install_packages)
+
+
+def _print_result(runtime: Runtime, result: RestoreResult) -> int:
+    if runtime.settings.json:
+        data = {
+            "seconds": round(result.fleet.seconds, 3),
+            "hosts": [dataclasses.asdict(host) for host in result.fleet.hosts],
+            "endpoint": result.endpoint or None,
+            "absentWorkers": result.absent_workers,
+        }
+        command_output.print_output(runtime, "RestoreResult", data, str)
+        return 1 if result.fleet.failed else 0
+    if result.endpoint:
+        runtime.say(
+            f"the cluster's endpoint is {result.endpoint}; `kubeboot kubeconfig` prints its kubeconfig"
+        )
+    if result.absent_workers:
+        runtime.say(
+            f"these workers were not reconnected: {', '.join(result.absent_workers)}\n"
+            "  run `kubeboot up` with an inventory that has them, or run on each of them the command that\n"
+            "  `sudo kubeboot token create --print-join-command` prints; Kubernetes may evict their pods\n"
+            "  after five minutes. `sudo kubeboot node remove NAME` removes a worker that is gone"
+        )
+    return fleet_options.print_result(runtime, "RestoreResult", result.fleet)

@@ -1,0 +1,139 @@
+"""The steps that only `kubeboot restore` has. Each can be interrupted anywhere and repeated."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import IO
+
+from kubeboot import errors
+from kubeboot.components import haproxy
+from kubeboot.components.backup import archive
+from kubeboot.engine import journal
+from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
+from kubeboot.engine.undo import RemoveTree, Undo
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.host.model import EtcdRestore
+from kubeboot.kube.lease import LEASE
+from kubeboot.pki import addresses
+from kubeboot.steps import files, restarts
+
+STARTED = f"{journal.STATE_DIR}/restore-started"
+"""On each machine that a restore sets up as a control plane or etcd member: the backup's identifier."""
+FINISHED = f"{journal.STATE_DIR}/restore-finished"
+"""The same on the first control plane, once all of those machines have joined."""
+_WAL_BYTES = 128 << 20
+
+
+def space_problem(host: HostView, data_dir: str, snapshot_bytes: int) -> str | None:
+    """Why the disk cannot hold both the snapshot and the database that is created from it."""
+    free, needed = host.free_bytes(data_dir), 2 * snapshot_bytes + _WAL_BYTES
+    if free >= needed or host.stat(f"{data_dir}/member") or host.stat(_work_dir(data_dir)):
+        return None
+    return f"{data_dir} has {free >> 20} MiB free, and the restore needs {needed >> 20} MiB"
+
+
+def _work_dir(data_dir: str) -> str:
+    return f"{data_dir}/restoring"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CreateData(Step):
+    """etcd's data is created from a snapshot on the workstation. Existing data is never replaced."""
+
+    data_dir: str
+    snapshot: IO[bytes] = dataclasses.field(repr=False)
+    sha256: str
+    tool: EtcdRestore
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(f"{self.data_dir}/member") is None:
+            return Drift(f"create {self.data_dir}/member from the backup's snapshot")
+        work = _work_dir(self.data_dir)
+        return Drift(f"remove {work}", "remove") if view.host.stat(work) else Ok()
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return RemoveTree(_work_dir(self.data_dir)), RemoveTree(f"{self.data_dir}/member")
+
+    def apply(self, target: Target, values: Values) -> None:
+        host, work = target.host, _work_dir(self.data_dir)
+        if host.stat(f"{self.data_dir}/member") is None:
+            copy, restored = f"{work}/{archive.SNAPSHOT}", f"{work}/data"
+            if host.stat(copy) is None:
+                host.put(copy, archive.read_chunks(self.snapshot), self.sha256, 0o600)
+            host.remove_tree(restored)
+            host.restore_snapshot(copy, restored, self.tool)
+            host.rename(f"{restored}/member", f"{self.data_dir}/member")
+        host.remove_tree(work)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ExpireLeases(Step):
+    """etcd no longer has the leases of the lost control planes, which their successors would wait for.
+
+    `leases` are the snapshot's values by key. A lease that was renewed since then has a new holder.
+    """
+
+    leases: Mapping[str, bytes] = dataclasses.field(repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        try:
+            stale = self._stale(view)
+        except errors.Unreachable:
+            return Later("etcd")
+        return Drift(f"delete {len(stale)} leases of the former control planes", "remove") if stale else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.etcd.write_values(dict.fromkeys(self._stale(target.view)))
+
+    def _stale(self, view: View) -> list[str]:
+        return [key for key, value in self.leases.items() if view.etcd.read_values(key).get(key) == value]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestoreFile(files.EnsureFile):
+    """A file from the backup. One that the user has already provided stays as it is."""
+
+    def exact_file(self) -> str | None:
+        return None
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok() if view.host.stat(self.path) else Drift(f"create {self.path} from the backup")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ReplaceServers(haproxy.EnsureServers):
+    """haproxy forwards to the new API servers only, so that a former one cannot come back with old data."""
+
+    def _wanted(self, host: HostView, current: bytes | None) -> bytes:
+        known = {addresses.join(address, port) for _, address, port in self.backends}
+        kept = [server for server in haproxy.parse_servers(current or b"") if server in known]
+        servers = haproxy.render_servers(self.node, self.backends, (*kept, *sorted(known - {*kept})))
+        base = host.read(haproxy.BASE_CONFIG) or haproxy.config(self.spec, self.node).encode()
+        return base + servers.encode()
+
+
+@dataclasses.dataclass(frozen=True)
+class KubeletReconnected:
+    """The kubelet has renewed its Lease since the restore. Its Node is Ready in the snapshot in any case."""
+
+    node: str
+    revision: int
+    """The snapshot's."""
+    deadline: float = 180.0
+
+    @property
+    def sentence(self) -> str:
+        return f"the kubelet of {self.node} to reach the restored cluster"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        try:
+            lease = view.api.get(*LEASE, self.node, "kube-node-lease")
+        except errors.Unreachable as error:
+            return error.message
+        is_renewed = lease is not None and int(lease["metadata"]["resourceVersion"]) > self.revision
+        return None if is_renewed else "it has not renewed its Lease yet"
+
+    def explain(self, view: View) -> str:
+        return view.host.journal_tail(restarts.KUBELET_UNIT)

@@ -1,0 +1,73 @@
+"""Which files of a control plane a backup holds beside the snapshot."""
+
+from __future__ import annotations
+
+import fnmatch
+import posixpath
+from collections.abc import Iterable
+
+from kubeboot.components import cluster_description, machine_paths
+from kubeboot.components.backup.archive import MAX_FILE_BYTES, SavedFile
+from kubeboot.components.etcd import external_etcd
+from kubeboot.components.rotation_steps import DIRECTORY as ROTATION_DIRECTORY
+from kubeboot.components.rotation_steps import SIGNING_CERTIFICATE
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import View
+from kubeboot.host.api import HostView
+from kubeboot.kube.api import NoApi
+from kubeboot.pki import sealed
+from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.steps import files
+
+FORMER_ENCRYPTION = f"{PKI_DIRECTORY}/encryption-*"
+PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", SIGNING_CERTIFICATE)
+"""Shell patterns for the keys that rotations leave, or need until they end."""
+_OF_ONE_MACHINE = frozenset(
+    {"kubelet.resolvConf", "kubelet.tlsCertFile", "kubelet.tlsPrivateKeyFile", "--resolv-conf",
+     "--tls-cert-file", "--tls-private-key-file"}
+)  # fmt: skip
+
+
+def required(spec: ClusterSpec) -> tuple[str, ...]:
+    """The keys without which the cluster cannot be restored."""
+    external = external_etcd.certificate_files(spec.etcd.external) if spec.etcd.external else {}
+    encryption = (sealed.ENCRYPTION_CONFIG,) if spec.api_server.encrypt_secrets else ()
+    names = (*sealed.shared_files(bool(external)), *encryption)
+    return tuple(external.get(name, f"{PKI_DIRECTORY}/{name}") for name in names)
+
+
+def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
+    """The user's own files that the configuration names for a machine of this role."""
+    paths = [
+        each.path
+        for each in machine_paths.list_paths(spec, node)
+        if each.kind in ("file", "any")
+        and not (each.component == "kubelet" and each.setting in _OF_ONE_MACHINE)
+    ]
+    store = spec.etcd.snapshots.s3
+    if store is not None and node.role in ("control_plane", "etcd"):
+        paths += filter(None, (store.credentials_file, store.ca_file))
+    return tuple(dict.fromkeys(paths))
+
+
+def optional(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
+    """The files that a backup holds if the machine has them, apart from PATTERNS."""
+    return (cluster_description.PATH, *configured(spec, node))
+
+
+def matches(path: str, pattern: str) -> bool:
+    """Whether a shell would expand the pattern to this path."""
+    return posixpath.dirname(path) == posixpath.dirname(pattern) and fnmatch.fnmatchcase(path, pattern)
+
+
+def read(host: HostView, paths: Iterable[str]) -> dict[str, SavedFile]:
+    """Read these files and those of PATTERNS, as far as they exist."""
+    directories = dict.fromkeys(map(posixpath.dirname, PATTERNS))
+    listed = (f"{directory}/{name}" for directory in directories for name in host.listdir(directory))
+    saved = {}
+    for path in (*paths, *(path for path in listed if any(matches(path, each) for each in PATTERNS))):
+        stat = host.stat(files.resolve_links(View(host, NoApi()), path))
+        if stat is not None and stat.kind == "file" and stat.size <= MAX_FILE_BYTES:
+            saved[path] = SavedFile(host.read(path) or b"", stat.mode & 0o777)
+    return saved

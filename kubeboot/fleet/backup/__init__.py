@@ -1,0 +1,1 @@
+"""`kubeboot backup create` and `kubeboot restore`, on this machine or over SSH."""

@@ -1,0 +1,152 @@
+"""`kubeboot backup create`: the snapshot and the keys of one control plane, in one encrypted file."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Callable, Iterator, Mapping
+
+from kubeboot import errors
+from kubeboot.actions import cluster_access
+from kubeboot.actions.backup import backup_file, contents
+from kubeboot.actions.backup.contents import Backup
+from kubeboot.actions.etcd.snapshot import require_writable
+from kubeboot.components import cluster_description, foreign_cluster
+from kubeboot.components.backup import archive, saved_files
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.fleet import login, machine_state
+from kubeboot.fleet.connect import ConnectedMachine, Connector
+from kubeboot.inventory.model import Inventory
+from kubeboot.kube import etcd_client
+from kubeboot.kube.etcd import EtcdUnavailable
+from kubeboot.pki import addresses, age, sealed
+from kubeboot.preflight import external_etcd
+
+
+@dataclasses.dataclass(frozen=True)
+class CreateOptions:
+    """Without `recipients` and `passphrase` the cluster's recipients are used, or else the user is asked."""
+
+    path: str
+    inventory: Inventory
+    ask_passphrase: Callable[[], str]
+    recipients: tuple[str, ...] = ()
+    passphrase: str = dataclasses.field(default="", repr=False)
+    force: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class _Source:
+    """A control plane, and an etcd member that it reaches."""
+
+    machine: ConnectedMachine
+    spec: ClusterSpec
+    node: NodeSettings
+    etcd: etcd_client.Client
+    server: str
+    has_leader: bool
+
+
+def create(options: CreateOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> Backup:
+    """Write the backup if it is complete. It needs neither an API server nor a quorum."""
+    require_writable(options.path, options.force)
+    with Connector(lambda event: None, opener) as connector, backup_file.scratch_file() as snapshot:
+        source = _find_source(options.inventory, connector, emit)
+        spec, machine = source.spec, source.machine
+        recipients = options.recipients or (() if options.passphrase else spec.etcd.snapshots.recipients)
+        passphrase = options.passphrase or ("" if recipients else options.ask_passphrase())
+        with backup_file.writing(options.path) as output:
+            with (
+                backup_file.scratch_errors(),
+                contextlib.closing(source.etcd),
+                source.etcd.snapshot(source.server) as chunks,
+            ):
+                snapshot.writelines(chunks)
+                snapshot.flush()
+            # The keys are read last: a rotation keeps an old key, but a new one does not exist in advance.
+            paths = (*saved_files.required(spec), *saved_files.optional(spec, source.node))
+            content = archive.Archive(machine.name, saved_files.read(machine.host, paths), snapshot)
+            backup = _require_complete(content)
+            age.encrypt(archive.write(content), output, recipients, passphrase)
+    for change in backup.changes:
+        emit(Notice("warning", f"{change.progress}; create another backup when it has ended"))
+    return backup
+
+
+def _require_complete(content: archive.Archive) -> Backup:
+    try:
+        return contents.examine(content)
+    except ValueError as error:
+        raise errors.KubebootError(
+            f"a backup from {content.machine} could not be restored: {error}; nothing was written",
+            hint="`sudo kubeboot doctor` on that machine says what is wrong; or use another control plane",
+            reason="KB_BACKUP",
+        ) from None
+
+
+def _find_source(inventory: Inventory, connector: Connector, emit: Emit) -> _Source:
+    """The first control plane whose etcd has a leader, or else the first whose etcd answers."""
+    without_leader: list[_Source] = []
+    failures: list[errors.KubebootError] = []
+    for entry in inventory.with_role("control_plane"):
+        try:
+            for source in _sources(connector.connect(entry)):
+                if source.has_leader:
+                    return source
+                without_leader.append(source)
+        except errors.KubebootError as error:
+            failures.append(error)
+    if not without_leader:
+        raise failures[0]
+    emit(Notice("warning", "etcd has no leader, so the backup may lack the latest changes"))
+    return without_leader[0]
+
+
+def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
+    """Each member that answers; raises if there is none."""
+    require_root(machine)
+    foreign_cluster.require_none(machine.view(), machine.name)
+    spec = cluster_description.read_description(machine.host)
+    if spec is None:
+        raise errors.PreflightFailed(
+            f"{machine.name} is not a control plane: it has no {cluster_description.PATH}",
+            hint="run this on a control plane, or name the cluster's machines with --inventory",
+            reason="KB_NO_CONTROL_PLANE",
+        )
+    state = machine_state.read_control_plane(machine)
+    node = NodeSettings(machine.name, state.address, "control_plane")
+    etcd = _connect(machine, spec, state.shared_files)
+    servers = external_etcd.servers(spec) or etcd_client.client_urls((addresses.loopback(state.address),))
+    problems = []
+    for server in servers:
+        try:
+            leader = str(etcd.status(server).get("leader", "0"))
+        except errors.KubebootError as error:
+            problems.append(error.message)
+        else:
+            yield _Source(machine, spec, node, etcd, server, has_leader=leader != "0")
+    if len(problems) == len(servers):
+        raise EtcdUnavailable(
+            f"etcd does not answer on {machine.name}: {'; '.join(problems)}",
+            hint="`sudo kubeboot doctor` on that machine says what is wrong",
+        )
+
+
+def _connect(machine: ConnectedMachine, spec: ClusterSpec, shared: Mapping[str, bytes]) -> etcd_client.Client:
+    if spec.etcd.external is None:
+        return cluster_access.connect_etcd(shared, (), dialler=machine.host.dial)
+    credentials = etcd_client.ClientCredentials(
+        *(shared.get(name, b"") for name in sealed.EXTERNAL_ETCD_FILES)
+    )
+    return etcd_client.Client(credentials, (), dialler=machine.host.dial, tls_server_name="")
+
+
+def require_root(machine: ConnectedMachine) -> None:
+    """PreflightFailed on the local machine without root. Over SSH, the login has checked sudo."""
+    if machine.entry.access.local and machine.facts.uid != 0:
+        raise errors.PreflightFailed(
+            "only root can read and write the keys of a control plane",
+            hint="run the same command with sudo, or name the cluster's machines with --inventory",
+        )

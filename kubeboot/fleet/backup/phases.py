@@ -1,0 +1,160 @@
+"""The phases in which a restore differs from the creation of a cluster; `restore.py` has their order."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+from kubeboot.engine.events import HostFinished, Notice, StepFinished
+from kubeboot.engine.plan import Plan
+from kubeboot.fleet import connect, discover, execute, health, machine_state
+from kubeboot.fleet.backup import settings
+from kubeboot.fleet.backup.tasks import RestoreTasks
+from kubeboot.fleet.connect import DISCOVERY_ROLES
+from kubeboot.fleet.create import FirstMachineFailed, NewCluster
+from kubeboot.fleet.discover import Cluster
+from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.tasks import Task
+from kubeboot.kube.cached import ReadCache
+from kubeboot.kube.cluster import NodeInfo
+from kubeboot.plans import restore
+
+
+class RestoredCluster(NewCluster):
+    """A cluster that starts on one machine with the data of a backup."""
+
+    def __init__(self, run: FleetRun, locks: Locks, factory: RestoreTasks) -> None:
+        super().__init__(run, locks)
+        self._factory, self._backup = factory, factory.backup
+
+    @property
+    def lost_nodes(self) -> tuple[NodeInfo, ...]:
+        """The Nodes of the backup that no longer have a machine."""
+        nodes = (task.node for task in self._tasks.values())
+        return settings.lost_nodes(self._backup.nodes, {node.name: node for node in nodes if node})
+
+    @property
+    def absent_workers(self) -> tuple[str, ...]:
+        """The Nodes of the backup that may still run, but that this run does not reconnect."""
+        known = {task.on for name, task in self._tasks.items() if self._run.results.is_good(name)}
+        known |= {node.name for node in self.lost_nodes}
+        return tuple(
+            node.name for node in self._backup.nodes if node.name not in known and not node.control_plane
+        )
+
+    def require_members(self) -> None:
+        """Change nothing unless all control planes and etcd machines can be set up."""
+        if failed := self._failed_members():
+            raise FirstMachineFailed(f"the cluster was not restored, because {', '.join(failed)} failed")
+
+    def _failed_members(self) -> list[str]:
+        members = (machine.name for machine in self._run.machines if machine.role in DISCOVERY_ROLES)
+        return [name for name in members if not self._run.results.is_good(name)]
+
+    def preview(self) -> None:
+        """Report the steps that can be planned before the cluster runs, and what follows them."""
+        run = self._run
+        with ReadCache() as answers:
+            previews, failed = connect.map_parallel(
+                run.results.without_failed(self._tasks),
+                lambda task: execute.preview(run.with_missing_packages(task), answers),
+            )
+        run.results.fail(failed)
+        for name, preview in previews.items():
+            later = (StepFinished(step, name, title, "later", 0.0, 0.0) for step, title in self._later(name))
+            steps = (*preview.steps, *later)
+            for step in steps:
+                run.runner.emit(step)
+            ok = sum(step.state == "ok" for step in steps)
+            run.results.add(HostFinished(name, "drift", ok, len(steps) - ok))
+
+    def _later(self, name: str) -> Iterable[tuple[str, str]]:
+        if name in self._factory.survivors:
+            return [("restore/reconnected", "Reconnect to the restored cluster")]
+        steps = [] if name == self._first.name else [("join", "Join the restored cluster")]
+        if name == self._control_plane.name:
+            steps += [(step.id, step.title) for step in restore.plan_removal(name, self.lost_nodes).steps]
+        return steps
+
+    def start_first_machine(self) -> None:
+        """Start etcd's first member; meanwhile prepare the new machines and redirect the surviving ones."""
+
+        def stage(task: Task) -> str:
+            if task.name in self._factory.survivors:
+                return "reconnecting"
+            return "restoring" if task.name == self._first.name else "preparing"
+
+        self._run.run_tasks(self._run.results.without_failed(self._tasks), stage, last=())
+        self._require_first_machines()
+
+    def create_control_plane(self) -> None:
+        run, etcd = self._run, self._run.etcd
+        if etcd is not None:
+            run.factory = run.factory.with_etcd_members(etcd, run.factory.spec)
+            run.run_task(
+                run.factory.create_cluster(self._control_plane, etcd.client_files), "restoring", last=False
+            )
+            run.results.add(HostFinished(etcd.first.name, "ok"))
+            self._require_first_machines()
+
+    def join_machines(self) -> None:
+        """Join the new machines, and bring the surviving ones to the backup's settings."""
+        run, cluster = self._run, self._read_cluster()
+        names = {task.on for task in self._tasks.values()}
+        self._remove(cluster, (node for node in self.lost_nodes if node.name in names))
+        others = {
+            n: m for n, m in self._machines.items() if m is not self._control_plane and m.role != "etcd"
+        }
+        run.join_all(
+            run.plan_tasks(
+                run.results.without_failed(others), lambda machine: run.join_task(machine, cluster)
+            )
+        )
+
+    def remove_lost_nodes(self) -> None:
+        """This comes last, so that no new Node gets a pod range that workers still route elsewhere."""
+        names = {task.on for task in self._tasks.values()}
+        self._remove(self._read_cluster(), (node for node in self.lost_nodes if node.name not in names))
+
+    def _remove(self, cluster: Cluster, lost: Iterable[NodeInfo]) -> None:
+        current = {node.name: node.machine_id for node in cluster.surroundings.peers}
+        unclaimed = (node for node in lost if current.get(node.name, node.machine_id) == node.machine_id)
+        self._run_on_first(cluster, restore.plan_removal(cluster.lead.name, unclaimed))
+
+    def finish(self) -> None:
+        """Wait for DNS and the addons, unless their pods may be on a machine that is not connected."""
+        run, cluster, first = self._run, self._read_cluster(), self._control_plane
+        if not self._failed_members():
+            if not self.absent_workers:
+                run.run_task(run.join_task(first, cluster), "waiting for DNS and addons", last=False)
+                self._require_first_machines()
+            self._run_on_first(cluster, restore.plan_end(first.name, self._backup.sha256))
+        run.results.add(HostFinished(first.name, "ok"))
+        for change in self._backup.changes:
+            run.runner.emit(Notice("warning", f"{change.progress}; {change.hint}"))
+
+    def _run_on_first(self, cluster: Cluster, plan: Plan) -> None:
+        if plan.steps:
+            self._run.run_task(
+                Task(cluster.lead, cluster.lead.name, plan, cluster.api), plan.title, last=False
+            )
+        self._require_first_machines()
+
+    def _read_cluster(self) -> Cluster:
+        """The cluster without the lost machines, which its objects name for a while."""
+        run, first = self._run, self._control_plane
+        health.wait_for_api((first,), run.runner)
+        cluster = discover.first_ready_api([machine_state.read_control_plane(first)])
+        if cluster is None:
+            raise FirstMachineFailed(f"the API server on {first.name} does not answer")
+        addresses, port = self._factory.api_servers, run.factory.spec.api_server.bind_port
+        servers = (server for server in cluster.facts.control_planes if server[0] in addresses)
+        facts = dataclasses.replace(
+            cluster.facts, control_planes=tuple(sorted({(addresses[0], port), *servers}))
+        )
+        lost = {(node.name, node.machine_id) for node in self.lost_nodes}
+        peers = tuple(node for node in cluster.surroundings.peers if (node.name, node.machine_id) not in lost)
+        surroundings = dataclasses.replace(cluster.surroundings, peers=peers)
+        run.cluster = dataclasses.replace(cluster, facts=facts, surroundings=surroundings)
+        return run.cluster

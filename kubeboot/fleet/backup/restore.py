@@ -1,0 +1,165 @@
+"""`kubeboot restore`: empty machines become the control planes of a backup's cluster.
+
+Without an inventory the fleet consists of the local machine.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from collections.abc import Mapping
+
+from kubeboot import errors
+from kubeboot.actions.backup.contents import Backup
+from kubeboot.actions.run_plan import interruptible
+from kubeboot.engine.events import Emit, HostFinished, Notice
+from kubeboot.fleet import connect, discover, login, record, remove
+from kubeboot.fleet.backup import settings, survey
+from kubeboot.fleet.backup.phases import RestoredCluster
+from kubeboot.fleet.backup.survey import MachineState
+from kubeboot.fleet.backup.tasks import RestoreTasks
+from kubeboot.fleet.connect import DISCOVERY_ROLES, Connector, ConnectResult
+from kubeboot.fleet.delivery import ArtifactSources
+from kubeboot.fleet.execute import TaskRunner
+from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.packages import RequireIp
+from kubeboot.fleet.results import run_finished, run_started
+from kubeboot.fleet.run import FleetRun, Request, check_request
+from kubeboot.plans.restore import COMMAND
+
+
+@dataclasses.dataclass(frozen=True)
+class RestoreOptions:
+    """Options of `restore`. `is_local`: the inventory stands for this machine, and is not stored."""
+
+    fleet: FleetOptions
+    backup: Backup
+    dry_run: bool = False
+    is_local: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class RestoreResult:
+    """`endpoint` is empty if this run has restored nothing. `absent_workers` are still to be reconnected."""
+
+    fleet: FleetResult
+    endpoint: str = ""
+    absent_workers: tuple[str, ...] = ()
+
+
+def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> RestoreResult:
+    """All phases of `kubeboot restore`, in order."""
+    start = time.monotonic()
+    request = check_request(options.fleet, emit)
+    settings.require_same_placement(options.fleet.inventory, options.backup)
+    emit(run_started(COMMAND, dataclasses.replace(options.fleet, spec=options.backup.spec), request.machines))
+    prepare = RequireIp(request.options, emit, options.dry_run)
+    with Connector(emit, opener, prepare) as connector, interruptible(emit) as stop:
+        connected, states = _read_machines(request, connector, options.backup)
+        if any(state.is_finished for state in states.values()):
+            return _report_finished(states, emit)
+        runner = TaskRunner(emit, stop, options.fleet.timeout_scale)
+        run, factory = _begin(options, request, connected, states, runner, connector)
+        with Locks(run.lead, COMMAND) as locks, RestoredCluster(run, locks, factory) as cluster:
+            cluster.run_preflight()
+            cluster.require_members()
+            if options.dry_run:
+                cluster.preview()
+            else:
+                cluster.lock_machines()
+                cluster.install_packages()
+                cluster.require_members()
+                cluster.start_first_machine()
+                cluster.join_etcd_machines()
+                cluster.create_control_plane()
+                cluster.join_machines()
+                cluster.remove_lost_nodes()
+                if not options.is_local:
+                    cluster.save_inventory()
+                cluster.finish()
+        result = FleetResult(run.final_results(), time.monotonic() - start)
+        emit(run_finished(result, interrupted=stop.is_set()))
+    if run.cluster is None:
+        return RestoreResult(result)
+    return RestoreResult(result, run.factory.spec.control_plane_endpoint or "", cluster.absent_workers)
+
+
+def _read_machines(
+    request: Request, connector: Connector, backup: Backup
+) -> tuple[ConnectResult, dict[str, MachineState]]:
+    """Raises the error of a control plane or etcd machine. Other machines fail on their own."""
+    reading = {
+        machine.name: connector.connect_and_read(
+            machine, lambda reached: survey.read_machine(reached, backup)
+        )
+        for machine in request.machines
+    }
+    states, failures = connect.map_parallel(reading, lambda future: future.result())
+    if not any(state.is_finished for state in states.values()):
+        for machine in request.machines:
+            if machine.role in DISCOVERY_ROLES and machine.name in failures:
+                raise failures[machine.name]
+    usable = [machine for machine in request.machines if machine.name in states]
+    remove.require_node_names(None, request.options.inventory, usable, connector)
+    return ConnectResult(connector.connect_all(usable).machines, failures), states
+
+
+def _report_finished(states: Mapping[str, MachineState], emit: Emit) -> RestoreResult:
+    message = (
+        "this backup was already restored here, so nothing was changed; `kubeboot up` joins and reconnects "
+        "more machines, and `kubeboot etcd snapshot restore` returns a running cluster to earlier data"
+    )
+    emit(Notice("warning", message))
+    hosts = tuple(HostFinished(name, "ok") for name, state in states.items() if state.is_finished)
+    result = FleetResult(hosts, 0.0)
+    emit(run_finished(result))
+    return RestoreResult(result)
+
+
+def _begin(
+    options: RestoreOptions,
+    request: Request,
+    connected: ConnectResult,
+    states: Mapping[str, MachineState],
+    runner: TaskRunner,
+    connector: Connector,
+) -> tuple[FleetRun, RestoreTasks]:
+    backup, first = options.backup, survey.choose_first(connected.machines, states)
+    planes = [first, *(m for m in connected.machines if m.role == "control_plane" and m is not first)]
+    discover.require_same_time(planes)
+    api_servers = tuple(settings.locate(machine, backup).address for machine in planes)
+    fleet = dataclasses.replace(request.options, spec=settings.resolve(request, backup, api_servers))
+    survivors = frozenset(name for name, state in states.items() if state.survived)
+    etcd = {machine.name for machine in fleet.inventory.with_role("etcd")}
+    catalogs = record.read_record(backup.api).catalogs
+    factory = RestoreTasks(
+        fleet.spec,
+        ArtifactSources(fleet.spec, runner.emit, dry_run=options.dry_run, stored_catalogs=catalogs),
+        request.hooks,
+        fleet.ignore_preflight,
+        timeout_scale=fleet.timeout_scale,
+        backup=backup,
+        first=first.name,
+        api_servers=api_servers,
+        survivors=survivors,
+        restores_data=backup.spec.etcd.external is None or (bool(etcd) and etcd.isdisjoint(survivors)),
+    )
+    run = FleetRun(fleet, request.machines, factory, runner, connector, connected, None, first)
+    run.discover_etcd()
+    if not factory.restores_data:
+        _require_running_etcd(run)
+        runner.emit(
+            Notice("warning", "the external etcd keeps its own data; the backup's snapshot is not used")
+        )
+    return run, factory
+
+
+def _require_running_etcd(run: FleetRun) -> None:
+    if run.etcd is not None and run.etcd.invitation is None:
+        raise errors.Unreachable(
+            f"{run.etcd.first.name} is a member of an etcd that does not answer; nothing was changed",
+            hint="`sudo kubeboot etcd recover` there keeps its data; after `sudo kubeboot reset --force` "
+            "there, this command restores the backup's data",
+            reason="KB_ETCD_SILENT",
+        )

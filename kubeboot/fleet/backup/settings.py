@@ -1,0 +1,81 @@
+"""The settings of a restored cluster: the user's request on top of those in the backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from kubeboot import errors
+from kubeboot.actions.backup.contents import Backup
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.fleet import record
+from kubeboot.fleet.connect import ConnectedMachine
+from kubeboot.fleet.run import Request
+from kubeboot.inventory.model import Inventory
+from kubeboot.kube.cluster import NodeInfo
+from kubeboot.pki import addresses
+from kubeboot.plans import settings, up
+
+
+def require_same_placement(inventory: Inventory, backup: Backup) -> None:
+    """ConfigInvalid if the inventory would move etcd off the control planes."""
+    if inventory.with_role("etcd") and backup.spec.etcd.external is None:
+        raise errors.ConfigInvalid(
+            "the inventory has etcd machines, but the backup's cluster runs etcd on its control planes",
+            hint="remove those machines from the group etcd",
+            reason="KB_FLEET_ROLE",
+        )
+
+
+def locate(machine: ConnectedMachine, backup: Backup) -> NodeSettings:
+    """The name and the address that a new machine will have."""
+    spec = up.machine_spec(backup.spec, machine.entry)
+    return settings.resolve_machine(spec, settings.Machine(machine.facts, machine.role))[1]
+
+
+def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -> ClusterSpec:
+    """ConfigInvalid for a change of a fixed field. `control_planes` are the new addresses, the first's first.
+
+    An endpoint that is the address of a lost control plane or load balancer moves to its successor.
+    """
+    options, stored = request.options, backup.spec
+    host, port = addresses.split(stored.control_plane_endpoint or "", endpoint.default_port(stored))
+    balancers = tuple(m.address or m.access.host or "" for m in options.inventory.with_role("load_balancer"))
+    was_control_plane = any(node.control_plane and host in node.addresses for node in backup.nodes)
+    was_balancer = any(
+        m.role == "load_balancer" and m.address == host for m in record.read_machines(backup.api)
+    )
+    successors = control_planes if was_control_plane else balancers if was_balancer else ()
+    if successors and host not in (*successors, endpoint.virtual_ip(stored)):
+        stored = stored.model_copy(update={"control_plane_endpoint": addresses.join(successors[0], port)})
+    wanted = settings.Request(
+        options.spec,
+        has_inferred_endpoint=not request.given.spec.control_plane_endpoint,
+        has_etcd_machines=bool(options.inventory.with_role("etcd")),
+    )
+    existing = settings.ExistingCluster(
+        stored,
+        nodes=tuple(
+            NodeInfo(address, addresses=(address,), control_plane=True) for address in control_planes
+        ),
+        primary_address=control_planes[0],
+        node_options=record.read_node_options(backup.api),
+    )
+    return settings.resolve_cluster(wanted, existing)
+
+
+def lost_nodes(former: Iterable[NodeInfo], new: Mapping[str, NodeSettings]) -> tuple[NodeInfo, ...]:
+    """The Nodes that a restore deletes. `new` are the machines that it sets up, by the names of their Nodes.
+
+    A Node stays, with its labels and pods, if a new machine of the same role takes its name. Any other worker
+    may still be running, unless a new machine has its address.
+    """
+    taken = {node.address for node in new.values()}
+
+    def is_lost(node: NodeInfo) -> bool:
+        if node.name in new:
+            return node.control_plane and new[node.name].role != "control_plane"
+        return node.control_plane or not taken.isdisjoint(node.addresses)
+
+    return tuple(filter(is_lost, former))

@@ -1,0 +1,190 @@
+"""Encrypts and decrypts streams in the age format (https://age-encryption.org/v1).
+
+age's own passphrase mode is not used: the library raises scrypt's cost until it needs 256 MiB to 1 GiB of
+memory, and it cannot stream in that mode. Instead, the stream is encrypted to a new Ed25519 key, which is
+written before it as an OpenSSH private key that the passphrase protects. The `age` program reads such keys.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+from collections.abc import Callable, Iterable, Iterator
+from typing import IO, Any
+
+import pyrage
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+KDF_ROUNDS = 128
+"""Rounds of bcrypt_pbkdf, which take about a second. ssh-keygen's default is 16."""
+_AGE_LINE = b"age-encryption.org/v1\n"
+_KEY_LINE = b"kubeboot-backup/v1 sha256:"
+"""The checksum of the key follows, so that a damaged key is not reported as a wrong passphrase."""
+_KEY_END = b"-----END OPENSSH PRIVATE KEY-----\n"
+_MAX_HEADER = 4096
+_NO_MATCH = "No matching keys"
+_OPENSSH = (serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH)
+
+
+class Damaged(ValueError):
+    """The stream is not an intact age file."""
+
+
+class WrongKey(ValueError):
+    """The passphrase or the identities do not decrypt the stream."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Identity:
+    """A private key that decrypts."""
+
+    key: object = dataclasses.field(repr=False)
+
+
+def check_recipient(text: str) -> str | None:
+    """Why the text is not a public key to which age can encrypt; None if it is one."""
+    if "AGE-SECRET-KEY-" in text.upper() or "PRIVATE KEY" in text:
+        return "is a private key, not a public key"
+    with contextlib.suppress(pyrage.RecipientError):
+        if text.isprintable() and _recipient(text):
+            return None
+    return "is neither an age public key (age1…) nor an SSH public key (ssh-ed25519 or ssh-rsa)"
+
+
+def _recipient(text: str) -> object:
+    return (pyrage.ssh if text.startswith("ssh-") else pyrage.x25519).Recipient.from_str(text)
+
+
+def key_lines(text: str) -> tuple[str, ...]:
+    """The lines of a file of keys, without comments and empty lines."""
+    return tuple(line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#"))
+
+
+def parse_identities(text: str, ask_passphrase: Callable[[], str]) -> tuple[Identity, ...]:
+    """The keys in a file that age-keygen or ssh-keygen wrote; WrongKey if there are none."""
+    lines = key_lines(text)
+    try:
+        if "OPENSSH PRIVATE KEY" in text:
+            return (_ssh_identity("\n".join((*lines, "")).encode(), ask_passphrase),)
+        if lines:
+            return tuple(Identity(pyrage.x25519.Identity.from_str(line)) for line in lines)
+    except WrongKey:
+        raise
+    except (pyrage.IdentityError, UnsupportedAlgorithm, ValueError):
+        pass
+    raise WrongKey("it holds neither an age identity nor an Ed25519 or RSA private key in OpenSSH's format")
+
+
+def _ssh_identity(data: bytes, ask_passphrase: Callable[[], str]) -> Identity:
+    try:
+        key = serialization.load_ssh_private_key(data, None)
+    except TypeError:
+        passphrase = ask_passphrase()
+        try:
+            key = serialization.load_ssh_private_key(data, _encode(passphrase))
+        except (ValueError, TypeError):
+            raise WrongKey("the passphrase is wrong") from None
+    plain = key.private_bytes(*_OPENSSH, serialization.NoEncryption())
+    return Identity(pyrage.ssh.Identity.from_buffer(plain))
+
+
+def _encode(passphrase: str) -> bytes:
+    return passphrase.encode(errors="surrogateescape")
+
+
+def encrypt(
+    chunks: Iterable[bytes], output: IO[bytes], recipients: Iterable[str], passphrase: str = ""
+) -> None:
+    """Write the chunks so that each recipient, and the passphrase if there is one, can decrypt them."""
+    keys = [*recipients, *((_write_key(output, passphrase),) if passphrase else ())]
+    with _Transfer(chunks, output) as transfer:
+        pyrage.encrypt_io(transfer, transfer, [_recipient(key) for key in keys])
+
+
+def _write_key(output: IO[bytes], passphrase: str) -> str:
+    """Write a new private key that the passphrase protects, and return its public key."""
+    key = Ed25519PrivateKey.generate()
+    builder = serialization.PrivateFormat.OpenSSH.encryption_builder().kdf_rounds(KDF_ROUNDS)
+    protected = key.private_bytes(*_OPENSSH, builder.build(_encode(passphrase)))
+    output.write(_checksum_line(protected) + b"\n" + protected)
+    public = key.public_key().public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
+    return public.decode()
+
+
+def _checksum_line(key: bytes) -> bytes:
+    return _KEY_LINE + hashlib.sha256(key).hexdigest().encode()
+
+
+def decrypt(
+    source: IO[bytes], output: IO[bytes], identities: Iterable[Identity], ask_passphrase: Callable[[], str]
+) -> None:
+    """Write the plaintext. The passphrase is asked for only if no identity is given."""
+    own_key, head = _split_header(source.read(_MAX_HEADER))
+    given = tuple(identities)
+    if not (given or own_key):
+        raise WrongKey("it is encrypted to public keys, and no private key was given")
+    keys = [identity.key for identity in given or (_ssh_identity(own_key, ask_passphrase),)]
+
+    def chunks() -> Iterator[bytes]:
+        yield head
+        yield from iter(lambda: source.read(1 << 20), b"")
+
+    with _Transfer(chunks(), output) as transfer:
+        try:
+            pyrage.decrypt_io(transfer, transfer, keys)
+        except (pyrage.DecryptError, OSError) as error:
+            if "KeyboardInterrupt" in str(error):
+                raise KeyboardInterrupt from None
+            if given and _NO_MATCH in str(error):
+                raise WrongKey("its header names none of the given private keys") from None
+            raise Damaged("it is damaged or truncated") from None
+
+
+def _split_header(head: bytes) -> tuple[bytes, bytes]:
+    """The protected key, if there is one, and the beginning of the age file."""
+    if head.startswith(_AGE_LINE):
+        return b"", head
+    if not head.startswith(_KEY_LINE):
+        raise Damaged("it does not begin like a backup")
+    line, _, rest = head.partition(b"\n")
+    key, end, rest = rest.partition(_KEY_END)
+    if line != _checksum_line(key + end):
+        raise Damaged("it is damaged or truncated")
+    return key + end, rest
+
+
+class _Transfer:
+    """The library's reader and writer. It raises their first error, which the library hides or drops."""
+
+    def __init__(self, chunks: Iterable[bytes], output: IO[bytes]) -> None:
+        self._chunks, self._output = filter(None, chunks), output
+        self._rest = memoryview(b"")
+        self._error: BaseException | None = None
+
+    def __enter__(self) -> _Transfer:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._error is not None:
+            raise self._error
+
+    def read(self, size: int) -> bytes:
+        data = self._rest or memoryview(self._call(next, self._chunks, b""))
+        self._rest = data[size:]
+        return bytes(data[:size])
+
+    def write(self, data: bytes) -> int:
+        return int(self._call(self._output.write, data))
+
+    def flush(self) -> None:
+        self._call(self._output.flush)
+
+    def _call(self, function: Callable[..., Any], *arguments: object) -> Any:  # noqa: ANN401 - the function's
+        try:
+            return function(*arguments)
+        except BaseException as error:
+            self._error = self._error or error
+            raise

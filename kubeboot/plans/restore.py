@@ -1,0 +1,198 @@
+"""The plans of `kubeboot restore`: those of `up`, with the backup's keys and data before etcd starts."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping, Sequence
+from typing import IO
+
+from kubeboot.components import (
+    control_plane,
+    coredns,
+    drain,
+    haproxy,
+    haproxy_kubeadm_nodes,
+    leave,
+    shared_certs,
+)
+from kubeboot.components.backup import restore_steps
+from kubeboot.components.backup.archive import SavedFile
+from kubeboot.components.etcd import data, etcd_machine, stacked_etcd
+from kubeboot.components.optional_addons import enabled_addons
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Step
+from kubeboot.host.model import EtcdRestore
+from kubeboot.kube.cluster import NodeInfo
+from kubeboot.steps import files, waits
+
+COMMAND = "restore"
+DATA, LEASES = "restore/data", "restore/leases"
+_NEED_OTHER_NODES = (coredns.ANSWERS, enabled_addons.GROUP, "hook/after_init", "hook/after_host")
+_LEADERS = ("control-plane/kube-controller-manager", control_plane.SCHEDULER)
+
+
+@dataclasses.dataclass(frozen=True)
+class Snapshot:
+    """The data that etcd's first member starts with. `leases` are as in `ExpireLeases`."""
+
+    file: IO[bytes]
+    sha256: str
+    revision_bump: int
+    leases: Mapping[str, bytes]
+
+
+def _with_steps(plan: Plan, new: Sequence[Step], before: Iterable[str] = ()) -> Plan:
+    """The plan with new steps, which those with the ids in `before` require."""
+    refs, later = frozenset(f"{step.on}:{step.id}" for step in new), frozenset(before)
+    steps = [
+        dataclasses.replace(step, requires=step.requires | refs) if step.id in later else step
+        for step in plan.steps
+    ]
+    place = next((number for number, step in enumerate(steps) if step.id in later), len(steps))
+    return dataclasses.replace(plan, steps=(*steps[:place], *new, *steps[place:]))
+
+
+def with_start_record(plan: Plan, host: str, identifier: str) -> Plan:
+    """The plan whose first step lets a later run tell this machine from one of the former cluster."""
+    step = files.EnsureFile(
+        id="restore/started",
+        title="Record the restore, so that a rerun continues it",
+        on=host,
+        path=restore_steps.STARTED,
+        data=identifier.encode(),
+        mode=0o600,
+    )
+    return _with_steps(plan, (step,), (each.id for each in plan.steps))
+
+
+def plan_end(host: str, identifier: str) -> Plan:
+    """Record that a rerun must not apply the backup's settings again."""
+    step = files.EnsureFile(
+        id="restore/finished",
+        title="Record the end of the restore",
+        on=host,
+        path=restore_steps.FINISHED,
+        data=identifier.encode(),
+        mode=0o600,
+    )
+    return Plan(COMMAND, "finish the restore", (step,), {host: "control_plane"})
+
+
+def with_files(plan: Plan, host: str, saved: Mapping[str, SavedFile]) -> Plan:
+    """The plan that writes these files before anything reads them."""
+    steps = [
+        restore_steps.RestoreFile(
+            id=f"restore/file{path}",
+            title=f"Restore {path}",
+            on=host,
+            requires=frozenset({"trees/"}),
+            path=path,
+            data=file.data,
+            mode=file.mode,
+            secret=True,
+        )
+        for path, file in saved.items()
+    ]
+    return _with_steps(plan, steps, (step.id for step in plan.steps if "trees/" in step.requires))
+
+
+def with_keys(plan: Plan, spec: ClusterSpec, node: NodeSettings, shared_files: Mapping[str, bytes]) -> Plan:
+    """The plan of `init`, which installs these keys instead of creating new ones.
+
+    It leaves out the waits for pods that may be on machines which have not joined yet.
+    """
+    given = (
+        *shared_certs.steps(node.name, shared_files),
+        *shared_certs.encryption_steps(spec, node, shared_files),
+    )
+    installs = {step.id: step for step in given}
+    steps = tuple(
+        dataclasses.replace(installs[step.id], requires=step.requires) if step.id in installs else step
+        for step in plan.steps
+    )
+    return dataclasses.replace(plan, steps=steps).without(_NEED_OTHER_NODES)
+
+
+def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
+    """The plan of etcd's first member, which starts with the snapshot's data."""
+    etcd = next(step for step in plan.steps if isinstance(step, stacked_etcd.EnsureEtcd))
+    token = f"kubeboot-{snapshot.sha256[:16]}-{snapshot.revision_bump}"
+    create = restore_steps.CreateData(
+        id=DATA,
+        title="Create etcd's data from the backup",
+        on=node.name,
+        requires=frozenset({data.MARKED, "images/etcd", "runtime/"}),
+        data_dir=etcd.data_dir.rstrip("/"),
+        snapshot=snapshot.file,
+        sha256=snapshot.sha256,
+        tool=EtcdRestore(
+            etcd.pod.image, node.name, stacked_etcd.peer_url(etcd.pod), token, snapshot.revision_bump
+        ),
+        cost=3.0,
+    )
+    plan = _with_steps(plan, (create,), (etcd.id,))
+    if node.role == "etcd":
+        return plan
+    expire = restore_steps.ExpireLeases(
+        id=LEASES,
+        title="Expire the leases of the former control planes",
+        on=node.name,
+        requires=frozenset({etcd_machine.READY}),
+        leases={key: value for key, value in snapshot.leases.items() if not key.endswith(f"/{node.address}")},
+    )
+    return _with_steps(plan, (etcd_machine.ready_step(node), expire), _LEADERS)
+
+
+def plan_redirection(spec: ClusterSpec, node: NodeSettings, api_servers: Iterable[str]) -> Plan:
+    """Point a surviving machine at the new API servers. It needs no API, and restarts nothing."""
+    step = restore_steps.ReplaceServers(
+        id="restore/servers",
+        title="Point haproxy at the new control planes",
+        on=node.name,
+        path=haproxy.CONFIG,
+        spec=spec,
+        node=node,
+        backends=tuple((f"api-{address}", address, spec.api_server.bind_port) for address in api_servers),
+    )
+    steps = (step,) if endpoint.runs_haproxy(spec, node.role) else ()
+    return Plan(COMMAND, f"{spec.cluster_name}: reconnect {node.name}", steps, {node.name: node.role})
+
+
+def with_reconnection(plan: Plan, node: str, revision: int) -> Plan:
+    """The plan of a surviving worker, which ends when its kubelet has reached the restored cluster."""
+    step = waits.Await(
+        id="restore/reconnected",
+        title=f"Wait for the kubelet of {node} to reconnect",
+        on=node,
+        requires=frozenset({"node/registered"}),
+        condition=restore_steps.KubeletReconnected(node, revision),
+    )
+    return _with_steps(plan, (step,))
+
+
+def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:
+    """Delete the Nodes of lost machines, and their pods, which their controllers then create elsewhere."""
+    steps: list[Step] = []
+    for node in lost:
+        name, prefix = node.name, f"restore/{node.name}"
+        steps += (
+            haproxy_kubeadm_nodes.remove_server_step(prefix, name, frozenset()),
+            leave.DeleteNode(id=f"{prefix}/node", title=f"Delete Node {name}", on=CLUSTER, node=name),
+        )
+    # A pod that is deleted earlier could be scheduled to the next lost Node.
+    deleted = frozenset(step.id for step in steps)
+    steps += (
+        drain.DeletePods(
+            id=f"restore/{step.node}/pods",
+            title=f"Delete the pods of {step.node}",
+            on=CLUSTER,
+            requires=deleted,
+            node=step.node,
+        )
+        for step in tuple(steps)
+        if isinstance(step, leave.DeleteNode)
+    )
+    return Plan(COMMAND, "remove the lost machines", tuple(steps), {host: "control_plane"})

@@ -1,0 +1,98 @@
+"""What the tests of backups on machines share."""
+
+from __future__ import annotations
+
+import base64
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pyrage
+
+from kubeboot.actions.etcd import space
+from tests.e2e.harness import LAB, Lab, Machine
+from tests.e2e.test_ha import eventually, kubectl
+
+PASSPHRASE = {"KUBEBOOT_PASSPHRASE": "correct horse battery staple"}
+_GROUPS = {"cp": "kube_control_plane", "worker": "kube_node", "etcd": "etcd"}
+
+
+def write_inventory(lab: Lab, path: Path, *machines: str) -> Path:
+    """An inventory of some of the lab's machines. `cp-1=cp-4` gives the machine cp-4 the name cp-1."""
+    listed = json.loads(subprocess.check_output((LAB, "inventory", "--name", lab.name, "--list")))
+    groups = {"all": listed["all"]}
+    for text in machines:
+        name, _, machine = text.partition("=")
+        hosts = groups.setdefault(_GROUPS[name.partition("-")[0]], {"hosts": {}})["hosts"]
+        hosts[name] = listed["_meta"]["hostvars"][machine or name]
+    path.write_text(json.dumps(groups))
+    return path
+
+
+def destroy(lab: Lab, *names: str) -> None:
+    subprocess.run(("docker", "kill", *(f"kubeboot-{lab.name}-{name}" for name in names)), check=True)
+
+
+def add_workloads(control_plane: Machine, *workers: str) -> None:
+    """A Secret, and a pod on each worker."""
+    kubectl(control_plane, "create", "secret", "generic", "db", "--from-literal=password=1")
+    for name in workers:
+        placement = json.dumps({"spec": {"nodeName": name}})
+        kubectl(control_plane, "run", f"web-{name}", "--image=httpd:2.4-alpine", f"--overrides={placement}")
+    kubectl(control_plane, "wait", "--for=condition=Ready", "pods", "--all", "--timeout=180s")
+
+
+def web_servers(worker: Machine) -> str:
+    """The main process of the worker's pod."""
+    return worker.run("pgrep", "--oldest", "apache2|httpd").out
+
+
+def check_cluster(control_plane: Machine, *nodes: str) -> None:
+    """It has exactly these Nodes, the Secret is readable, and the pods answer over the pod network."""
+    assert kubectl(control_plane, "get", "nodes", "-o", "jsonpath={.items[*].metadata.name}").split() == [
+        *nodes
+    ]
+    assert kubectl(control_plane, "get", "secret", "db", "-o", "jsonpath={.data.password}") == "MQ=="
+    pods = json.loads(kubectl(control_plane, "get", "pods", "-o", "json"))["items"]
+    assert {pod["status"]["containerStatuses"][0]["restartCount"] for pod in pods} == {0}
+    curl = ("curl", "--fail-early", "--max-time", "2", *(pod["status"]["podIP"] for pod in pods))
+    eventually("the pods answer", 120, lambda: control_plane.run(*curl, check=False).code == 0)
+
+
+def install_age(place: Path, *machines: Machine) -> None:
+    """The machines have no package lists, so this computer downloads the package."""
+    subprocess.run(("apt-get", "-qq", "download", "age"), cwd=place, check=True)
+    for machine in machines:
+        machine.put("/root/age.deb", next(place.glob("age_*.deb")).read_bytes())
+        machine.run("dpkg", "--install", "/root/age.deb")
+
+
+def write_keys(place: Path, **etcd: object) -> tuple[Path, Path]:
+    """A configuration with a new recipient, and the file of its identity."""
+    identity = pyrage.x25519.Identity.generate()
+    snapshots = {"recipients": [str(identity.to_public())], "command": 'cp "$1" /root/copied'}
+    config = {
+        "apiVersion": "kubeboot.io/v1alpha1",
+        "kind": "Cluster",
+        "etcd": {"snapshots": snapshots, **etcd},
+    }
+    (place / "cluster.yaml").write_text(json.dumps(config))
+    (place / "key.txt").write_text(f"{identity}\n")
+    return place / "cluster.yaml", place / "key.txt"
+
+
+def scheduled_backup(machine: Machine) -> bytes:
+    """Run the timer's service, and return the file that has left the machine."""
+    machine.run("kubeboot", "etcd", "snapshot", "save")
+    return base64.b64decode(machine.run("base64", "/root/copied").out)
+
+
+def etcdctl(machine: Machine, arguments: str) -> Any:
+    return json.loads(machine.run("sh", "-c", f"{space.etcdctl(machine.address)}; e -w json {arguments}").out)
+
+
+def fill(machine: Machine, mebibytes: int) -> None:
+    """Write values of 1 MiB below /filler/, which no API server reads."""
+    loop = f"for n in $(seq {mebibytes}); do e put /filler/$n </tmp/value >/dev/null; done"
+    machine.run("sh", "-ec", f"{space.etcdctl(machine.address)}; head -c 1M /dev/urandom >/tmp/value; {loop}")

@@ -1,0 +1,117 @@
+"""Backups of a cluster in memory, whose snapshot is a real bbolt file with the cluster's objects."""
+
+from __future__ import annotations
+
+import base64
+import functools
+import hashlib
+import io
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+
+import nacl.secret
+
+from kubeboot import render
+from kubeboot.components import cluster_description
+from kubeboot.components.backup import saved_files
+from kubeboot.components.backup.archive import Archive
+from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.config.node import NodeSettings
+from kubeboot.kube import etcd_snapshot
+from kubeboot.kube.api import Object
+from tests.fakes.site import ADDRESSES, Site
+from tests.fakes.stored import Part, message, stored
+from tests.fakes.world import State
+
+CREDENTIALS = "/etc/kubeboot/s3-credentials"
+SETTINGS = {
+    "clusterName": "shop",
+    "apiServer": {"extraEnvs": [{"name": "TOKEN", "value": "value-of-a-variable"}]},
+    "etcd": {
+        "snapshots": {"s3": {"endpoint": "https://s3.invalid", "bucket": "etcd", "caFile": "/etc/s3.crt"}}
+    },
+    "node": {"labels": {"example.org/site": "a"}},
+}
+LEASES = {
+    f"/registry/masterleases/{ADDRESSES['cp-1']}": b"1",
+    "/registry/leases/kube-system/kube-scheduler": b"2",
+}
+NODE = NodeSettings("cp-1", ADDRESSES["cp-1"], "control_plane")
+_DIRECTORIES = {"Node": "minions", "ConfigMap": "configmaps", "Secret": "secrets", "Namespace": "namespaces"}
+_PAGE = 4096
+
+
+@functools.cache
+def _made() -> tuple[State, State]:
+    site = Site()
+    site.first.host.write("/etc/s3.crt", b"certificate")
+    assert not site.up(SETTINGS).failed
+    return site.save()
+
+
+def running_site() -> Site:
+    """cp-1 and w-1, as `up` has set them up."""
+    return Site(_made())
+
+
+def archive_of(site: Site) -> Archive:
+    host = site.first.host
+    spec = cluster_description.read_description(host)
+    assert spec is not None
+    files = saved_files.read(host, (*saved_files.required(spec), *saved_files.optional(spec, NODE)))
+    return Archive("cp-1", files, io.BytesIO(snapshot_of(site)))
+
+
+def snapshot_of(site: Site) -> bytes:
+    config = render.load(site.first.host.files[ENCRYPTION_CONFIG].data)
+    key = config["resources"][0]["providers"][0]["secretbox"]["keys"][0]
+    values = dict(LEASES)
+    for (_, kind, namespace, name), obj in site.api.objects.items():
+        if kind in _DIRECTORIES:
+            value = _encode(obj)
+            if kind == "Secret":
+                box = nacl.secret.SecretBox(base64.b64decode(key["secret"]))
+                value = f"k8s:enc:secretbox:v1:{key['name']}:".encode() + box.encrypt(value)
+            values["/".join(filter(None, ("/registry", _DIRECTORIES[kind], namespace, name)))] = value
+    return b"".join(database(values.items()))
+
+
+def _encode(obj: Object) -> bytes:
+    meta, status = obj["metadata"], obj.get("status", {})
+    metadata = message(
+        (1, meta["name"].encode()), *_map(11, meta.get("labels")), *_map(12, meta.get("annotations"))
+    )
+    if obj["kind"] == "Node":
+        addresses = _map(5, {each["type"]: each["address"] for each in status["addresses"]})
+        info = message((1, status["nodeInfo"]["machineID"].encode()))
+        return stored((1, metadata), (3, message(*addresses, (7, info))))
+    data = _map(2, obj.get("data"), is_base64=obj["kind"] == "Secret")
+    return stored((1, metadata), *data, *_map(3, obj.get("binaryData"), is_base64=True))
+
+
+def _map(number: int, entries: Mapping[str, str] | None, *, is_base64: bool = False) -> Iterator[Part]:
+    for key, text in (entries or {}).items():
+        yield number, message((1, key.encode()), (2, base64.b64decode(text) if is_base64 else text.encode()))
+
+
+def database(values: Iterable[tuple[str, bytes]]) -> tuple[bytes, bytes]:
+    """A database with one revision for each value, and its checksum."""
+    entries = [
+        (struct.pack(">QcQ", revision, b"_", 0), message((1, key.encode()), (5, value)))
+        for revision, (key, value) in enumerate(values, 1)
+    ]
+    meta = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 2, 0, 0, 0, 1)
+    first = (bytes(16) + meta + struct.pack("<Q", etcd_snapshot._fnv1a(meta))).ljust(_PAGE, b"\0")
+    data = 2 * first + _leaf([(b"key", struct.pack("<QQ", 3, 0))]) + _leaf(entries)
+    return data, hashlib.sha256(data).digest()
+
+
+def _leaf(entries: list[tuple[bytes, bytes]]) -> bytes:
+    index, content = b"", b""
+    for key, value in entries:
+        index += struct.pack("<IIII", 0, 16 * len(entries) - len(index) + len(content), len(key), len(value))
+        content += key + value
+    overflow = (16 + len(index) + len(content)) // _PAGE
+    return (struct.pack("<QHHI", 0, 2, len(entries), overflow) + index + content).ljust(
+        (overflow + 1) * _PAGE, b"\0"
+    )

@@ -1,0 +1,198 @@
+"""`kubeboot restore` with its real steps, on machines in memory: cp-1 is lost, w-1 survives, cp-2 is new."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import random
+import threading
+from collections.abc import Iterator
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.backup import contents
+from kubeboot.components import haproxy
+from kubeboot.components.backup import restore_steps
+from kubeboot.components.backup.archive import SavedFile
+from kubeboot.components.rotation_steps import DIRECTORY, SIGNING_CERTIFICATE
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import failpoints
+from kubeboot.engine.step import View
+from kubeboot.engine.values import Values
+from kubeboot.fleet import plan
+from kubeboot.fleet.backup import restore, settings, survey
+from kubeboot.fleet.options import FleetOptions
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.cluster import NodeInfo, cluster_spec
+from kubeboot.preflight import configured_paths
+from tests.fakes import backups
+from tests.fakes.api import FakeApi
+from tests.fakes.deaths import Killed, Killer, Recorder
+from tests.fakes.etcd import FakeEtcd, member
+from tests.fakes.fleet import role_of
+from tests.fakes.host import FakeHost
+from tests.fakes.site import _ENDPOINTS, ADDRESSES, Site, _Machine
+
+pytestmark = pytest.mark.sim
+
+
+def lease() -> dict[str, Any]:
+    metadata = {"name": "w-1", "namespace": "kube-node-lease"}
+    return {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata}
+
+
+class NewMachine(_Machine):
+    def _member_id(self) -> int:
+        return 2
+
+
+class Disaster(Site):
+    """The API server of cp-2 shows the backup's objects once it runs."""
+
+    def __init__(self) -> None:
+        super().__init__(backups.running_site().save())
+        self.backup = dataclasses.replace(contents.examine(backups.archive_of(self)), revision=0)
+        self.lost, self.first = self.first, NewMachine("cp-2", address=ADDRESSES["cp-2"])
+        self.first.api, self.worker.first = self.api, self.first
+        self.worlds = {"cp-2": self.first, "w-1": self.worker}
+        self.etcd = FakeEtcd(member(2))
+        self.etcd.values = dict(backups.LEASES)
+        self.api.put({**_ENDPOINTS, "endpoints": [{"addresses": [ADDRESSES["cp-2"]]}]})
+        self.api.put(lease())
+        self.checks = configured_paths.CHECKS
+        self.turn()
+
+    def options(self, **fields: Any) -> FleetOptions:
+        machines = (
+            Machine(name, frozenset({role_of(name)}), address=ADDRESSES[name]) for name in self.worlds
+        )
+        return FleetOptions(ClusterSpec(**fields), Inventory("new.ini", tuple(machines)), timeout_scale=0.1)
+
+    def call(self, command: Any, options: object) -> Any:
+        with self._command():
+            return command(options, self.events.append, lambda machine: self.worlds[machine.name].host)
+
+    def run(self, *, dry_run: bool = False, **fields: Any) -> restore.RestoreResult:
+        return self.call(
+            restore.restore, restore.RestoreOptions(self.options(**fields), self.backup, dry_run)
+        )
+
+    def check_restored(self) -> None:
+        host = self.first.host
+        self.backup.snapshot.seek(0)
+        assert host.files["/var/lib/etcd/member/snap/db"].data.endswith(self.backup.snapshot.read())
+        assert host.stat("/var/lib/etcd/restoring") is None and self.etcd.values == {}
+        different = [path for path, file in self.backup.files.items() if host.read(path) != file.data]
+        assert different == ["/etc/kubernetes/kubeboot-config.yaml"]
+        assert {node["metadata"]["name"] for node in self.api.list("v1", "Node")} == {"cp-2", "w-1"}
+        assert haproxy.read_api_servers(self.worker.host) == ((ADDRESSES["cp-2"], 6443),)
+        moved = {"control_plane_endpoint": f"{ADDRESSES['cp-2']}:8443"}
+        assert cluster_spec(self.api) == self.backup.spec.model_copy(update=moved)
+
+
+@pytest.fixture
+def unchanged() -> Iterator[Disaster]:
+    site = Disaster()
+    before = site.save()
+    yield site
+    assert site.save() == before
+
+
+def test_the_cluster_returns_and_nothing_restarts_on_the_worker() -> None:
+    site = Disaster()
+    processes = [site.worker.host.unit(f"{name}.service").pid for name in ("kubelet", "containerd")]
+    result = site.run()
+    assert (result.fleet.failed, result.absent_workers) == ((), ())
+    site.check_restored()
+    assert [site.worker.host.unit(f"{name}.service").pid for name in ("kubelet", "containerd")] == processes
+    assert site.call(plan.plan, site.options()).clean, site.differences()
+    before = site.save()
+    assert site.run().fleet.clean and site.save() == before
+
+
+@pytest.mark.parametrize("count", [3, pytest.param(1000, marks=pytest.mark.chaos)])
+def test_an_interrupted_restore_continues(count: int) -> None:
+    recorder, site = Recorder(), Disaster()
+    with mock.patch.object(failpoints, "create_hook", lambda *_: failpoints.FailpointCallback(recorder)):
+        site.run()
+    places = sorted({place for place in recorder.places if count > 3 or place[0].startswith("restore/")})
+    for place in random.Random(48).sample(places, min(count, len(places))):  # noqa: S311
+        site, killer = Disaster(), Killer(place, threading.Event())
+        with (
+            mock.patch.object(failpoints, "create_hook", return_value=failpoints.FailpointCallback(killer)),
+            contextlib.suppress(Killed),
+        ):
+            site.run()
+        assert site.run().fleet.failed == (), place
+        site.check_restored()
+
+
+def test_a_dry_run_shows_the_data_the_worker_and_the_lost_node(unchanged: Disaster) -> None:
+    assert not unchanged.run(dry_run=True).fleet.failed
+    expected = {("cp-2", "restore/data"), ("w-1", "restore/servers"), ("cp-2", "restore/cp-1/node")}
+    assert expected <= unchanged.differences().keys()
+
+
+def test_a_control_plane_with_data_is_refused(unchanged: Disaster) -> None:
+    unchanged.worlds["cp-1"] = unchanged.lost
+    with pytest.raises(errors.Occupied, match="cp-1 is already a control plane"):
+        unchanged.run()
+
+
+def test_a_fixed_setting_cannot_differ_from_the_backup(unchanged: Disaster) -> None:
+    with pytest.raises(errors.ConfigInvalid, match="it is shop, not other"):
+        unchanged.run(cluster_name="other")
+
+
+def test_a_cluster_that_still_runs_keeps_its_workers(unchanged: Disaster) -> None:
+    with mock.patch.object(survey.client, "readiness_problem", return_value=None):
+        assert [host.state for host in unchanged.run().fleet.hosts] == ["failed", "skipped"]
+    assert "FormerControlPlane" in str(unchanged.events)
+
+
+def test_a_small_disk_is_refused(unchanged: Disaster) -> None:
+    unchanged.backup = dataclasses.replace(unchanged.backup, size=1 << 50)
+    assert unchanged.run().fleet.failed and "RestoreSpace" in str(unchanged.events)
+
+
+def test_one_machine_gets_the_files_of_a_rotation_but_no_others() -> None:
+    site = Disaster()
+    del site.worlds["w-1"]
+    wanted, foreign = (SIGNING_CERTIFICATE, f"{DIRECTORY}/new.key"), ("/etc/other", f"{DIRECTORY}/../other")
+    files = {**site.backup.files, **dict.fromkeys((*wanted, *foreign), SavedFile(b"x"))}
+    site.backup = dataclasses.replace(site.backup, files=files)
+    result, host = site.run(), site.first.host
+    assert (result.fleet.failed, result.absent_workers) == ((), ("w-1",))
+    assert {path for path, file in host.files.items() if file.data == b"x"} == {*wanted}
+    assert (
+        SIGNING_CERTIFICATE.encode()
+        in host.files["/etc/kubernetes/manifests/kube-controller-manager.yaml"].data
+    )
+
+
+@pytest.mark.parametrize(
+    ("node", "is_lost"),
+    [
+        (NodeInfo("old", control_plane=True), True),
+        (NodeInfo("cp", control_plane=True), False),
+        (NodeInfo("worker", control_plane=True), True),
+        (NodeInfo("worker", addresses=("192.0.2.1",)), False),
+        (NodeInfo("away", addresses=("192.0.2.9",)), False),
+        (NodeInfo("replaced", addresses=("192.0.2.1",)), True),
+    ],
+)
+def test_which_nodes_are_lost(node: NodeInfo, is_lost: bool) -> None:
+    new = (NodeSettings("cp", "192.0.2.1", "control_plane"), NodeSettings("worker", "192.0.2.2", "worker"))
+    assert bool(settings.lost_nodes((node,), {each.name: each for each in new})) == is_lost
+
+
+def test_a_lease_from_the_snapshot_does_not_count_as_reconnected() -> None:
+    api = FakeApi()
+    condition = restore_steps.KubeletReconnected("w-1", int(api.put(lease())["metadata"]["resourceVersion"]))
+    assert condition.unmet_reason(View(FakeHost(), api), Values())
+    api.put({**lease(), "spec": {"renewTime": "now"}})
+    assert condition.unmet_reason(View(FakeHost(), api), Values()) is None
