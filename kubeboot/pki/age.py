@@ -143,6 +143,11 @@ def decrypt(
             raise Damaged("it is damaged or truncated") from None
 
 
+def is_encrypted(head: bytes) -> bool:
+    """Whether a file with these first bytes is one that `decrypt` reads."""
+    return head.startswith((_AGE_LINE, _KEY_LINE))
+
+
 def _split_header(head: bytes) -> tuple[bytes, bytes]:
     """The protected key, if there is one, and the beginning of the age file."""
     if head.startswith(_AGE_LINE):

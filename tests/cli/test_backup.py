@@ -103,6 +103,7 @@ def test_each_secret_opens_it() -> None:
         (f"restore {FILE} --identity=-", 1, "neither an age identity"),
         (f"restore {FILE}", 2, "no terminal"),
         ("restore key.txt", 1, "does not begin like a backup"),
+        (f"etcd snapshot status ./{FILE}", 1, "kubeboot backup extract"),
         ("backup verify .", 1, "not a regular file"),
         (f"backup create {FILE} --passphrase-file=key.txt", 2, "already exists"),
         ("backup create new", 2, "--recipient"),

@@ -9,7 +9,7 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot import errors, user_files
 from kubeboot.actions.etcd import local
 from kubeboot.actions.options import EtcdSnapshot, EtcdSnapshotSaveOptions
 from kubeboot.engine.events import Emit, Notice
@@ -20,6 +20,7 @@ from kubeboot.kube import etcd_snapshot, stored_objects
 from kubeboot.kube.etcd import EtcdUnavailable, Member
 from kubeboot.kube.etcd_client import Client
 from kubeboot.kube.stored_objects import StoredCluster
+from kubeboot.pki import age
 
 _MODE = 0o600
 
@@ -47,6 +48,7 @@ def status(path: str, server: str = "") -> EtcdSnapshot:
     try:
         problem = etcd_snapshot.checksum_problem(path)
         if problem is not None:
+            _refuse_backup(path)
             raise etcd_snapshot.snapshot_error(path, problem)
         snapshot = etcd_snapshot.read(path)
     except OSError as error:
@@ -55,6 +57,16 @@ def status(path: str, server: str = "") -> EtcdSnapshot:
         raise etcd_snapshot.snapshot_error(path, str(error)) from error
     names = tuple(member.label for member in snapshot.members)
     return EtcdSnapshot(path, _sha256(path), snapshot.revision, snapshot.size, names, server)
+
+
+def _refuse_backup(path: str) -> None:
+    if Path(path).is_file() and age.is_encrypted(user_files.read(path, 100)):
+        raise errors.KubebootError(
+            f"{path} is an encrypted backup, not a plain snapshot",
+            hint="`kubeboot restore FILE` restores it on empty machines, and `kubeboot backup extract FILE "
+            "etcd.db` writes its snapshot",
+            reason="KB_SNAPSHOT",
+        )
 
 
 def read_cluster(path: str) -> tuple[StoredCluster, tuple[Member, ...]]:

@@ -22,7 +22,7 @@ from kubeboot.steps import files, restarts
 STARTED = f"{journal.STATE_DIR}/restore-started"
 """On each machine that a restore sets up as a control plane or etcd member: the backup's identifier."""
 FINISHED = f"{journal.STATE_DIR}/restore-finished"
-"""The same on the first control plane, once all of those machines have joined."""
+"""The same on the first control plane, once all machines have joined or reconnected."""
 _WAL_BYTES = 128 << 20
 
 

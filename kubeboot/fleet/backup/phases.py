@@ -123,9 +123,12 @@ class RestoredCluster(NewCluster):
         self._run_on_first(cluster, restore.plan_removal(cluster.lead.name, unclaimed))
 
     def finish(self) -> None:
-        """Wait for DNS and the addons, unless their pods may be on a machine that is not connected."""
+        """Wait for DNS and the addons, unless their pods may be on a machine that is not connected.
+
+        The restore stays unfinished if any machine has failed, so that a rerun continues with that machine.
+        """
         run, cluster, first = self._run, self._read_cluster(), self._control_plane
-        if not self._failed_members():
+        if all(run.results.is_good(machine.name) for machine in run.machines):
             if not self.absent_workers:
                 run.run_task(run.join_task(first, cluster), "waiting for DNS and addons", last=False)
                 self._require_first_machines()

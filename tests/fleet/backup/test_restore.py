@@ -31,7 +31,7 @@ from kubeboot.kube.cluster import NodeInfo, cluster_spec
 from kubeboot.preflight import configured_paths
 from tests.fakes import backups
 from tests.fakes.api import FakeApi
-from tests.fakes.deaths import Killed, Killer, Recorder
+from tests.fakes.deaths import Killed, Killer, Place, Recorder
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.fleet import role_of
 from tests.fakes.host import FakeHost
@@ -114,21 +114,46 @@ def test_the_cluster_returns_and_nothing_restarts_on_the_worker() -> None:
     assert site.run().fleet.clean and site.save() == before
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(1000, marks=pytest.mark.chaos)])
-def test_an_interrupted_restore_continues(count: int) -> None:
-    recorder, site = Recorder(), Disaster()
-    with mock.patch.object(failpoints, "create_hook", lambda *_: failpoints.FailpointCallback(recorder)):
+def watched(callback: Recorder | Killer) -> contextlib.AbstractContextManager[object]:
+    return mock.patch.object(failpoints, "create_hook", return_value=failpoints.FailpointCallback(callback))
+
+
+def kill_and_continue(place: Place) -> bool:
+    """Whether the first run has reached the place."""
+    site, killer = Disaster(), Killer(place, threading.Event())
+    with watched(killer), contextlib.suppress(Killed):
         site.run()
-    places = sorted({place for place in recorder.places if count > 3 or place[0].startswith("restore/")})
-    for place in random.Random(48).sample(places, min(count, len(places))):  # noqa: S311
-        site, killer = Disaster(), Killer(place, threading.Event())
-        with (
-            mock.patch.object(failpoints, "create_hook", return_value=failpoints.FailpointCallback(killer)),
-            contextlib.suppress(Killed),
-        ):
-            site.run()
-        assert site.run().fleet.failed == (), place
-        site.check_restored()
+    assert site.run().fleet.failed == (), place
+    site.check_restored()
+    return killer.done
+
+
+def test_a_restore_that_was_killed_with_half_of_its_data_continues() -> None:
+    assert kill_and_continue(("restore/data", "after-3"))
+
+
+@pytest.mark.chaos
+def test_a_restore_continues_from_each_of_its_own_places_and_a_sample_of_the_others() -> None:
+    recorder, site = Recorder(), Disaster()
+    with watched(recorder):
+        site.run()
+    own = {place for place in recorder.places if place[0].startswith("restore/")}
+    others = random.Random(48).sample(sorted({*recorder.places} - own), 20)  # noqa: S311
+    assert own <= {place for place in (*sorted(own), *others) if kill_and_continue(place)}
+
+
+def test_a_rerun_reconnects_a_worker_that_was_unreachable() -> None:
+    site, read = Disaster(), survey.read_machine
+
+    def without_worker(machine: Any, backup: Any) -> survey.MachineState:
+        if machine.role == "worker":
+            raise errors.Unreachable("no answer")
+        return read(machine, backup)
+
+    with mock.patch.object(survey, "read_machine", without_worker):
+        assert [host.state for host in site.run().fleet.hosts] == ["changed", "unreachable"]
+    assert site.run().fleet.failed == ()
+    site.check_restored()
 
 
 def test_a_dry_run_shows_the_data_the_worker_and_the_lost_node(unchanged: Disaster) -> None:
