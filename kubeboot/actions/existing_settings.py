@@ -20,7 +20,7 @@ from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
-from kubeboot.kube import cluster
+from kubeboot.kube import cluster, own_node
 from kubeboot.kube.api import Api
 from kubeboot.kube.cluster import NodeInfo
 from kubeboot.pki import addresses, profiles
@@ -67,7 +67,7 @@ def former_addresses(host: HostView, facts: Facts, nodes: Iterable[NodeInfo] = (
     Its own former one is in the API server's manifest, and still in haproxy's list if a run was killed once
     that had been written. The list counts only beside the cluster's `nodes`: it has other machines too.
     """
-    others = [node for node in nodes if node.machine_id != facts.machine_id]
+    others = own_node.others(nodes, facts)
     current = _addresses(facts).union(*(node.addresses for node in others))
     server = local_api_server(host)
     announced = {addresses.host_of(server.partition("://")[2])} if server else set[str]()

@@ -90,6 +90,7 @@ ADDONS = (
         is_used=lambda spec: spec.networking.has_flannel,
         requires=flannel.REQUIRES,
         steps=flannel.steps,
+        workload=flannel.EnsureDaemonSet,
     ),
     Addon(
         name="CoreDNS",

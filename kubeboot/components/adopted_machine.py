@@ -6,7 +6,7 @@ These are the kubelet's own settings, its first serving certificate, haproxy's p
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kubeboot import render
@@ -16,7 +16,6 @@ from kubeboot.components.kubelet.certificate import SERVER_LINK, STORE
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.config import derived
 from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings
-from kubeboot.config.patches import merge_patch
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
@@ -28,7 +27,6 @@ from kubeboot.steps import files
 KUBEADM_GUARD = "/usr/local/sbin/kubeadm"
 _FIRST_CERTIFICATE = f"{STORE}/kubelet-server-kubeboot.pem"
 _KIND = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
-_UNSET: tuple[object, ...] = (None, "", "0s", {}, [])
 _HEADER = (
     "# What this machine's kubelet had beyond the cluster's settings when it was adopted. Yours to change.\n"
 )
@@ -41,35 +39,23 @@ def without_derived(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if name not in names}
 
 
-def own_kubelet_settings(
-    found: Mapping[str, Any], stored: Mapping[str, Any], planned: Mapping[str, Any], chosen: Iterable[str]
-) -> dict[str, Any]:
-    """The drop-in with which a kubelet keeps its own settings; None removes a shared one.
+@dataclasses.dataclass(frozen=True)
+class KeptKubelet:
+    """What only this machine's kubelet has."""
 
-    `found` is the machine's configuration, `stored` the cluster's, and `planned` the one that it will get.
-    `chosen`: the fields that the cluster's owner has set for all machines.
-    """
-    found = without_derived(found)
-    names = sorted(
-        name
-        for name in {*found, *chosen} - _KIND.keys()
-        if not any(_is_same(found.get(name), other.get(name)) for other in (stored, planned))
-    )
-    before, after = ({name: each[name] for name in names if name in each} for each in (planned, found))
-    return merge_patch.between(before, after)
+    settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    """Fields of its configuration; None removes a shared one."""
+    unit: str = dataclasses.field(default="", repr=False)
+    """The text of a drop-in for its unit."""
 
 
-def _is_same(one: object, other: object) -> bool:
-    return one == other or (one in _UNSET and other in _UNSET)
-
-
-def file_steps(host: str, kubelet_settings: Mapping[str, Any], *, has_kubeadm: bool) -> tuple[Step, ...]:
-    """The kubelet's drop-in and the guard for kubeadm, as far as the machine needs them."""
+def file_steps(host: str, kubelet: KeptKubelet, *, has_kubeadm: bool) -> tuple[Step, ...]:
+    """The kubelet's drop-ins and the guard for kubeadm, as far as the machine needs them."""
     settings = (
         "adopt/kubelet-settings",
         "Keep the kubelet's own settings",
         kubelet_service.ADOPTED_CONFIG,
-        _HEADER + render.dump({**_KIND, **kubelet_settings}),
+        _HEADER + render.dump({**_KIND, **kubelet.settings}),
         0o600,
     )
     guard = (
@@ -79,8 +65,19 @@ def file_steps(host: str, kubelet_settings: Mapping[str, Any], *, has_kubeadm: b
         render.template("adoption/kubeadm.sh"),
         0o755,
     )
-    rows = (*((settings,) if kubelet_settings else ()), *((guard,) if has_kubeadm else ()))
-    return files.file_steps(host, rows)
+    unit = files.EnsureFile(
+        id="adopt/kubelet-unit",
+        title="Keep the settings of the kubelet's unit",
+        on=host,
+        requires=frozenset({"trees/"}),
+        path=kubelet_service.ADOPTED_UNIT,
+        data=(_HEADER + kubelet.unit).encode(),
+        mode=0o600,
+        secret=True,
+        configures=kubelet_service.RUNS,
+    )
+    rows = (*((settings,) if kubelet.settings else ()), *((guard,) if has_kubeadm else ()))
+    return (*files.file_steps(host, rows), *((unit,) if kubelet.unit else ()))
 
 
 def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair) -> tuple[Step, ...]:

@@ -9,13 +9,14 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.components.addons import WORKLOADS
 from kubeboot.components.kubelet.config import ADDRESS, IPV6_ADDRESS, LOCAL_LB
 from kubeboot.config.derived import deep_merge
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.adoption_record import Adoption
 from kubeboot.kube.api import FIELD_MANAGER, ApiView, Object, describe_object
-from kubeboot.kube.edited_fields import entries_of_others
+from kubeboot.kube.edited_fields import entries_of_others, split_fields
 from kubeboot.kube.rbac import KUBE_SYSTEM
 from kubeboot.steps.objects import comparable, object_key
 
@@ -105,39 +106,47 @@ class RecordAdoption(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class OwnFields(Step):
-    """kubeboot owns all fields of an object that kubeadm and kubectl have written.
+    """kubeboot owns the fields of `obj` that kubeadm and kubectl have written, and a workload's whole spec.
 
-    Else a server-side apply would leave theirs beside its own: a privileged container stays privileged.
+    Otherwise a server-side apply would leave their fields beside its own, and a privileged container would
+    stay privileged. Everything else, such as a Namespace's labels or a Service's type, stays with its owner.
     """
 
-    key: Key
+    obj: Object = dataclasses.field(repr=False)
 
     def check(self, view: View, values: Values) -> Check:
-        obj = view.api.get(*self.key)
-        others = sorted({str(entry.get("manager")) for entry in _others(obj)}) if obj else ()
-        if obj is None or not others:
+        live = view.api.get(*object_key(self.obj))
+        entries = _others(live) if live else ()
+        others = sorted({str(entry.get("manager")) for entry in entries if self._split(entry)[0]})
+        if not others:
             return Ok()
-        return Drift(f"own the fields of {', '.join(others)} in {describe_object(obj)}", "change")
+        return Drift(f"own the fields of {', '.join(others)} in {describe_object(self.obj)}", "change")
 
     def apply(self, target: Target, values: Values) -> None:
-        obj = target.api.get(*self.key)
-        if obj is None:
+        api_version, kind, name, namespace = object_key(self.obj)
+        live = target.api.get(api_version, kind, name, namespace)
+        if live is None:
             return
-        meta, others = obj["metadata"], _others(obj)
+        meta, others = live["metadata"], _others(live)
         own = [entry for entry in meta["managedFields"] if _is_own(entry)]
-        fields: Mapping[str, Any] = {}
-        for entry in (*own, *others):
-            fields = deep_merge(fields, entry.get("fieldsV1") or {})
-        merged = {
-            **(own or others)[0],
-            "manager": FIELD_MANAGER,
-            "operation": "Apply",
-            "fieldsV1": fields,
-        }
         kept = [entry for entry in meta["managedFields"] if entry not in own and entry not in others]
+        fields: Mapping[str, Any] = (own[0].get("fieldsV1") or {}) if own else {}
+        for entry in others:
+            taken, left = self._split(entry)
+            fields = deep_merge(fields, taken)
+            kept += [{**entry, "fieldsV1": left}] if left else []
+        merged = {**(own or others)[0], "manager": FIELD_MANAGER, "operation": "Apply", "fieldsV1": fields}
         patch = {"metadata": {"managedFields": [*kept, merged], "resourceVersion": meta["resourceVersion"]}}
-        api_version, kind, name, namespace = self.key
         target.api.patch_merge(api_version, kind, name, patch, namespace)
+
+    def _split(self, entry: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+        """The fields of another manager that kubeboot takes, and those that it leaves."""
+        fields = dict(entry.get("fieldsV1") or {})
+        whole = (
+            {"f:spec": fields.pop("f:spec")} if self.obj["kind"] in WORKLOADS and "f:spec" in fields else {}
+        )
+        taken, left = split_fields(fields, self.obj)
+        return {**taken, **whole}, left
 
 
 def _is_own(entry: Mapping[str, Any]) -> bool:

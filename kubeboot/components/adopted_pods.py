@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
@@ -12,7 +11,6 @@ from typing import Any
 from kubeboot import render
 from kubeboot.components import static_pod
 from kubeboot.components.static_pod import StaticPod
-from kubeboot.config.patches import merge_patch
 from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch, Variable
 from kubeboot.steps.files import digest
 
@@ -24,26 +22,6 @@ _ATTRIBUTES = {
 }
 """The configuration's section of each component."""
 COMPONENTS = frozenset(_ATTRIBUTES)
-_POD_FIELDS = frozenset(
-    {"containers", "hostNetwork", "priority", "priorityClassName", "securityContext", "volumes"}
-)
-"""The fields of the pods that kubeadm writes."""
-_PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
-_CONTAINER_FIELDS = frozenset(
-    {
-        "name",
-        "image",
-        "imagePullPolicy",
-        "command",
-        "args",
-        "env",
-        "ports",
-        "resources",
-        "volumeMounts",
-        *_PROBES,
-    }
-)
-"""Those of their containers."""
 _OF_ONE_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
 """etcd's flags that count for its first start alone, and the one that has a field of its own."""
 
@@ -69,7 +47,7 @@ class PodSettings:
 
 
 def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
-    """The settings in a manifest that `pod` lacks; ValueError for a damaged one."""
+    """The flags, variables and volumes in a manifest that `pod` lacks; ValueError for a damaged one."""
     try:
         spec = render.load_untrusted(manifest)["spec"]
         container = next(each for each in spec["containers"] if each["name"] == pod.name)
@@ -81,8 +59,7 @@ def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
             tuple(_arguments(flags, pod)),
             tuple((str(each["name"]), str(each.get("value", ""))) for each in variables),
             tuple(_volumes([mount for mount in mounts if mount is not data], pod)),
-            _patch(spec, container, pod),
-            data_dir,
+            data_dir=data_dir,
         )
     except (LookupError, TypeError, AttributeError, ValueError, StopIteration) as error:
         raise ValueError(f"{pod.path} is missing or damaged") from error
@@ -144,42 +121,6 @@ def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPa
             yield mount.model_copy(update={"name": known.name})
 
 
-def _patch(spec: Mapping[str, Any], container: Mapping[str, Any], pod: StaticPod) -> str:
-    """What has no field in the configuration, and differs from the pods that kubeadm writes."""
-    usual = static_pod.read_container(pod.render("").encode())
-    added = container.keys() - _CONTAINER_FIELDS
-    own = {name: container[name] for name in added if container[name] != usual.get(name)}
-    resources = container.get("resources") or {}
-    own |= merge_patch.between({"resources": {"requests": dict(pod.requests)}}, {"resources": resources})
-    own |= _probes(container, pod)
-    own |= _unless_empty("env", [each for each in container.get("env") or () if "valueFrom" in each])
-    sidecars = [each for each in spec["containers"] if each is not container]
-    others = (*sidecars, *(spec.get("initContainers") or ()))
-    shared = {mount["name"] for each in others for mount in each.get("volumeMounts") or ()}
-    volumes = [each for each in spec.get("volumes") or () if "hostPath" not in each or each["name"] in shared]
-    in_pod = {each["name"] for each in volumes if "hostPath" not in each}
-    mounts = container.get("volumeMounts") or ()
-    own |= _unless_empty("volumeMounts", [each for each in mounts if each["name"] in in_pod])
-    fields = {name: value for name, value in spec.items() if name not in _POD_FIELDS}
-    fields |= _unless_empty("containers", [*([{"name": pod.name, **own}] if own else []), *sidecars])
-    fields |= _unless_empty("volumes", volumes)
-    return json.dumps({"spec": fields}, sort_keys=True) if fields else ""
-
-
-def _probes(container: Mapping[str, Any], pod: StaticPod) -> dict[str, Any]:
-    """Those that were removed, or ask in another way, as where an API server refuses anonymous requests."""
-    found = {name: container.get(name) for name in (f"{probe.kind}Probe" for probe in pod.probes)}
-    return {
-        name: probe and {**probe, "httpGet": None}
-        for name, probe in found.items()
-        if "httpGet" not in (probe or {})
-    }
-
-
-def _unless_empty(name: str, items: Sequence[object]) -> dict[str, Any]:
-    return {name: items} if items else {}
-
-
 def without_settings(spec: ClusterSpec) -> ClusterSpec:
     """The configuration without flags, variables and volumes: kubeadm's record of them may be stale."""
     nothing: dict[str, object] = {"extra_args": (), "extra_envs": (), "extra_volumes": ()}
@@ -189,14 +130,10 @@ def without_settings(spec: ClusterSpec) -> ClusterSpec:
 
 def undecided(found: Mapping[str, PodSettings], spec: ClusterSpec) -> dict[str, PodSettings]:
     """The settings of each component, without those for which the configuration has a value itself."""
-    patched = {patch.target for patch in spec.patches.inline}
-    return {
-        name: _undecided(settings, getattr(spec, _ATTRIBUTES[name]), is_patched=name in patched)
-        for name, settings in found.items()
-    }
+    return {name: _undecided(settings, getattr(spec, _ATTRIBUTES[name])) for name, settings in found.items()}
 
 
-def _undecided(settings: PodSettings, section: Component, *, is_patched: bool) -> PodSettings:
+def _undecided(settings: PodSettings, section: Component) -> PodSettings:
     flags, variables, volumes = (
         {each.name for each in items}
         for items in (section.extra_args, section.extra_envs, section.extra_volumes)
@@ -206,7 +143,6 @@ def _undecided(settings: PodSettings, section: Component, *, is_patched: bool) -
         arguments=tuple(each for each in settings.arguments if each[0] not in flags),
         variables=tuple(each for each in settings.variables if each[0] not in variables),
         volumes=tuple(each for each in settings.volumes if each.name not in volumes),
-        patch="" if is_patched else settings.patch,
     )
 
 

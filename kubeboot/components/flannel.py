@@ -19,7 +19,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import ApiUnavailable
+from kubeboot.kube.api import ApiUnavailable, ApiView, Object
 from kubeboot.pki import addresses
 from kubeboot.steps import files, objects, waits
 
@@ -31,9 +31,10 @@ REQUIRES = ("network/pod-cidr", "network/root-ca", "network/rolebinding-kubeboot
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
     """Its template's values; where its machine has haproxy, it goes through that and waits for nobody."""
+    networking = spec.networking
     files = (
         *((name, render.template(f"flannel/{name}")) for name in SCRIPTS),
-        ("net-conf.json", net_conf(spec.networking.pod_subnet, spec.networking.mtu)),
+        ("net-conf.json", net_conf(networking.pod_subnet, networking.mtu, nftables=not uses_iptables(spec))),
     )
     return {
         "files": files,
@@ -42,7 +43,32 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "node_kubeconfig": node_kubeconfig(spec),
         "mtu": spec.networking.mtu,
         "dual_stack": node_cidrs.is_dual_stack(spec),
+        "uses_iptables": uses_iptables(spec),
     }
+
+
+def uses_iptables(spec: ClusterSpec) -> bool:
+    """Whether it writes its packet rules with iptables, which it then restores by itself."""
+    return spec.networking.flannel_mode == "iptables"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureDaemonSet(objects.EnsureObject):
+    """flannel's DaemonSet. An existing one keeps its selector, which is immutable.
+
+    The manifest of flannel's releases selects by one more label than that in its source tree.
+    """
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        return super()._compare(view, self.with_live_selector(view.api))
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.apply(self.with_live_selector(target.api))
+
+    def with_live_selector(self, api: ApiView) -> Object:
+        """The object to apply."""
+        selector = (api.get(*objects.object_key(self.obj)) or {}).get("spec", {}).get("selector")
+        return {**self.obj, "spec": {**self.obj["spec"], "selector": selector}} if selector else self.obj
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -73,7 +99,7 @@ def wait_for_root_ca(namespace: str, step_id: str, *requires: StepRef) -> Step:
     )
 
 
-def net_conf(pod_subnet: str, mtu: int | None = None) -> str:
+def net_conf(pod_subnet: str, mtu: int | None = None, *, nftables: bool = True) -> str:
     """flannel's net-conf.json, for one subnet or one of each address family. `mtu` is that of pods."""
     networks = [ipaddress.ip_network(part.strip()) for part in pod_subnet.split(",")]
     names = {4: "Network", 6: "IPv6Network"}
@@ -83,7 +109,7 @@ def net_conf(pod_subnet: str, mtu: int | None = None) -> str:
             "EnableIPv4": 4 in versions,
             "EnableIPv6": 6 in versions,
             **{names[network.version]: str(network) for network in networks},
-            "EnableNFTables": True,
+            "EnableNFTables": nftables,
             "Backend": {"Type": "vxlan", **({"MTU": mtu + VXLAN} if mtu else {})},
         },
         indent=2,

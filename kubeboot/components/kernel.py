@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.components import kube_proxy
-from kubeboot.config import derived
+from kubeboot.config import derived, endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, View
@@ -33,6 +33,8 @@ class Setting:
     module: str = ""
     minimum: bool = False
     optional: bool = False
+    component: str = ""
+    """It is set only where kubeboot runs this component: what replaces that may need another value."""
 
 
 _KUBELET = "the kubelet sets it when it starts; set here, reset can restore it"
@@ -45,8 +47,8 @@ SETTINGS = (
     Setting("net.bridge.bridge-nf-call-iptables", 1, "services between pods of one bridge", _BRIDGE),
     Setting("net.bridge.bridge-nf-call-ip6tables", 1, "the same for IPv6", _BRIDGE, optional=True),
     # strict filtering (RHEL's default) drops what comes in by one interface and is answered by another;
-    # the kernel takes the larger of `all` and the interface's own
-    Setting("net.ipv4.conf.all.rp_filter", 2, "machines with several interfaces"),
+    # the kernel takes the larger of `all` and the interface's own, and Cilium needs 0 on its interfaces
+    Setting("net.ipv4.conf.all.rp_filter", 2, "machines with several interfaces", component="flannel"),
     Setting("vm.overcommit_memory", 1, _KUBELET),
     Setting("vm.panic_on_oom", 0, _KUBELET),
     Setting("kernel.panic", 10, _KUBELET),
@@ -54,10 +56,20 @@ SETTINGS = (
     Setting("kernel.keys.root_maxkeys", 1_000_000, _KUBELET),
     Setting("kernel.keys.root_maxbytes", 25_000_000, _KUBELET),
     Setting(
-        "net.netfilter.nf_conntrack_tcp_timeout_established", 86_400, _PROXY, "nf_conntrack", optional=True
+        "net.netfilter.nf_conntrack_tcp_timeout_established",
+        86_400,
+        _PROXY,
+        "nf_conntrack",
+        optional=True,
+        component="kube-proxy",
     ),
     Setting(
-        "net.netfilter.nf_conntrack_tcp_timeout_close_wait", 3_600, _PROXY, "nf_conntrack", optional=True
+        "net.netfilter.nf_conntrack_tcp_timeout_close_wait",
+        3_600,
+        _PROXY,
+        "nf_conntrack",
+        optional=True,
+        component="kube-proxy",
     ),
     Setting("fs.inotify.max_user_instances", 8_192, _INOTIFY, minimum=True),
     Setting("fs.inotify.max_user_watches", 1_048_576, _INOTIFY, minimum=True),
@@ -81,7 +93,9 @@ def settings(spec: ClusterSpec, cpus: int) -> tuple[Setting, ...]:
     )
     ranges = spec.networking.pod_subnet + spec.networking.service_subnet
     on_loopback = kube_proxy.mode(spec) == "iptables" and derived.value_at(spec.kube_proxy, _LOOPBACK_FIELD)
-    return (*SETTINGS, conntrack, *((IPV6,) if ":" in ranges else ()), *((LOOPBACK,) if on_loopback else ()))
+    unused = endpoint.unused_components(spec)
+    common = (setting for setting in SETTINGS if setting.component not in unused)
+    return (*common, conntrack, *((IPV6,) if ":" in ranges else ()), *((LOOPBACK,) if on_loopback else ()))
 
 
 def router_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[Setting, ...]:

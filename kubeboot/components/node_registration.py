@@ -30,7 +30,8 @@ class MarkNode(Step):
     """A Node has these labels and taints. Taints from others stay, but not a control plane's unwanted one.
 
     `keeps_taints`: once the Node has its labels, all taints stay as they are. `former_taints` are from an
-    earlier configuration, and are removed. `unwanted_labels` are removed.
+    earlier configuration, and are removed. `unwanted_labels` are removed. `initial_labels` are set only while
+    the Node becomes a control plane: its owner may remove them later.
     """
 
     node: str
@@ -39,6 +40,7 @@ class MarkNode(Step):
     keeps_taints: bool = False
     former_taints: tuple[Taint, ...] = ()
     unwanted_labels: tuple[str, ...] = ()
+    initial_labels: tuple[tuple[str, str], ...] = ()
 
     def check(self, view: View, values: Values) -> Check:
         return objects.check_api(view, lambda: self._check(view))
@@ -57,7 +59,7 @@ class MarkNode(Step):
             if node is None:
                 raise ApiError(f"Node {self.node} does not exist", status=404)
             try:
-                target.api.patch_merge("v1", "Node", self.node, self._patch(node))
+                target.api.patch_merge("v1", "Node", self.node, self.patch(node))
                 return
             except ApiError as error:
                 if error.status != 409 or not attempts_left:
@@ -87,7 +89,8 @@ class MarkNode(Step):
         """Whether kubeboot has set this taint."""
         return taint[0] == CONTROL_PLANE_LABEL or taint in self.former_taints
 
-    def _patch(self, node: Object) -> dict[str, Any]:
+    def patch(self, node: Object) -> dict[str, Any]:
+        """The merge patch that gives the Node its labels and taints."""
         taints = self._wanted_taints(node)
         replaced = {(key, effect) for key, _, effect in taints}
         others = [
@@ -97,7 +100,8 @@ class MarkNode(Step):
         ]
         own_taints = [_encode_taint(*taint) for taint in taints]
         version = node["metadata"]["resourceVersion"]
-        labels = {**dict.fromkeys(self._unwanted()), **dict(self.labels)}
+        initial = () if CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}) else self.initial_labels
+        labels = {**dict(initial), **dict.fromkeys(self._unwanted()), **dict(self.labels)}
         return {
             "metadata": {"resourceVersion": version, "labels": labels},
             "spec": {"taints": [*others, *own_taints] or None},
@@ -170,7 +174,8 @@ def steps(
         on=node.name,
         requires=frozenset({"node/registered"}),
         node=node.name,
-        labels=(*_role_labels(spec), *config.load_balancer_labels(node), *node.labels),
+        labels=(*_role_labels(node), *config.load_balancer_labels(node), *node.labels),
+        initial_labels=((NO_EXTERNAL_BALANCER, ""),),
         taints=node.taints,
         keeps_taints=node.keeps_taints,
         former_taints=node.former_taints,
@@ -211,13 +216,9 @@ def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ..
     return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
 
 
-def _role_labels(spec: ClusterSpec) -> tuple[tuple[str, str], ...]:
-    """In a cluster with one machine, external load balancers must use the control plane."""
-    return (
-        ((CONTROL_PLANE_LABEL, ""),)
-        if spec.single
-        else ((CONTROL_PLANE_LABEL, ""), (NO_EXTERNAL_BALANCER, ""))
-    )
+def _role_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
+    """External load balancers stop using a control plane when it is no longer the only machine."""
+    return ((CONTROL_PLANE_LABEL, ""), *(((NO_EXTERNAL_BALANCER, ""),) if node.was_single else ()))
 
 
 def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef]) -> Step:

@@ -28,9 +28,10 @@ def tables(spec: ClusterSpec) -> Mapping[str, str]:
     """The programs that write packet rules, and the name of each one's table."""
     networking = spec.networking
     has_proxy = networking.kube_proxy and kube_proxy.mode(spec) == "nftables"
+    has_flannel = networking.has_flannel and not flannel.uses_iptables(spec)
     return {
         **({"kube-proxy": "kube-proxy"} if has_proxy else {}),
-        **({flannel.PROGRAM: "flannel-ipv4"} if networking.has_flannel else {}),
+        **({flannel.PROGRAM: "flannel-ipv4"} if has_flannel else {}),
         **({network_policies.PROGRAM: network_policies.TABLE[1]} if network_policies.is_used(spec) else {}),
     }
 

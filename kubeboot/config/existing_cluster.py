@@ -60,6 +60,7 @@ FIXED = (
     Fixed("clusterName", "cluster_name", _NEW),
     Fixed("networking.podNetwork", "networking.pod_network", _NEW, "--pod-network"),
     Fixed("networking.kubeProxy", "networking.kube_proxy", _NEW, "--kube-proxy"),
+    Fixed("networking.flannelMode", "networking.flannel_mode", _NEW),
     Fixed("networking.podSubnet", "networking.pod_subnet", _RANGE, "--pod-network-cidr"),
     Fixed("networking.serviceSubnet", "networking.service_subnet", _RANGE, "--service-cidr"),
     Fixed("networking.dnsDomain", "networking.dns_domain", _NEW, "--service-dns-domain"),

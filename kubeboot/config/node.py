@@ -55,6 +55,8 @@ class NodeSettings:
     """(key, value, effect)."""
     keeps_taints: bool = False
     """The Node exists, and its taints stay as they are."""
+    was_single: bool = False
+    """This run turns the cluster's setting `single` off."""
     former_taints: tuple[tuple[str, str, str], ...] = ()
     """Taints that an existing Node got from an earlier configuration; those not in `taints` are removed."""
     kubelet_arguments: tuple[tuple[str, str], ...] = ()

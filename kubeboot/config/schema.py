@@ -136,6 +136,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Networking.serviceSubnet": "the services' range, or one of each IP family: "
     "`10.96.0.0/12,fd00:96::/112`; the tenth address of the first is the DNS server's",
     "Networking.dnsDomain": "the suffix of all names in the cluster",
+    "Networking.flannelMode": "how flannel writes its packet rules; an adopted cluster keeps its mode",
     "Networking.mtu": "the MTU of pods; by default that of each machine's interface, less 50 bytes for VXLAN",
     "ClusterSpec.hosts": "the machines of the fleet, where there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",

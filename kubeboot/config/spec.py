@@ -265,6 +265,7 @@ class Networking(Model):
     service_subnet: str = "10.96.0.0/12"
     dns_domain: str = "cluster.local"
     mtu: Annotated[int, Field(ge=576, le=65485)] | None = None
+    flannel_mode: Literal["nftables", "iptables"] = "nftables"
 
     @property
     def has_flannel(self) -> bool:

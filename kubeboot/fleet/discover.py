@@ -35,7 +35,7 @@ from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube import cluster
+from kubeboot.kube import cluster, own_node
 from kubeboot.kube.client import Client
 from kubeboot.kube.cluster import ClusterFacts
 from kubeboot.pki import addresses, build, profiles, sealed
@@ -90,10 +90,7 @@ class Cluster:
 
     def node_of(self, machine: Facts) -> cluster.NodeInfo | None:
         """The machine's Node. An equal machine ID is not enough: the machine may be a clone of that Node."""
-        own = frozenset(model.machine_addresses(machine))
-        same_id = (node for node in self.surroundings.peers if node.machine_id == machine.machine_id)
-        nodes = (node for node in same_id if machine.joined or own & frozenset(node.addresses))
-        return next((node for node in nodes if machine.machine_id), None)
+        return own_node.find(self.surroundings.peers, machine)
 
     def former_addresses(self, machine: Facts) -> tuple[str, ...]:
         """Where the cluster looks for the machine, although it has got another address since."""

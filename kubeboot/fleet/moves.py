@@ -16,6 +16,7 @@ from kubeboot.fleet.discover import Cluster, Discovery
 from kubeboot.fleet.tasks import Task
 from kubeboot.host import batch_reads, model
 from kubeboot.inventory.model import Inventory
+from kubeboot.kube import own_node
 from kubeboot.pki import addresses
 
 
@@ -23,7 +24,7 @@ def current_addresses(existing: ClusterSpec, found: Discovery) -> Mapping[str, s
     """The current addresses of control planes by their former ones, and by an endpoint that is nobody's."""
     lead, nodes = found.lead, found.cluster.surroundings.peers if found.cluster else ()
     server = addresses.host_of(existing.control_plane_endpoint or "")
-    others = (node for node in nodes if node.machine_id != lead.facts.machine_id)
+    others = own_node.others(nodes, lead.facts)
     if server in found.moved or not addresses.is_ip(server) or any(server in n.addresses for n in others):
         return found.moved
     view = lead.view()

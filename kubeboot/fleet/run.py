@@ -117,6 +117,7 @@ def discover_cluster(
         found.lead,
         moved=found.moved,
         purpose=purpose,
+        given_spec=request.given.spec,
     )
 
 
@@ -218,6 +219,8 @@ class FleetRun:
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The current address of each control plane that has got another one, by its former address."""
     purpose: Purpose = UP
+    given_spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
+    """Only what the user has set. `options.spec` has the cluster's settings too."""
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)

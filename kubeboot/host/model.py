@@ -288,6 +288,8 @@ class Facts:
     """The kubelet has a kubeconfig."""
     kept_containerd: str = ""
     """The first line of `config.containerd.KEPT`."""
+    kubelet_certificate: str = dataclasses.field(default="", repr=False)
+    """The kubelet's client certificate, which names its Node, in base64."""
 
     @property
     def may_lower_oom_score(self) -> bool:
@@ -362,6 +364,7 @@ def _facts(fields: _Fields) -> Facts:
         cgroup_v2="cgroup_v2" in fields,
         joined="joined" in fields,
         kept_containerd=_last(fields, "kept_containerd"),
+        kubelet_certificate="".join(fields.get("kubelet_certificate", ())),
         init=_last(fields, "init"),
         swap=tuple(line.split()[0] for line in fields.get("swap", ())),
         nics=nics,

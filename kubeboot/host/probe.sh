@@ -37,6 +37,15 @@ first_line selinux /sys/fs/selinux/enforce
 first_line apparmor /sys/module/apparmor/parameters/enabled
 [ -e /sys/fs/cgroup/cgroup.controllers ] && echo "cgroup_v2=1"
 [ -e /etc/kubernetes/kubelet.conf ] && echo "joined=1"
+credentials=/var/lib/kubelet/pki/kubelet-client-current.pem # only its certificate is printed, never its key
+inside=
+[ -r $credentials ] && while read -r line; do
+    case $line in
+        "-----BEGIN CERTIFICATE-----"*) inside=1 ;;
+        *-----*) [ -z "$inside" ] || break ;;
+        *) [ -z "$inside" ] || printf 'kubelet_certificate=%s\n' "$line" ;;
+    esac
+done <$credentials
 first_line kept_containerd /etc/containerd/kept-by-kubeboot
 for name in sh systemctl journalctl modprobe ip nft mount umount flock sha256sum openssl conntrack ethtool iptables socat tc \
     swapoff tar ctr containerd runc crictl docker dockerd kubelet kubeadm kubectl firewall-cmd ufw apt-get dnf yum zypper \

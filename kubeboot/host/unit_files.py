@@ -1,7 +1,8 @@
 """Reads a unit's files as systemd does: the unit file, its drop-ins, its environment and its command line.
 
 Files that a run will write can be laid over those of the machine, which gives the unit as it will be. The
-rules are those of systemd.unit(5), systemd.syntax(7), systemd.exec(5) and systemd.service(5).
+rules are those of systemd.unit(5), systemd.syntax(7), systemd.exec(5) and systemd.service(5). Specifiers such
+as %H are not resolved.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class UnitSettings:
     def command_words(self) -> Iterator[Assignment]:
         """The same words, each with the file that it comes from."""
         for line in self.directives.get(("Service", "ExecStart"), ())[-1:]:
-            for word in split_words(line.value.lstrip("-@:+!")):
+            for word in split_words(line.value.lstrip("-@:+!").replace("%%", "%")):
                 if not re.fullmatch(r"\$\w+", word):
                     yield Assignment(re.sub(r"\$\$|\$\{(\w+)\}", self._expand, word), line.path)
                 elif variable := self.environment.get(word[1:]):
@@ -98,7 +99,7 @@ def _read_unit(host: HostView, name: str, planned: Mapping[str, bytes]) -> UnitS
     texts = {path: text for path, text in texts.items() if path not in hidden}
     directives = _merge(texts)
     environment = {
-        variable: Assignment(value, line.path)
+        variable: Assignment(value.replace("%%", "%"), line.path)
         for line in directives.get(("Service", "Environment"), ())
         for variable, is_assigned, value in (word.partition("=") for word in split_words(line.value))
         if is_assigned

@@ -141,6 +141,13 @@ class Client:
     def dry_run(self, obj: Object) -> Object:
         return self._apply(obj, {"dryRun": "All"}, ADMISSION)
 
+    def dry_run_replace(self, obj: Object) -> Object:
+        """The object that the server would store in place of the existing one, whoever owns its fields."""
+        meta = obj["metadata"]
+        path = self._resource(obj["apiVersion"], obj["kind"]).path(meta.get("namespace"), meta["name"])
+        query = {"fieldManager": FIELD_MANAGER, "dryRun": "All"}
+        return self._decode(self._request("PUT", path, query, obj, JSON, timeout=ADMISSION))
+
     def ask(self, path: str) -> Mapping[str, Any]:
         return self._decode(self._send("GET", path))
 

@@ -79,7 +79,7 @@ def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, An
         "kind": "ClusterConfiguration",
         "kubernetesVersion": spec.kubernetes_version,
         "networking": _without_empty(
-            spec.networking.model_dump(by_alias=True, exclude={"pod_network", "kube_proxy", "mtu"})
+            spec.networking.model_dump(by_alias=True, include={"pod_subnet", "service_subnet", "dns_domain"})
         ),
         "proxy": {"disabled": True},
         "scheduler": _without_empty(_component(derived.scheduler(spec))),
@@ -117,7 +117,7 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
     # earlier versions do not know these fields, and can still read the document of a cluster without them
     if not security.is_on(spec):
         del fields["profile"]
-    for name, default in (("podNetwork", "flannel"), ("kubeProxy", True)):
+    for name, default in (("podNetwork", "flannel"), ("kubeProxy", True), ("flannelMode", "nftables")):
         if fields["networking"][name] == default:
             del fields["networking"][name]
     if spec.dns.managed:

@@ -73,6 +73,22 @@ def _differences(owned: Mapping[str, Any], live: Any, wanted: Any, path: str = "
                 yield from _differences(below, item, wanted_item, path)
 
 
+def split_fields(owned: Mapping[str, Any], wanted: object) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Divide a manager's fieldsV1 into the fields that `wanted` has, and the others."""
+    inside: dict[str, Any] = {}
+    outside: dict[str, Any] = {}
+    for key, below in owned.items():
+        kind, _, name = key.partition(":")
+        value = _item(wanted, json.loads(name)) if kind == "k" else _children(wanted).get(name)
+        if value is None:
+            outside[key] = below
+            continue
+        taken, left = split_fields(below, value)
+        inside |= {key: taken} if taken or not left else {}
+        outside |= {key: left} if left else {}
+    return ({**inside, **outside}, {}) if outside.keys() == {"."} else (inside, outside)
+
+
 def _item(items: object, identity: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """The item of a list with these values."""
     found = (item for item in items if isinstance(item, Mapping)) if isinstance(items, list) else ()

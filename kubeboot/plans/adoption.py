@@ -193,14 +193,14 @@ def plan_rights(plan: Plan) -> Plan:
 
 
 def plan_cluster_objects(plan: Plan) -> Plan:
-    """Apply the addons and the cluster's settings, of which kubeboot owns all fields then."""
+    """Apply the addons and the cluster's settings, whose fields kubeboot then owns."""
     kept = upgrade.plan_cluster_objects(plan)
     owned = tuple(
         OwnFields(
             id=f"{PHASE}/own-{step.id.replace('/', '-')}",
-            title=f"Own all fields of {describe_object(step.obj)}",
+            title=f"Own the fields of {describe_object(step.obj)}",
             on=CLUSTER,
-            key=object_key(step.obj),
+            obj=step.obj,
         )
         for step in _object_steps(kept)
     )

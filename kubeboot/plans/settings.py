@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 
-from kubeboot.config import endpoint, existing_cluster, new_cluster, removals
+from kubeboot.config import endpoint, existing_cluster, new_cluster, node_cidrs, removals
 from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.problems import Problem
@@ -179,6 +179,7 @@ def resolve_machine(
     return spec, dataclasses.replace(
         node,
         keeps_taints=keeps_taints,
+        was_single=(stored or spec).single and not spec.single,
         former_taints=former_taints,
         former_labels=tuple(sorted(labels)),
         former_sans=_removed_sans(applied, spec) if applied else (),
@@ -200,7 +201,8 @@ def _as_existing_node(
     """A Node keeps its name, and those of its addresses that the machine still has."""
     own = machine_addresses(facts)
     address = next((each for each in (options.advertise_address, *node.addresses) if each in own), None)
-    ipv6_address = options.ipv6_address if options.ipv6_address in own else None
+    reported = (each for each in node.addresses[1:] if ":" in each and node_cidrs.is_dual_stack(spec))
+    ipv6_address = next((each for each in (options.ipv6_address, *reported) if each in own), None)
     identity = {
         "name": node.name,
         "advertise_address": spec.node.advertise_address or address,

@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.config import versions
+from kubeboot.kube import own_node
 from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.names import shortened
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext
 
@@ -65,14 +67,23 @@ def _connect_problem(context: PreflightContext, host: str, port: int) -> str:
 
 
 def machine_ids(context: PreflightContext) -> Iterable[Finding]:
-    for peer in _others(context):
-        if peer.machine_id and peer.machine_id == context.facts.machine_id:
-            yield Finding(
-                "DuplicateMachineID",
-                f"{peer.name} has the same /etc/machine-id, because one machine was cloned from the other: "
-                "their pods would get the same addresses",
-                "rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup; reboot",
-            )
+    """Only a warning for a clone that already works as a Node of its own, as in an adopted cluster."""
+    facts = context.facts
+    clones = [
+        peer.name for peer in _others(context) if facts.machine_id and peer.machine_id == facts.machine_id
+    ]
+    if not clones or context.cluster is None:
+        return
+    own = own_node.find(context.cluster.peers, facts) if facts.joined else None
+    is_member = own is not None and own.name == context.node.name
+    yield Finding(
+        "DuplicateMachineID",
+        f"{shortened(clones)} {'has' if len(clones) == 1 else 'have'} the same /etc/machine-id, because one "
+        "machine was cloned from the other"
+        + ("" if is_member else ": their pods would get the same addresses"),
+        "rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup; reboot",
+        "warning" if is_member else "error",
+    )
 
 
 def product_uuids(context: PreflightContext) -> Iterable[Finding]:

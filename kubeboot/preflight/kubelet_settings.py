@@ -10,6 +10,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import command_line, derived, versions
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.host import unit_files
 from kubeboot.host.api import HostView
 from kubeboot.preflight.component_flags import Change, Place, find_flag_problems, find_gate_problems
 from kubeboot.preflight.model import Finding
@@ -37,7 +38,7 @@ def find_problems(
     ours = Place("in node.kubeletExtraArgs", f": {correction.hint('with the corrected list')}")
     flags = command_line.read_variable(read(kubelet_service.FLAGS), kubelet_service.FLAGS_VARIABLE)
     yield from find_flag_problems("kubelet", flags or (), change, ours)
-    for path, words in _user_flags(read):
+    for path, words in (*_unit_flags(host, planned), *_user_flags(read)):
         yield from find_flag_problems("kubelet", words, change, Place(f"in {path}"))
     configured = feature_gates.effective_gates(spec, spec.kubelet.get("featureGates"))
     settings, origins = _merge_files(host, read)
@@ -55,9 +56,18 @@ def read_resolv_conf_path(host: HostView) -> str:
         return (host.read(path) or b"").decode(errors="replace")
 
     words = command_line.read_variable(read(kubelet_service.FLAGS), kubelet_service.FLAGS_VARIABLE) or []
-    words += [word for _, user_words in _user_flags(read) for word in user_words]
+    words += [word for _, user_words in (*_unit_flags(host, {}), *_user_flags(read)) for word in user_words]
     flags = dict(command_line.read_flags(words, {"resolv-conf": "string"}))
     return flags.get("resolv-conf") or str(_merge_files(host, read)[0].get("resolvConf") or "")
+
+
+def _unit_flags(host: HostView, planned: Mapping[str, bytes]) -> list[tuple[str, list[str]]]:
+    """The flags from drop-ins of the kubelet's unit, by file."""
+    known = (kubelet_service.KUBEADM_FILE, kubelet_service.FLAGS, *kubelet_service.ENVIRONMENT_FILES)
+    words: dict[str, list[str]] = {}
+    for word in unit_files.read_unit(host, kubelet_service.UNIT, planned).command_words():
+        words.setdefault(word.path, []).append(word.value)
+    return [(path, each) for path, each in words.items() if path not in known]
 
 
 def _user_flags(read: Callable[[str], str]) -> list[tuple[str, list[str]]]:

@@ -11,8 +11,7 @@ import pytest
 from kubeboot import render
 from kubeboot.components import adopted_machine
 from kubeboot.components.kubelet.certificate import SERVER_LINK
-from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings
-from kubeboot.config.patches import json_patch
+from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Ok, Target
 from kubeboot.engine.values import Values
@@ -22,40 +21,12 @@ from tests.fakes import tls
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 
-STORED = {
-    "maxPods": 50,
-    "evictionHard": {"memory.available": "1Gi", "nodefs.available": "5%"},
-    "syncFrequency": "0s",
-}
-PLANNED = {**STORED, "serverTLSBootstrap": True}
-
-
-def own(found: dict[str, Any], planned: dict[str, Any] = PLANNED) -> dict[str, Any]:
-    return adopted_machine.own_kubelet_settings(found, STORED, planned, ("maxPods", "evictionHard"))
-
-
-def test_a_machine_with_the_clusters_settings_has_none() -> None:
-    derived = {"containerRuntimeEndpoint": "unix:///run/x", "resolvConf": RESOLVED_RESOLV_CONF}
-    assert own({**STORED, **derived, "crashLoopBackOff": {}}) == {}
-    assert own(PLANNED) == {}, "after its adoption"
-    assert own(STORED, {**PLANNED, "maxPods": 200}) == {}, "what its owner changes for all machines"
-
-
-@pytest.mark.parametrize(
-    "found",
-    [
-        {**STORED, "maxPods": 42, "failSwapOn": False, "resolvConf": "/etc/pods.conf"},
-        {**STORED, "evictionHard": {"memory.available": "2Gi"}},
-        {"syncFrequency": "0s"},
-    ],
-)
-def test_merged_over_the_shared_ones_they_give_what_the_machine_had(found: dict[str, Any]) -> None:
-    assert json_patch.merge(PLANNED, own(found)) == {**found, "serverTLSBootstrap": True}
-
 
 def test_only_the_files_that_a_machine_needs_are_written() -> None:
-    assert adopted_machine.file_steps("w-1", {}, has_kubeadm=False) == ()
-    settings: Any = adopted_machine.file_steps("w-1", {"maxPods": None}, has_kubeadm=False)
+    assert adopted_machine.file_steps("w-1", adopted_machine.KeptKubelet(), has_kubeadm=False) == ()
+    settings: Any = adopted_machine.file_steps(
+        "w-1", adopted_machine.KeptKubelet({"maxPods": None}), has_kubeadm=False
+    )
     assert [render.load(step.data)["maxPods"] for step in settings] == [None]
 
 

@@ -42,12 +42,20 @@ def test_objects_are_kept_as_they_were_before_they_change() -> None:
 def test_fields_of_installers_are_owned_and_those_of_controllers_are_not() -> None:
     status = entry("kube-controller-manager", "Update", "status", s={})
     controller = entry("kube-controller-manager", "Update", c={})
-    api = FakeApi(daemon_set(entry("kubeadm", "Update", a={"x": {}}), entry("kubectl", "Apply", a={"y": {}}),
-                             controller, status))  # fmt: skip
-    own = OwnFields(id="a", title="a", on=CLUSTER, key=KEY)
+    own_label, other_label = ({"f:metadata": {"f:labels": {name: {}}}} for name in ("f:app", "f:team"))
+    kubeadm = entry("kubeadm", "Update", **own_label, **{"f:spec": {"f:x": {}}})
+    kubectl = entry("kubectl", "Apply", **other_label, **{"f:spec": {"f:y": {}}})
+    api, wanted = FakeApi(daemon_set(kubeadm, kubectl, controller, status)), daemon_set()
+    wanted["metadata"]["labels"] = {"app": "proxy"}
+    own = OwnFields(id="a", title="a", on=CLUSTER, obj=wanted)
     target = Target(FakeHost(), api)
     assert isinstance(own.check(target.view, Values()), Drift)
     own.apply(target, Values())
     entries = (api.get(*KEY) or {})["metadata"]["managedFields"]
-    assert entries == [controller, status, entry("kubeboot", "Apply", a={"x": {}, "y": {}})]
+    assert entries == [
+        controller,
+        status,
+        entry("kubectl", "Apply", **other_label),
+        entry("kubeboot", "Apply", **own_label, **{"f:spec": {"f:x": {}, "f:y": {}}}),
+    ]
     assert isinstance(own.check(target.view, Values()), Ok)

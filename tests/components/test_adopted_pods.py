@@ -14,12 +14,17 @@ from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.static_pod import StaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, HostPathMount
+from kubeboot.fleet.adopt.comparison import static_pods
 
 IMAGE = "registry.k8s.io/kube-scheduler:v1.36.8"
 
 
 def pod() -> StaticPod:
     return control_plane.scheduler_pod(ClusterSpec(), IMAGE)
+
+
+def read_settings(planned: StaticPod, found: bytes) -> PodSettings:
+    return static_pods.read_settings(static_pods.PodChange(planned, found))
 
 
 def manifest(**changes: object) -> bytes:
@@ -30,7 +35,7 @@ def manifest(**changes: object) -> bytes:
 
 
 def test_an_unchanged_manifest_has_no_settings() -> None:
-    assert adopted_pods.read_settings(pod(), manifest()) == PodSettings()
+    assert read_settings(pod(), manifest()) == PodSettings()
 
 
 def test_flags_variables_and_resources_are_found() -> None:
@@ -40,7 +45,7 @@ def test_flags_variables_and_resources_are_found() -> None:
         env=[{"name": "GOGC", "value": "50"}],
         resources={"requests": {"cpu": "100m", "memory": "1Gi"}},
     )
-    found = adopted_pods.read_settings(pod(), changed)
+    found = read_settings(pod(), changed)
     assert found.arguments == (("v", "4"),)
     assert found.variables == (("GOGC", "50"),)
     spec = adopted_pods.with_settings(ClusterSpec(), {"kube-scheduler": found})
@@ -58,7 +63,7 @@ def test_a_mounted_file_is_found() -> None:
     data["spec"]["volumes"].append(
         {"name": "policy", "hostPath": {"path": "/srv/policy", "type": "Directory"}}
     )
-    (volume,) = adopted_pods.read_settings(pod(), yaml.safe_dump(data).encode()).volumes
+    (volume,) = read_settings(pod(), yaml.safe_dump(data).encode()).volumes
     wanted = HostPathMount(
         name="policy",
         host_path="/srv/policy",
@@ -87,21 +92,19 @@ def test_control_planes_that_differ_are_named_with_both_values() -> None:
 @pytest.mark.parametrize("text", [b"", b"spec: {}", b"- a", b"spec: {containers: [{command: 3}]}"])
 def test_a_damaged_manifest_is_an_error_and_not_empty(text: bytes) -> None:
     with pytest.raises(ValueError, match="damaged"):
-        adopted_pods.read_settings(pod(), text)
+        read_settings(pod(), text)
 
 
 def adopted(changed: bytes) -> Any:
     """The pod that kubeboot writes for a scheduler with this manifest."""
-    spec = adopted_pods.with_settings(
-        ClusterSpec(), {"kube-scheduler": adopted_pods.read_settings(pod(), changed)}
-    )
+    spec = adopted_pods.with_settings(ClusterSpec(), {"kube-scheduler": read_settings(pod(), changed)})
     made = control_plane.static_pod.with_patches(control_plane.scheduler_pod(spec, IMAGE), spec)
     return yaml.safe_load(made.render(""))["spec"]
 
 
 def test_flags_are_read_in_every_notation() -> None:
     changed = manifest(command=[*pod().command, "--profiling", "--v", "4"], args=["-secure-port=10259"])
-    found = adopted_pods.read_settings(pod(), changed).arguments
+    found = read_settings(pod(), changed).arguments
     assert found == (("profiling", "true"), ("v", "4"), ("secure-port", "10259"))
 
 
@@ -167,7 +170,7 @@ def test_etcds_data_are_found_where_the_machine_has_them(
     next(each for each in data["spec"]["volumes"] if each["name"] == "etcd-data")["hostPath"]["path"] = source
     mounts = data["spec"]["containers"][0]["volumeMounts"]
     next(each for each in mounts if each["name"] == "etcd-data")["mountPath"] = mount
-    found = adopted_pods.read_settings(etcd, yaml.safe_dump(data).encode())
+    found = read_settings(etcd, yaml.safe_dump(data).encode())
     assert found == PodSettings(data_dir=wanted)
     assert adopted_pods.with_settings(ClusterSpec(), {"etcd": found}).etcd.data_dir == wanted
 

@@ -211,10 +211,18 @@ class World:
                 meta = {
                     "name": f"{name}-{self.host.name}",
                     "namespace": "kube-system",
-                    "annotations": {INPUTS_ANNOTATION: inputs},
+                    "annotations": {INPUTS_ANNOTATION: inputs} if inputs else {},
                 }
                 status = {"containerStatuses": [{"ready": True, "restartCount": 0}]}
-                self.api.put({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "status": status})
+                self.api.put(
+                    {
+                        "apiVersion": "v1",
+                        "kind": "Pod",
+                        "metadata": meta,
+                        "spec": {"containers": []},
+                        "status": status,
+                    }
+                )
 
     def _register(self) -> None:
         """The kubelet tells of its Node; what others have written there stays."""
@@ -275,7 +283,7 @@ class World:
         if not self._exists("v1", "Pod", name, space):
             meta = {"name": name, "namespace": space, "labels": labels}
             state = {"conditions": [{"type": "Ready", "status": "True"}]}
-            spec = {"nodeName": self.host.name}
+            spec = {"nodeName": self.host.name, "containers": []}
             self.api.put({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec, "status": state})
 
     def _flannel(self) -> None:
@@ -341,7 +349,7 @@ def _is_pod(manifest: bytes) -> bool:
 
 @functools.cache
 def _inputs(manifest: bytes) -> str:
-    return str(render.load(manifest)["metadata"]["annotations"][INPUTS_ANNOTATION])
+    return str(render.load(manifest)["metadata"].get("annotations", {}).get(INPUTS_ANNOTATION, ""))
 
 
 class _Answered(socket.socket):

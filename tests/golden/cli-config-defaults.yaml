@@ -11,6 +11,7 @@ networking:
   podSubnet: 10.244.0.0/16
   serviceSubnet: 10.96.0.0/12
   dnsDomain: cluster.local
+  flannelMode: nftables
 apiServer:
   extraArgs: []
   extraEnvs: []

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,6 +14,7 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
+    from kubeboot.fleet.adopt.comparison.report import Change
     from kubeboot.fleet.adopt.preview import AdoptionPlan
     from kubeboot.fleet.login import LoginPrompter
     from kubeboot.fleet.options import FleetOptions
@@ -68,6 +71,7 @@ def _plan_data(found: AdoptionPlan) -> dict[str, Any]:
         "configuration": found.configuration,
         "stages": [{"title": stage.title, "machines": stage.machines} for stage in found.stages],
         "findings": [results.finding_data(finding) for finding in found.findings],
+        "changes": [dataclasses.asdict(change) for change in found.changes],
     }
 
 
@@ -79,6 +83,12 @@ def _plan_text(found: AdoptionPlan) -> str:
         "what `kubeboot adopt` does, in this order:" if found.stages else "this cluster is adopted already"
     ]
     lines += [f"  {n}. {s.title}: {', '.join(s.machines)}" for n, s in enumerate(found.stages, 1)]
+    if found.changes:
+        lines += [
+            "",
+            "what it changes on purpose, and why (`-o json` lists every field):",
+            *_change_lines(found.changes),
+        ]
     for finding in found.findings:
         lines += ["", f"{finding.host + ': ' if finding.host else ''}{finding}", f"    fix: {finding.hint}"]
     if any(finding.level == "error" for finding in found.findings):
@@ -86,3 +96,18 @@ def _plan_text(found: AdoptionPlan) -> str:
     lines += ["", "the cluster's configuration, where it differs from kubeboot's defaults:"]
     comments = "".join(f"# {line}".rstrip() + "\n" for line in lines)
     return comments + render.dump(found.configuration).rstrip()
+
+
+def _change_lines(changes: Iterable[Change]) -> Iterator[str]:
+    """Each reason, and below it a line for each thing that changes for that reason."""
+    from kubeboot.kube.names import shortened
+
+    grouped: dict[str, dict[str, list[Change]]] = {}
+    for change in changes:
+        grouped.setdefault(change.reason, {}).setdefault(change.subject, []).append(change)
+    for reason, subjects in grouped.items():
+        yield f"  {reason}:"
+        for subject, same in subjects.items():
+            machines = shortened(dict.fromkeys(name for each in same for name in each.machines), 3)
+            where = f"{subject} ({machines})" if machines else subject
+            yield f"    {where}: {shortened(dict.fromkeys(each.summary for each in same), 6)}"

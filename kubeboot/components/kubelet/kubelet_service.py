@@ -39,6 +39,8 @@ FLAGS = f"{DATA_DIR}/kubeadm-flags.env"
 UNIT = restarts.KUBELET_UNIT
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 KUBEADM_FILE = f"/etc/systemd/system/{UNIT}.d/10-kubeadm.conf"
+ADOPTED_UNIT = f"/etc/systemd/system/{UNIT}.d/11-adopted.conf"
+"""What an adopted machine had in the files that the two above replace."""
 SERVICE = "kubelet/service"
 RUNS = ConfiguredUnit(UNIT, needs_restart=True)
 READ = frozenset(

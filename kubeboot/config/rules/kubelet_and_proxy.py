@@ -76,7 +76,8 @@ def managed_proxy_fields(spec: ClusterSpec) -> Owned:
     }
 
 
-def _kubelet(spec: ClusterSpec) -> Iterator[Problem]:
+def check_kubelet(spec: ClusterSpec) -> Iterator[Problem]:
+    """The problems of the section `kubelet`."""
     owned = managed_kubelet_fields(spec)
     yield from _check_section(spec, "kubelet", spec.kubelet, _KUBELET_HEAD, owned, kubelet.problems)
 
@@ -158,7 +159,7 @@ def _max_pods(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 KUBELET_AND_PROXY_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
-    _kubelet,
+    check_kubelet,
     _kube_proxy,
     _max_pods,
     _verification,

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot import errors, render
-from kubeboot.actions import existing_settings
-from kubeboot.components import adopted_machine, adopted_pods, certificates, foreign_cluster
+from kubeboot import errors
+from kubeboot.components import adopted_pods, certificates, foreign_cluster
 from kubeboot.components.adopted_pods import PodSettings
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config import containerd
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet import connect, staged_run
-from kubeboot.fleet.adopt import network_addons, settings
+from kubeboot.fleet.adopt import keeping, settings
+from kubeboot.fleet.adopt.comparison import kubelets, requested, static_pods
+from kubeboot.fleet.adopt.comparison.differences import Rule
+from kubeboot.fleet.adopt.comparison.kubelets import KubeletChange
 from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.purpose import Purpose
 from kubeboot.fleet.run import FleetRun
@@ -24,8 +24,7 @@ from kubeboot.fleet.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.adoption_record import Adoption
 from kubeboot.pki import inspect, pem, profiles
-from kubeboot.preflight.model import read_each
-from kubeboot.steps.files import EnsureFile
+from kubeboot.preflight.model import Finding, read_each
 
 ADOPTION = Purpose("adopt", "adopt", read_foreign=settings.read_facts)
 _WRITTEN_BY_KUBEBOOT = b"# Written by kubeboot"
@@ -47,8 +46,11 @@ class FoundCluster:
     """The machines whose kubelet is still kubeadm's."""
     pods: Mapping[str, Mapping[str, PodSettings]] = dataclasses.field(default_factory=dict)
     """What people have added to static pods: by control plane, the lead first, and by component."""
-    kubelets: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
-    """The settings that only one machine's kubelet has."""
+    kubelets: Mapping[str, KubeletChange] = dataclasses.field(default_factory=dict)
+    """How each kubelet that is still kubeadm's will change."""
+    addons: keeping.KeptAddons = dataclasses.field(default_factory=keeping.KeptAddons)
+    warnings: tuple[Finding, ...] = ()
+    """About what was added to the configuration."""
 
 
 def require_foreign(run: FleetRun) -> Adoption:
@@ -68,20 +70,32 @@ def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
     api = staged_run.require_cluster(run).api
     if record.started_at:
         use_recorded_spec(run)
-    elif run.factory.spec.dns.managed:
-        staged_run.use_spec(run, network_addons.with_dns_edits(api, run.factory.spec))
+    if not record.finished:
+        keeping.keep_common_flags(run)
     foreign = _find_foreign(run)
-    tasks, pods = staged_run.plan_tasks(run, "KB_ADOPTION"), dict[str, Mapping[str, PodSettings]]()
+    found = FoundCluster(staged_run.plan_tasks(run, "KB_ADOPTION"), foreign)
     if not record.started_at:
-        pods = _use_control_planes(run, tasks)
-        tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
+        found = _keep_differences(run, found)
     spec = run.factory.spec
     stored = settings.read_shared_kubelet(api, spec)
-    kubelets, failed = connect.map_parallel(
-        {name: tasks[name] for name in foreign & tasks.keys()}, lambda task: _read_kubelet(task, stored, spec)
+    changes, failed = connect.map_parallel(
+        {name: task for name, task in found.tasks.items() if name in foreign},
+        lambda task: kubelets.read(task, spec, stored, requested.for_machine(run, task)),
     )
     run.results.fail(failed)
-    return FoundCluster(tasks, foreign, pods, kubelets)
+    return dataclasses.replace(found, kubelets=changes)
+
+
+def _keep_differences(run: FleetRun, found: FoundCluster) -> FoundCluster:
+    """Add what the first plans would lose to the run's configuration, and plan again."""
+    addons = keeping.keep_addons(run, found.tasks)
+    pods = _use_control_planes(run, found.tasks)
+    tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
+    if owners := keeping.keep_file_access(run, tasks):
+        tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
+    return dataclasses.replace(
+        found, tasks=tasks, pods=pods, addons=addons, warnings=(*addons.findings, *owners)
+    )
 
 
 def use_recorded_spec(run: FleetRun) -> None:
@@ -114,7 +128,10 @@ def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, M
     """Give the run the settings of the lead's static pods, and the names in all servers' certificates."""
     lead, spec = staged_run.require_cluster(run).lead.name, run.factory.spec
     planes = {name: task for name, task in tasks.items() if task.is_control_plane}
-    found, failed = connect.map_parallel(planes, lambda task: (_read_pods(task), _read_names(task, spec)))
+    rules = requested.rules(run.given_spec)
+    found, failed = connect.map_parallel(
+        planes, lambda task: (_read_pods(task, rules), _read_names(task, spec))
+    )
     run.results.fail(failed)
     order = sorted(found, key=lambda name: name != lead)
     pods: dict[str, Mapping[str, PodSettings]] = {
@@ -125,15 +142,10 @@ def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, M
     return pods
 
 
-def _read_pods(task: Task) -> Mapping[str, PodSettings]:
-    view = task.machine.view()
-    steps = (step for step in task.plan.steps if isinstance(step, EnsureStaticPod))
-    pods = {step.pod.path: step.pod for step in steps if step.pod.name in adopted_pods.COMPONENTS}
-    manifests = batch_reads.fetch_and_read(view, lambda: read_each(view.read, pods))
+def _read_pods(task: Task, rules: Sequence[Rule]) -> Mapping[str, PodSettings]:
+    changes = static_pods.read(task.machine.view(), task.plan)
     try:
-        return {
-            pod.name: adopted_pods.read_settings(pod, manifests[path] or b"") for path, pod in pods.items()
-        }
+        return {change.pod.name: static_pods.read_settings(change, rules) for change in changes}
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{error}: nothing was changed",
@@ -167,10 +179,3 @@ def _with_names(spec: ClusterSpec, found: Iterable[Mapping[str, frozenset[str]]]
                 together = tuple(dict.fromkeys((*getattr(section, field), *sorted(names[certificate]))))
                 spec = spec.model_copy(update={attribute: section.model_copy(update={field: together})})
     return spec
-
-
-def _read_kubelet(task: Task, stored: Mapping[str, Any], spec: ClusterSpec) -> Mapping[str, Any]:
-    view, path = task.machine.view(), kubelet_service.CONFIG
-    planned = next((s.data for s in task.plan.steps if isinstance(s, EnsureFile) and s.path == path), b"")
-    found = existing_settings.read_fields(batch_reads.fetch_and_read(view, lambda: view.read(path)))
-    return adopted_machine.own_kubelet_settings(found, stored, render.load(planned) or {}, spec.kubelet)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions import preflight
-from kubeboot.components import adopted_machine, adopted_pods
+from kubeboot.components import adopted_machine, adopted_pods, haproxy
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config import etcd_flags, versions
@@ -16,7 +16,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet import connect, health, owners_parts, staged_run
 from kubeboot.fleet.adopt import machine_checks, network_addons, settings, workloads
 from kubeboot.fleet.adopt.begin import FoundCluster
+from kubeboot.fleet.adopt.comparison import report
 from kubeboot.fleet.adopt.installers import cluster_configuration, cluster_dns, recognition
+from kubeboot.fleet.adopt.keeping import KeptAddons
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import node_of
 from kubeboot.fleet.tasks import Task
@@ -32,15 +34,24 @@ from kubeboot.steps import waits
 
 _KEYS = "encryption-provider-config"
 _NEVER_IGNORED = frozenset(
-    {"EtcdDataDir", "ControlPlaneMissing", recognition.CLUSTER_API, cluster_configuration.RANGES}
+    {
+        "EtcdDataDir",
+        "ControlPlaneMissing",
+        "DuplicateNode",
+        "ObjectRefused",
+        recognition.CLUSTER_API,
+        cluster_configuration.RANGES,
+    }
 )
 """etcd would start on another directory than that of its data; a machine would be left behind half-way;
-a controller would undo the adoption; the ranges cannot work."""
+two kubelets would run the same pods; the run could not end; a controller would undo the adoption; the ranges
+cannot work."""
 
 
 def require_ready(run: FleetRun, found: FoundCluster) -> None:
     """Emit all findings; PreflightFailed if something could not be kept."""
-    preflight.raise_for_findings(map(_with_machine, find_problems(run, found)), run.runner.emit)
+    problems = find_problems(run, found, report.compare(run, found))
+    preflight.raise_for_findings(map(_with_machine, problems), run.runner.emit)
 
 
 def _with_machine(finding: Finding) -> Finding:
@@ -51,15 +62,16 @@ def _with_machine(finding: Finding) -> Finding:
     )
 
 
-def find_problems(run: FleetRun, found: FoundCluster) -> tuple[Finding, ...]:
+def find_problems(run: FleetRun, found: FoundCluster, comparison: report.Comparison) -> tuple[Finding, ...]:
     """The findings on the cluster and on its machines; ignored errors are warnings."""
     api, spec = staged_run.require_cluster(run).api, run.factory.spec
-    foreign = {name: task for name, task in found.tasks.items() if name in found.foreign}
+    foreign = {name: task for name, task in found.tasks.items() if name in found.kubelets}
     by_machine, failed = connect.map_parallel(foreign, lambda task: _find_on_machine(task, spec, found))
     run.results.fail(failed)
     nodes = api.list("v1", "Node", keep=without_images)
     tasks = {node_of(task).name: task for task in foreign.values()}
     adopted = [node for node in nodes if node["metadata"]["name"] in tasks]
+    haproxy_ports = {spec.load_balancer.port, haproxy.health_port(spec)}
     problems = (
         *recognition.find_problems(nodes, run.lead.view()),
         *_find_in_settings(spec),
@@ -68,9 +80,12 @@ def find_problems(run: FleetRun, found: FoundCluster) -> tuple[Finding, ...]:
         *_find_missing(nodes, {node_of(task).name for task in found.tasks.values()}),
         *_find_in_nodes(adopted, tasks, spec),
         *_find_in_etcd(health.find_etcd(run, staged_run.require_cluster(run)), spec.kubernetes_version),
-        *_find_in_addons(api, spec),
+        *_find_clones(found.tasks.values()),
+        *_find_in_addons(api, spec, found.addons),
+        *found.warnings,
+        *comparison.findings,
         *_find_differences(found, spec),
-        *workloads.find_problems(api, adopted, _haproxy_requests(tasks)),
+        *workloads.find_problems(api, adopted, _haproxy_requests(tasks), haproxy_ports),
         *workloads.find_lone_services(api, tasks, spec.kubernetes_version),
         *(finding for findings in by_machine.values() for finding in findings),
     )
@@ -83,7 +98,7 @@ def _find_on_machine(task: Task, spec: ClusterSpec, found: FoundCluster) -> tupl
     context = PreflightContext(
         up.machine_spec(spec, machine.entry), node_of(task), machine.facts, machine.view(), is_managed=True
     )
-    findings = machine_checks.find_problems(context, found.kubelets.get(task.name, {}))
+    findings = machine_checks.find_problems(context, found.kubelets[task.name].kept)
     if task.machine.role == "worker" and adopted_machine.has_haproxy_pod(task.api, context.node.name):
         findings = tuple(finding for finding in findings if finding.name != "PortInUse")
     return tuple(dataclasses.replace(finding, host=task.name) for finding in findings)
@@ -127,6 +142,29 @@ def _find_missing(nodes: Iterable[Object], known: set[str]) -> Iterator[Finding]
             "add them to the inventory to adopt them too, now or later",
             "warning",
         )
+
+
+def _find_clones(tasks: Iterable[Task]) -> Iterator[Finding]:
+    by_node: dict[str, list[str]] = {}
+    by_id: dict[str, list[str]] = {}
+    for task in tasks:
+        by_node.setdefault(task.on, []).append(task.name)
+        by_id.setdefault(task.machine.facts.machine_id, []).append(task.name)
+    for node, names in by_node.items():
+        if len(names) > 1:
+            yield Finding(
+                "DuplicateNode",
+                f"{' and '.join(names)} have the identity of the same Node, {node}",
+                "list each machine once; run `kubeadm reset` on a copy, and join it under a name of its own",
+            )
+    for names in by_id.values():
+        if len(names) > 1:
+            yield Finding(
+                "DuplicateMachineID",
+                f"{shortened(names)} have the same /etc/machine-id",
+                "nothing: kubeboot tells them apart by their kubelets' certificates",
+                "warning",
+            )
 
 
 def _find_in_nodes(
@@ -186,9 +224,13 @@ def _member_problem(etcd: EtcdView, member: Member) -> str | None:
     return etcd.health_problem(member) or ", ".join(etcd.member_status(member).problems) or None
 
 
-def _find_in_addons(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
+def _find_in_addons(api: ApiView, spec: ClusterSpec, kept: KeptAddons) -> Iterator[Finding]:
     if not spec.networking.has_flannel:
-        why = network_addons.flannel_difference(api, spec.networking.pod_subnet) or "you have chosen that"
+        why = (
+            network_addons.flannel_difference(api, spec.networking.pod_subnet)
+            or kept.flannel
+            or "you have chosen that"
+        )
         yield Finding(
             "PodNetwork",
             f"the pod network stays as it is, and yours: {why}",
@@ -196,7 +238,7 @@ def _find_in_addons(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
             "warning",
         )
     if not spec.networking.kube_proxy:
-        why = settings.proxy_difference(api, spec) or "you have chosen that"
+        why = settings.proxy_difference(api, spec) or kept.proxy or "you have chosen that"
         yield Finding(
             "KubeProxy",
             f"what forwards Services stays as it is, and yours: {why}",
@@ -204,7 +246,7 @@ def _find_in_addons(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
             "warning",
         )
     if not spec.dns.managed:
-        why = cluster_dns.difference(api, spec) or "you have chosen that"
+        why = cluster_dns.difference(api, spec) or kept.dns or "you have chosen that"
         yield Finding(
             "ClusterDNS",
             f"the cluster DNS stays as it is, and yours: {why}",
@@ -218,12 +260,6 @@ def _find_in_addons(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
             "CoreDNS",
             "the cluster has no ConfigMap kube-system/coredns with a Corefile, and kubeboot installs CoreDNS",
             "keep your own DNS with `dns: {managed: false}` in --config FILE",
-        )
-    if others := sorted(files.keys() - {"Corefile", "Corefile-backup"}):
-        yield Finding(
-            "Corefile",
-            f"ConfigMap kube-system/coredns has {', '.join(others)}, and kubeboot's has the Corefile alone",
-            "move them to a ConfigMap of your own, and mount it in the Deployment: that is kept",
         )
 
 

@@ -9,9 +9,10 @@ from typing import Any
 
 from kubeboot.actions import existing_settings
 from kubeboot.components import foreign_cluster, haproxy
+from kubeboot.components.adopted_machine import KeptKubelet
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config import containerd, endpoint
+from kubeboot.config import command_line, component_schema, containerd, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.preflight import checks, static_pods
@@ -20,16 +21,8 @@ from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
 
 _OWN_PODS = ("haproxy", "keepalived")
 """kubeboot's static pods that kubeadm does not have, but a cluster's owner may."""
-_PATHS = {
-    "--bootstrap-kubeconfig": "/etc/kubernetes/bootstrap-kubelet.conf",
-    "--kubeconfig": "/etc/kubernetes/kubelet.conf",
-    "--config": kubelet_service.CONFIG,
-    "--config-dir": kubelet_service.CONFIG_DIR,
-    "--root-dir": kubelet_service.DATA_DIR,
-    "--cert-dir": f"{kubelet_service.DATA_DIR}/pki",
-}
-"""Flags of the kubelet, with the only value that each can have."""
-_DROP_INS = f"/etc/systemd/system/{kubelet_service.UNIT}.d"
+_ABOUT_CHANGES = ("Firewall-", "SysctlOverridden-", "IptablesMixed", "Unchecked-")
+"""The usual warnings that concern what an adoption changes: ports, packet rules and sysctls."""
 _OF_ONE_MACHINE = frozenset(
     {"clusterDNS", "providerID", "registerWithTaints", "podCIDR", "rotateCertificates"}
 )
@@ -43,20 +36,25 @@ _NEW_FILES = 1 << 30
 _OTHER_NETWORK = "adopt the cluster with `networking: {podNetwork: none}` in --config FILE, which leaves it"
 
 
-def find_problems(context: PreflightContext, kubelet_settings: Mapping[str, Any]) -> tuple[Finding, ...]:
-    """The findings on a machine that is still kubeadm's. `kubelet_settings`: those that only it has."""
+def find_problems(context: PreflightContext, kubelet: KeptKubelet) -> tuple[Finding, ...]:
+    """The findings on a machine that is still kubeadm's."""
     own = checks.run_checks(context, _CHECKS)
     usual = checks.run_checks(context, [each for each in checks.CHECKS if each not in static_pods.CHECKS])
-    errors = (_as_adopted(finding) for finding in usual if finding.level == "error")
+    shown = (
+        _as_adopted(each) for each in usual if each.level == "error" or each.name.startswith(_ABOUT_CHANGES)
+    )
     named = (
         dataclasses.replace(finding, host=context.node.name)
-        for finding in _kubelet_settings(context, kubelet_settings)
+        for finding in (*_kubelet_settings(context, kubelet.settings), *_kubelet_unit(kubelet.unit))
     )
-    return (*own, *named, *errors)
+    return (*own, *named, *shown)
 
 
 def _as_adopted(finding: Finding) -> Finding:
-    """The CNI configuration of a running cluster is no leftover."""
+    """The CNI configuration of a running cluster is no leftover, and `adopt` has no --open-firewall."""
+    if finding.name.startswith("Firewall-"):
+        hint = "accept haproxy's port in your rules too, or set `openFirewall: true` in --config FILE"
+        return dataclasses.replace(finding, hint=hint)
     return (
         dataclasses.replace(finding, hint=_OTHER_NETWORK) if finding.name.startswith("CNIConfig") else finding
     )
@@ -85,56 +83,28 @@ def _kubelet_settings(context: PreflightContext, own: Mapping[str, Any]) -> Iter
         )
 
 
+def _kubelet_unit(drop_in: str) -> Iterator[Finding]:
+    if names := dict.fromkeys(re.findall(r"^(\w+)=", drop_in, re.MULTILINE)):
+        yield Finding(
+            "KubeletUnitDiffers",
+            f"the kubelet has its own {', '.join(names)} from files that kubeboot replaces",
+            f"nothing: that is kept in {kubelet_service.ADOPTED_UNIT}, but new machines do not get it",
+            "warning",
+        )
+
+
 def _kubelet_flags(context: PreflightContext) -> dict[str, str]:
     """Those of the running kubelet; a flag that is given twice has its last value."""
-    pid = context.host.unit(kubelet_service.UNIT).pid
-    words = next((each.cmdline[1:] for each in context.host.processes() if each.pid == pid), ())
-    return {
-        name: value for name, _, value in (word.partition("=") for word in words) if name.startswith("--")
-    }
-
-
-def _extra_flags_file(context: PreflightContext) -> str:
-    texts = context.texts(kubelet_service.ENVIRONMENT_FILES)
-    return kubelet_service.file_for_extra_flags(texts, context.facts)
-
-
-def _flags_that_stay(context: PreflightContext) -> str:
-    """The text of the files from which the kubelet gets flags afterwards too."""
-    names = [name for name in context.host.listdir(_DROP_INS) if name.endswith(".conf")]
-    drop_ins = [path for name in names if (path := f"{_DROP_INS}/{name}") != kubelet_service.KUBEADM_FILE]
-    return "\n".join(context.texts((kubelet_service.FLAGS, _extra_flags_file(context), *drop_ins)).values())
-
-
-def kubelet_flags(context: PreflightContext) -> Iterator[Finding]:
-    """kubeboot's unit and drop-in take the place of kubeadm's, which people add flags to."""
-    flags, staying = _kubelet_flags(context), _flags_that_stay(context)
-    for name in sorted(flags.keys() & _PATHS.keys()):
-        if flags[name].rstrip("/") not in ("", _PATHS[name]):
-            yield Finding(
-                "KubeletPath",
-                f"the kubelet runs with {name}={flags[name]}, and kubeboot's has {_PATHS[name]}",
-                "move the files there, or mount them there; remove the flag, and restart the kubelet",
-            )
-    if lost := [f"{name}={flags[name]}" for name in flags if name not in _PATHS and name not in staying]:
-        yield Finding(
-            "KubeletFlags",
-            f"the kubelet has {' '.join(lost)} from its unit or 10-kubeadm.conf, which kubeboot replaces",
-            f"add that to KUBELET_EXTRA_ARGS in {_extra_flags_file(context)}",
-        )
-    if re.search(r"^ExecStart=", staying, re.MULTILINE):
-        yield Finding(
-            "KubeletCommand",
-            f"a file in {_DROP_INS} sets ExecStart, so kubeboot's kubelet would not run",
-            f"remove these lines, and add their flags to {_extra_flags_file(context)}",
-        )
+    host, types = context.host, component_schema.for_version(context.spec.kubernetes_version).flags["kubelet"]
+    pid = host.unit(kubelet_service.UNIT).pid
+    words = next((each.cmdline[1:] for each in host.processes() if each.pid == pid), ())
+    return {f"--{name}": value for name, value in command_line.read_flags(words, types)}
 
 
 def runtime(context: PreflightContext) -> Iterator[Finding]:
-    in_config = re.search(
-        r"^containerRuntimeEndpoint: *\"?([^\s\"]+)", context.text(kubelet_service.CONFIG), re.M
-    )
-    socket = _kubelet_flags(context).get("--container-runtime-endpoint") or (in_config and in_config[1])
+    flags = _kubelet_flags(context)
+    config = existing_settings.read_fields(context.host.read(flags.get("--config", kubelet_service.CONFIG)))
+    socket = flags.get("--container-runtime-endpoint") or config.get("containerRuntimeEndpoint")
     if socket and socket not in (*containerd.ENDPOINTS, containerd.SOCKET):
         yield Finding(
             "ContainerRuntime",
@@ -206,7 +176,6 @@ def packages(context: PreflightContext) -> Iterator[Finding]:
 
 
 _CHECKS: tuple[Check, ...] = (
-    kubelet_flags,
     runtime,
     image_collection,
     haproxy_place,

@@ -11,6 +11,7 @@ from kubeboot.config.spec import API_VERSION, ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet import login, staged_run
 from kubeboot.fleet.adopt import begin, checks
+from kubeboot.fleet.adopt.comparison import report
 from kubeboot.fleet.adopt.stages import ClusterAdoption
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.kube.adoption_record import Adoption
@@ -28,6 +29,8 @@ class AdoptionPlan:
     """A Cluster document, with the fields that differ from kubeboot's defaults."""
     stages: tuple[staged_run.Stage, ...]
     findings: tuple[Finding, ...]
+    changes: tuple[report.Change, ...] = ()
+    """The differences that are intended."""
 
 
 def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> AdoptionPlan:
@@ -36,12 +39,13 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         run.connect_pending()
         record = begin.require_foreign(run)
         found = begin.read_cluster(run, record)
-        findings = () if record.is_under_way else checks.find_problems(run, found)
+        comparison = report.Comparison() if record.is_under_way else report.compare(run, found)
+        findings = () if record.is_under_way else checks.find_problems(run, found, comparison)
         is_done = record.finished and not found.foreign
         stages = () if is_done else tuple(s for s in ClusterAdoption(run, found, record).stages() if s.title)
         failed = tuple(_as_finding(result) for result in run.final_results() if result.state == "failed")
         findings = (*failed, *findings)
-        return AdoptionPlan(record, _document(run.factory.spec), stages, findings)
+        return AdoptionPlan(record, _document(run.factory.spec), stages, findings, comparison.changes)
 
 
 def _as_finding(result: HostFinished) -> Finding:
@@ -52,6 +56,8 @@ def _document(spec: ClusterSpec) -> dict[str, Any]:
     fields = spec.model_dump(mode="json", by_alias=True, exclude=_OF_MACHINES, exclude_defaults=True)
     if syntax.check_subdomain(spec.cluster_name):  # The cluster keeps a name that no file can have.
         del fields["clusterName"]
+    if spec.node.kubelet_extra_args:
+        fields["node"] = spec.node.model_dump(mode="json", by_alias=True, include={"kubelet_extra_args"})
     return {
         "apiVersion": API_VERSION,
         "kind": "Cluster",

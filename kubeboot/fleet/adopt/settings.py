@@ -23,6 +23,8 @@ from kubeboot.kube.rbac import KUBE_SYSTEM
 _ZEROS: tuple[object, ...] = (None, False, 0, "", "0", "0s", {}, [])
 _NOT_SETTINGS = ("apiVersion", "kind", "bindAddress", "healthzBindAddress", "clusterCIDR")
 """Fields of kube-proxy that kubeboot derives from the cluster's ranges."""
+_CONDITIONAL_DEFAULTS = ("serverTLSBootstrap", "makeIPTablesUtilChains", "maxParallelImagePulls")
+"""Kubelet fields whose default depends on other settings, so a value that was found counts as chosen."""
 _PROXY_KUBECONFIG = "/var/lib/kube-proxy/kubeconfig.conf"
 
 
@@ -45,6 +47,7 @@ def read_spec(api: ApiView, control_plane: HostView | None = None) -> ClusterSpe
     pod_subnet = spec.networking.pod_subnet if "pod_subnet" in spec.networking.model_fields_set else ""
     has_flannel = network_addons.flannel_difference(api, pod_subnet) is None
     networking = {"pod_network": "flannel" if has_flannel else "none", "pod_subnet": pod_subnet}
+    networking |= {"flannel_mode": network_addons.read_flannel_mode(api)} if has_flannel else {}
     spec = spec.model_copy(update={"networking": spec.networking.model_copy(update=networking)})
     has_proxy = proxy_difference(api, spec) is None
     return adopted_pods.without_settings(spec).model_copy(
@@ -93,8 +96,10 @@ def refused_kubelet_fields(fields: Mapping[str, Any], spec: ClusterSpec) -> dict
 
 
 def _without_defaults(spec: ClusterSpec, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The kubelet's fields that kubeboot would not set to the same value anyway."""
+    """The kubelet's fields that kubeboot would not set to the same value anyway, on every machine."""
     defaults = kubelet_config.kubelet_config(spec)
+    for name in _CONDITIONAL_DEFAULTS:
+        defaults.pop(name, None)
     return {name: value for name, value in fields.items() if value not in (None, defaults.get(name))}
 
 

@@ -44,15 +44,14 @@ class ClusterAdoption(KubeletRestarts):
 
     def _adopted_machine(self, task: Task) -> AdoptedMachine:
         founded = task.is_control_plane and task.machine.host.stat(SUPER_ADMIN) is not None
-        first = self._first_steps(task) if task.name in self._found.foreign else ()
+        first = self._first_steps(task) if task.name in self._found.kubelets else ()
         return AdoptedMachine(task.plan, node_of(task), self._spec, founded, first)
 
     def _first_steps(self, task: Task) -> tuple[Step, ...]:
-        settings, has_kubeadm = (
-            self._found.kubelets.get(task.name, {}),
-            "kubeadm" in task.machine.facts.commands,
+        kept = self._found.kubelets[task.name].kept
+        steps = adopted_machine.file_steps(
+            task.on, kept, has_kubeadm="kubeadm" in task.machine.facts.commands
         )
-        steps = adopted_machine.file_steps(task.on, settings, has_kubeadm=has_kubeadm)
         if task.machine.role != "worker":
             return steps
         shared = self._cluster.shared_files

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from decimal import Decimal
 from typing import Any
 
-from kubeboot.components import held_endpoints
+from kubeboot.components import haproxy_kubeadm_nodes, held_endpoints
 from kubeboot.config import syntax
 from kubeboot.kube.api import ApiView, Object
 from kubeboot.kube.names import full_name, shortened
@@ -31,6 +31,8 @@ class _Pod:
     """Those that its Node must have."""
     terms: Sequence[Mapping[str, Any]]
     """Of its required node affinity."""
+    ports: frozenset[int]
+    """The TCP ports of its Node that it claims."""
 
     def fits(self, node: Object) -> bool:
         labels = node["metadata"].get("labels") or {}
@@ -39,12 +41,21 @@ class _Pod:
 
 
 def find_problems(
-    api: ApiView, nodes: Iterable[Object], added: Mapping[str, Sequence[tuple[str, str]]]
+    api: ApiView,
+    nodes: Iterable[Object],
+    added: Mapping[str, Sequence[tuple[str, str]]],
+    ports: Set[int] = frozenset(),
 ) -> Iterator[Finding]:
-    """Findings on the pods of these Nodes. `added`: the requests of the static pod that a Node gets."""
+    """Findings on the pods of these Nodes.
+
+    `added`: the requests of the static pod that a Node gets. `ports`: those of that pod.
+    """
     pods: dict[str, list[_Pod]] = defaultdict(list)
     for pod in api.list("v1", "Pod", keep=_read_pod):
         pods[pod.node].append(pod)
+    for service, used in api.list("v1", "Service", keep=_node_ports) if added else ():
+        if used & ports:
+            yield _port_finding(f"Service {service}", used & ports)
     for node in nodes:
         name = str(node["metadata"]["name"])
         if misfits := [pod.name for pod in pods[name] if not pod.fits(node)]:
@@ -53,6 +64,10 @@ def find_problems(
                 f"Node {name} no longer has the labels that {shortened(misfits)} require: a kubelet that "
                 "starts ends such pods",
                 f"give it the labels again (`kubectl label node {name} KEY=VALUE`), or move the pods first",
+            )
+        if name in added and (users := [pod for pod in pods[name] if pod.ports & ports]):
+            yield _port_finding(
+                f"{shortened(pod.name for pod in users)} on Node {name}", users[0].ports & ports
             )
         needed = [pod.requests for pod in pods[name]]
         needed += [_amounts(dict(added[name]), pods=1)] if name in added else []
@@ -64,6 +79,31 @@ def find_problems(
                 "the kubelet would end one of them",
                 f"move a pod away, or lower its requests: `kubectl describe node {name}` lists them",
             )
+
+
+def _port_finding(user: str, ports: Set[int]) -> Finding:
+    """Such a port is a NAT rule, so no listener shows it."""
+    return Finding(
+        "HostPort",
+        f"the host port {' and '.join(map(str, sorted(ports)))}, which haproxy needs, belongs to {user}",
+        "choose another one with `loadBalancer: {port: …}` in --config FILE: later it cannot be changed",
+    )
+
+
+def _node_ports(service: Object) -> tuple[str, set[int]]:
+    ports = service.get("spec", {}).get("ports") or ()
+    return full_name(service), {
+        each.get("nodePort", 0) for each in ports if each.get("protocol", "TCP") == "TCP"
+    }
+
+
+def _host_ports(pod: Object) -> frozenset[int]:
+    """Without those of kubeboot's DaemonSet, whose pod ends before the static pod starts."""
+    if (pod["metadata"].get("labels") or {}).get("k8s-app") == haproxy_kubeadm_nodes.NAME:
+        return frozenset()
+    containers = (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ()))
+    ports = (port for each in containers for port in each.get("ports") or ())
+    return frozenset(each.get("hostPort", 0) for each in ports if each.get("protocol", "TCP") == "TCP")
 
 
 def _lacking(node: Object, needed: Sequence[Amounts]) -> list[str]:
@@ -85,6 +125,7 @@ def _read_pod(pod: Object) -> _Pod:
         _requests(spec),
         spec.get("nodeSelector") or {},
         required.get("nodeSelectorTerms") or (),
+        _host_ports(pod),
     )
 
 

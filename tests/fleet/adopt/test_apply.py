@@ -47,11 +47,12 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(stages.local_member, "find_member", lambda view: None)
     monkeypatch.setattr(stages.kubelet_verification, "decide", lambda spec, *_: spec)
     monkeypatch.setattr(discover, "refresh", lambda cluster: cluster)
-    monkeypatch.setattr(begin, "_use_control_planes", lambda *_: {})
+    monkeypatch.setattr(begin, "_keep_differences", lambda run, found: found)
     monkeypatch.setattr(begin, "_read_owners", lambda machine: (True, False))
-    monkeypatch.setattr(begin, "_read_kubelet", lambda *_: {})
+    monkeypatch.setattr(begin.kubelets, "read", lambda *_: begin.KubeletChange())
     monkeypatch.setattr(begin.settings, "read_shared_kubelet", lambda *_: {})
-    monkeypatch.setattr(begin.network_addons, "with_dns_edits", lambda api, spec: spec)
+    monkeypatch.setattr(begin.keeping, "keep_common_flags", lambda run: None)
+    monkeypatch.setattr(checks.report, "compare", lambda *_: checks.report.Comparison())
     monkeypatch.setattr(checks, "find_problems", lambda *_: ())
     monkeypatch.setattr(health, "_read_api_server", lambda machine, *, adopting: _Running(machine))
     monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(exists=True))
@@ -132,7 +133,7 @@ def test_a_machine_that_kubeadm_joins_later_is_checked_and_adopted(
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
     monkeypatch.setattr(begin, "_read_owners", lambda machine: (machine.name == "w-3", False))
     checked: list[frozenset[str]] = []
-    monkeypatch.setattr(checks, "find_problems", lambda run, found: checked.append(found.foreign) or ())
+    monkeypatch.setattr(checks, "find_problems", lambda run, found, _: checked.append(found.foreign) or ())
     run(fleet, apply.adopt)
     assert checked == [{"w-3"}] and ("w-3", "replacing the kubelet") in fleet.worked
 

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
+from kubeboot.components.adopted_machine import KeptKubelet
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config.spec import ClusterSpec, LoadBalancer
+from kubeboot.config.spec import ClusterSpec, LoadBalancer, Networking
 from kubeboot.fleet.adopt import machine_checks
 from kubeboot.host.model import Process, Unit
 from kubeboot.plans import node_settings
@@ -42,7 +43,7 @@ def findings(*seeded: Seed, own: Any = None, spec: ClusterSpec | None = None) ->
     spec = spec or ClusterSpec()
     node = node_settings.derive(spec, stage.facts, "control_plane")
     context = PreflightContext(spec, node, stage.facts, stage.host, is_managed=True)
-    return machine_checks.find_problems(context, own or {})
+    return machine_checks.find_problems(context, KeptKubelet(own or {}))
 
 
 def test_what_stays_is_no_finding() -> None:
@@ -60,12 +61,6 @@ def test_what_stays_is_no_finding() -> None:
 @pytest.mark.parametrize(
     ("name", "seeded"),
     [
-        ("KubeletFlags", [kubelet("--max-pods=43"), put(kubelet_service.KUBEADM_FILE, "--max-pods=43")]),
-        ("KubeletPath", [kubelet("--root-dir=/data/kubelet")]),
-        (
-            "KubeletCommand",
-            [put("/etc/systemd/system/kubelet.service.d/9.conf", "ExecStart=/usr/bin/kubelet")],
-        ),
         (
             "ContainerRuntime",
             [put(kubelet_service.CONFIG, "containerRuntimeEndpoint: unix:///run/crio/crio.sock")],
@@ -136,21 +131,14 @@ def test_an_old_containerd_on_a_full_disk_loses_images(
     assert ("ImageCollection" in names) is is_found
 
 
-@pytest.mark.parametrize(
-    ("os_id", "files", "advised"),
-    [
-        ("debian", {}, "/etc/default/kubelet"),
-        ("rhel", {}, "/etc/sysconfig/kubelet"),
-        ("suse", {}, "/etc/sysconfig/kubelet"),
-        ("rhel", {"/etc/default/kubelet": "--v=2"}, "/etc/default/kubelet"),
-        (
-            "debian",
-            {"/etc/default/kubelet": "--max-pods=43", "/etc/sysconfig/kubelet": ""},
-            "/etc/sysconfig/kubelet",
-        ),
-    ],
-)
-def test_flags_belong_into_the_file_that_counts(os_id: str, files: dict[str, str], advised: str) -> None:
-    written = (put(path, f"KUBELET_EXTRA_ARGS={flags}\n") for path, flags in files.items())
-    [found] = findings(kubelet("--max-pods=43"), seeds.facts(os_ids=(os_id,)), *written)
-    assert found.hint == f"add that to KUBELET_EXTRA_ARGS in {advised}"
+def test_warnings_about_what_the_adoption_changes_are_shown() -> None:
+    def ufw(stage: Stage) -> None:
+        stage.host.systemd.units["ufw.service"] = Unit("ufw.service", active="active")
+
+    [found] = findings(ufw)
+    assert (found.name, found.level) == ("Firewall-ufw", "warning") and "--config" in found.hint
+
+
+def test_nobody_is_told_to_delete_ciliums_sysctl() -> None:
+    cilium = put("/etc/sysctl.d/99-zzz-override_cilium.conf", "net.ipv4.conf.all.rp_filter = 0\n")
+    assert not findings(cilium, spec=ClusterSpec(networking=Networking(pod_network="none")))

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import addons, coredns, kernel
+from kubeboot.components import coredns, kernel
 from kubeboot.config import existing_cluster
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
@@ -135,26 +135,6 @@ def test_any_other_corefile_is_kept_as_a_whole() -> None:
         assert [str(problem) for problem in all_rules.check(found)] == []
 
 
-def test_edits_of_corednss_deployment_are_kept() -> None:
-    def deployment(spec: ClusterSpec) -> Any:
-        addon = next(addon for addon in addons.ADDONS if addon.image == "coredns")
-        return next(obj for obj in addon.objects(spec, "coredns") if obj["kind"] == "Deployment")
-
-    api, edited = cluster(), deployment(ClusterSpec())
-    api.put(edited)
-    assert network_addons.with_dns_edits(api, ClusterSpec()) == ClusterSpec()
-    pod = edited["spec"]["template"]["spec"]
-    pod["nodeSelector"], pod["containers"][0]["resources"] = {"pool": "infra"}, {"requests": {"cpu": "1"}}
-    pod["volumes"].append({"name": "zones", "configMap": {"name": "zones"}})
-    pod["containers"][0]["volumeMounts"].append({"name": "zones", "mountPath": "/zones"})
-    api.put(edited)
-    kept = deployment(network_addons.with_dns_edits(api, ClusterSpec()))["spec"]["template"]["spec"]
-    for each in (kept, pod):
-        each["volumes"].sort(key=lambda volume: volume["name"])
-        each["containers"][0]["volumeMounts"].sort(key=lambda mount: mount["name"])
-    assert kept == pod
-
-
 def test_what_no_cluster_can_share_is_left_to_each_machine() -> None:
     api = cluster()
     own = {
@@ -197,7 +177,8 @@ def test_a_kube_proxy_that_kubeboot_cannot_run_stays_its_owners() -> None:
     assert not settings.read_spec(api).networking.kube_proxy
     assert "conntrack.min" in str(settings.proxy_difference(api, ClusterSpec()))
     api, placed = cluster(), workload("DaemonSet", "kube-proxy", "kube-system")
-    api.put({**placed, "spec": {"template": {"spec": {"nodeSelector": {"proxy": "yes"}}}}})
+    placed["metadata"]["labels"] = {"app.kubernetes.io/managed-by": "Helm"}
+    api.put(placed)
     assert not settings.read_spec(api).networking.kube_proxy
 
 

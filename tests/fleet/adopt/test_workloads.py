@@ -36,7 +36,10 @@ def found(*specs: dict[str, Any], phase: str = "Running", added: Any = HAPROXY) 
         }
         for number, spec in enumerate(specs)
     )
-    return [f"{each.name}: {each.message}" for each in workloads.find_problems(FakeApi(*pods), [NODE], added)]
+    return [
+        f"{each.name}: {each.message}"
+        for each in workloads.find_problems(FakeApi(*pods), [NODE], added, {8443, 8444})
+    ]
 
 
 @pytest.mark.parametrize(
@@ -45,6 +48,7 @@ def found(*specs: dict[str, Any], phase: str = "Running", added: Any = HAPROXY) 
         {"containers": [asking(cpu="1975m")]},
         {"containers": [asking(cpu="1")], "initContainers": [asking(cpu="1500m")]},
         {"nodeSelector": {"disk": "fast"}},
+        {"containers": [{"ports": [{"containerPort": 8443}, {"hostPort": 8443, "protocol": "UDP"}]}]},
         requiring(
             {"key": "gone", "operator": "Exists"}, {"key": "disk", "operator": "In", "values": ["fast"]}
         ),
@@ -68,6 +72,7 @@ def test_a_pod_that_fits_is_no_finding(spec: dict[str, Any]) -> None:
             ],
             "more cpu",
         ),
+        ([{"containers": [{"ports": [{"hostPort": 8444}]}]}], "host port 8444"),
         ([{}] * 3, "more pods than"),
         ([{"nodeSelector": {"disk": "slow"}}], "labels that shop/pod-0 require"),
         ([requiring({"key": "gone", "operator": "Exists"})], "labels that shop/pod-0 require"),
@@ -81,3 +86,10 @@ def test_one_that_would_be_ended_is_one(specs: list[dict[str, Any]], words: str)
 
 def test_a_machine_without_haproxy_may_be_full() -> None:
     assert found({"containers": [asking(cpu="2")]}, added={}) == []
+
+
+def test_a_node_port_can_be_haproxys_port_too() -> None:
+    meta, spec = {"name": "web", "namespace": "shop"}, {"ports": [{"port": 443, "nodePort": 8443}]}
+    api = FakeApi({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": spec})
+    [finding] = workloads.find_problems(api, [NODE], HAPROXY, {8443})
+    assert finding.name == "HostPort" and "Service shop/web" in finding.message

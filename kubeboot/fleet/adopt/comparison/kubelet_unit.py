@@ -1,0 +1,163 @@
+"""The kubelet's unit and command line, and the drop-in that keeps what the replaced files have set."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config import command_line, component_schema
+from kubeboot.fleet.adopt.comparison import intended
+from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, find_rule
+from kubeboot.host import batch_reads, unit_files
+from kubeboot.host.api import HostView
+from kubeboot.host.unit_files import UnitSettings
+
+_UNIT = Subject(
+    intended.KUBELET_UNIT, "KubeletUnit", "set the current values in a drop-in: `systemctl edit kubelet`"
+)
+_NOT_COMPARED = ("Description", "Documentation", "Environment", "EnvironmentFile", "ExecStart")
+"""The last three are compared by their effect: the variables and the flags."""
+_SPECIFIER = re.compile(r"%[a-zA-Z]")
+
+
+@dataclasses.dataclass(frozen=True)
+class Kubelet:
+    """A kubelet's unit, and the arguments of its process. `types`: the type of each flag's value."""
+
+    unit: UnitSettings
+    arguments: Sequence[str]
+    types: Mapping[str, str]
+
+    @property
+    def pairs(self) -> list[tuple[str, str]]:
+        """The name and the value of each flag, in their order."""
+        return list(command_line.read_flags(self.arguments, self.types))
+
+    @property
+    def flags(self) -> dict[str, Any]:
+        """The value in effect: a repeated flag adds to a map or a list, and replaces any other value."""
+        flags: dict[str, Any] = {}
+        for name, value in self.pairs:
+            kind, items = self.types.get(name, ""), [item for item in value.split(",") if item]
+            if kind.startswith("mapString"):
+                entries = (item.replace("<", "=", 1).partition("=")[::2] for item in items)
+                flags.setdefault(f"--{name}", {}).update(entries)
+            elif kind == "stringSlice":
+                flags[f"--{name}"] = list(dict.fromkeys((*flags.get(f"--{name}", ()), *items)))
+            else:
+                flags[f"--{name}"] = value
+        return flags
+
+    def after_restart(self) -> Kubelet:
+        """The kubelet that the unit's files would start."""
+        return dataclasses.replace(self, arguments=self.unit.command[1:])
+
+
+def read_planned(host: HostView, version: str, planned: Mapping[str, bytes]) -> Kubelet:
+    """The kubelet that systemd will start once these files are written."""
+    unit = unit_files.read_unit(host, kubelet_service.UNIT, planned)
+    return Kubelet(unit, unit.command[1:], component_schema.for_version(version).flags["kubelet"])
+
+
+def read_running(host: HostView, version: str) -> Kubelet:
+    """The kubelet with the arguments of its process, or with those of its files if it is stopped."""
+    kubelet = read_planned(host, version, {})
+    pid = batch_reads.fetch_and_read(host, lambda: host.unit(kubelet_service.UNIT)).pid
+    process = next(
+        (each for each in batch_reads.fetch_and_read(host, host.processes) if each.pid == pid), None
+    )
+    return dataclasses.replace(kubelet, arguments=process.cmdline[1:]) if process else kubelet
+
+
+def compare(before: Kubelet, after: Kubelet) -> Iterator[Difference]:
+    """All differences of the flags, the directives and the environment variables."""
+    unused = {*_argument_variables(before.unit), *_argument_variables(after.unit)}
+    yield from between(_UNIT, _normalize(before.unit, unused), _normalize(after.unit, unused))
+    stored, running, future = before.after_restart().flags, before.flags, after.flags
+    for flag in dict.fromkeys((*running, *future)):
+        is_resolved_by_systemd = bool(_SPECIFIER.search(str(stored.get(flag))))
+        if is_resolved_by_systemd and stored[flag] == future.get(flag):
+            continue
+        is_stale = stored.get(flag) != running.get(flag) and not is_resolved_by_systemd
+        fix = (
+            "the kubelet's files have changed since it started: take that back, or apply it first with "
+            "`systemctl daemon-reload && systemctl restart kubelet`"
+            if is_stale
+            else _where_flags_belong(flag, after)
+        )
+        subject = Subject(intended.KUBELET_FLAGS, "KubeletFlags", fix)
+        yield from between(subject, running.get(flag), future.get(flag), (flag,))
+
+
+def _where_flags_belong(flag: str, after: Kubelet) -> str:
+    extra = after.unit.environment.get(kubelet_service.EXTRA_FLAGS_VARIABLE)
+    path = origin(flag, after) or (extra.path if extra else kubelet_service.ENVIRONMENT_FILES[0])
+    return f"write the current flags as --NAME=VALUE into {path}, which is the file that counts afterwards"
+
+
+def origin(flag: str, kubelet: Kubelet) -> str | None:
+    """The last file that gives the kubelet this flag."""
+    paths = [word.path for word in kubelet.unit.command_words() if word.value.partition("=")[0] == flag]
+    return paths[-1] if paths else None
+
+
+def _argument_variables(unit: UnitSettings) -> list[str]:
+    return re.findall(r"\$(\w+)", " ".join(unit.values("Service", "ExecStart")))
+
+
+def _normalize(unit: UnitSettings, unused: set[str]) -> dict[str, dict[str, Any]]:
+    """`unused`: the variables that only carry flags."""
+    variables = {name: each.value for name, each in unit.environment.items() if name not in unused}
+    fields: dict[str, dict[str, Any]] = {"env": variables}
+    for section, name in unit.directives:
+        if name not in _NOT_COMPARED:
+            values = unit.values(section, name)
+            value = dict.fromkeys(values, "set") if unit_files.is_list(name) else values[-1]
+            fields.setdefault(section, {})[name] = value
+    return fields
+
+
+def keeping_drop_in(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> str:
+    """The drop-in that takes back the differences which no rule allows; empty if there are none."""
+    lost = [each for each in compare(before, after) if each.before is not None and not find_rule(each, rules)]
+    flags = {each.path[0] for each in lost if each.subject != _UNIT}
+    variables = {each.path[1] for each in lost if each.path[0] == "env"}
+    sections = {
+        "Service": [*_environment_lines(before.unit, variables), *_command_lines(before, after, flags)]
+    }
+    for each in lost:
+        if each.subject == _UNIT and each.path[0] != "env":
+            section, name, *item = each.path
+            sections.setdefault(section, []).append(f"{name}={item[0] if item else each.before}")
+    return "".join("\n".join((f"[{name}]", *lines, "")) for name, lines in sections.items() if lines)
+
+
+def _environment_lines(unit: UnitSettings, variables: set[str]) -> Iterator[str]:
+    """An environment file stays in use, so that it can still be edited."""
+    for line in unit.values("Service", "Environment"):
+        words = (word for word in unit_files.split_words(line) if word.partition("=")[0] in variables)
+        yield from (f"Environment={_quote(word)}" for word in words)
+    paths = {unit.environment[name].path for name in variables}
+    for line in unit.values("Service", "EnvironmentFile"):
+        if line.removeprefix("-") in paths:
+            yield f"EnvironmentFile={line}"
+
+
+def _command_lines(before: Kubelet, after: Kubelet, flags: Iterable[str]) -> Iterator[str]:
+    """Flags from a file for the user's own flags are not copied: that file would silently stop counting."""
+    kept = {flag for flag in flags if origin(flag, before) not in (None, *kubelet_service.ENVIRONMENT_FILES)}
+    words = [f"--{name}={value}" for name, value in before.pairs if f"--{name}" in kept]
+    command, extra, _ = "".join(after.unit.values("Service", "ExecStart")[-1:]).partition(
+        f" ${kubelet_service.EXTRA_FLAGS_VARIABLE}"
+    )
+    if words and extra:
+        escaped = " ".join(_quote(word.replace("%", "%%").replace("$", "$$")) for word in words)
+        yield from ("ExecStart=", f"ExecStart={command} {escaped}{extra}")
+
+
+def _quote(word: str) -> str:
+    return json.dumps(word, ensure_ascii=False) if re.search(r"""[\s"'\\]""", word) else word

@@ -1,0 +1,118 @@
+"""One machine's kubelet before and after the adoption, with the drop-ins that keep its own settings."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from kubeboot.components import adopted_machine
+from kubeboot.components.adopted_machine import KeptKubelet
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Step
+from kubeboot.fleet.adopt.comparison import intended, kubelet_config, kubelet_unit
+from kubeboot.fleet.adopt.comparison.differences import Difference, Rule
+from kubeboot.fleet.adopt.comparison.kubelet_unit import Kubelet
+from kubeboot.fleet.tasks import Task
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.preflight.model import Finding
+from kubeboot.steps.files import EnsureFile
+
+_DATA_PATHS = {
+    "--kubeconfig": "/etc/kubernetes/kubelet.conf",
+    "--root-dir": kubelet_service.DATA_DIR,
+    "--cert-dir": f"{kubelet_service.DATA_DIR}/pki",
+}
+_CONFIG_PATHS = {"--config": kubelet_service.CONFIG, "--config-dir": kubelet_service.CONFIG_DIR}
+"""Settings in other places are copied, but the future kubelet must read these."""
+
+
+@dataclasses.dataclass(frozen=True)
+class KubeletChange:
+    """What is kept of a kubelet, and what still differs then."""
+
+    kept: KeptKubelet = dataclasses.field(default_factory=KeptKubelet)
+    differences: tuple[Difference, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    flags: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    """Those that it will have."""
+
+
+def read(
+    task: Task, spec: ClusterSpec, shared: Mapping[str, Any], requested: Sequence[Rule]
+) -> KubeletChange:
+    """Compare the kubelet with that of the machine's plan. `shared`: the cluster's stored configuration."""
+    host, version, files = task.machine.view(), spec.kubernetes_version, _files(task.plan.steps)
+    unit = batch_reads.fetch_and_read(host, lambda: host.read(kubelet_service.UNIT_FILE))
+    if unit == files.get(kubelet_service.UNIT_FILE):
+        return KubeletChange()  # An interrupted run has written the drop-ins, and begun to replace the files.
+    before, plain = kubelet_unit.read_running(host, version), kubelet_unit.read_planned(host, version, files)
+    old = kubelet_config.read(host, before, version, {})
+    changed = kubelet_config.compare(old, kubelet_config.read(host, plain, version, files), version)
+    kept = KeptKubelet(
+        kubelet_config.keeping_settings(changed, before, shared, requested),
+        kubelet_unit.keeping_drop_in(before, plain, (*requested, *intended.CHANGES)),
+    )
+    files |= _files(adopted_machine.file_steps(task.on, kept, has_kubeadm=False))
+    after = kubelet_unit.read_planned(host, version, files)
+    new = kubelet_config.read(host, after, version, files)
+    edited = _find_edited(host, before)
+    harmless = set() if edited else kubelet_config.find_invalid(old, before, spec)
+    invalid = kubelet_config.find_invalid(new, after, spec) - harmless
+    return KubeletChange(
+        kept,
+        (*kubelet_unit.compare(before, after), *kubelet_config.compare(old, new, version)),
+        (*_check_command(before, after), *_check_config(edited, invalid)),
+        after.flags,
+    )
+
+
+def _files(steps: Iterable[Step]) -> dict[str, bytes]:
+    return {step.path: step.data for step in steps if isinstance(step, EnsureFile)}
+
+
+def _find_edited(host: HostView, kubelet: Kubelet) -> tuple[str, ...]:
+    """The configuration files whose content the running kubelet has not read."""
+    paths = tuple(kubelet_config.find_files(host, kubelet))
+    pid = batch_reads.fetch_and_read(host, lambda: host.unit(kubelet_service.UNIT)).pid
+    return batch_reads.fetch_and_read(host, lambda: host.changed_since_start(pid, paths)) if pid else ()
+
+
+def _check_command(before: Kubelet, after: Kubelet) -> Iterator[Finding]:
+    for line in after.unit.directives.get(("Service", "ExecStart"), ()):
+        if line.path not in (kubelet_service.KUBEADM_FILE, kubelet_service.ADOPTED_UNIT):
+            yield Finding(
+                "KubeletCommand",
+                f"{line.path} sets ExecStart, so kubeboot's kubelet would not run",
+                f"remove these lines, and add their flags to {kubelet_service.EXTRA_FLAGS_VARIABLE}",
+            )
+            return
+    for kubelet, paths in ((before, _DATA_PATHS), (after, _CONFIG_PATHS)):
+        for flag, path in paths.items():
+            value = kubelet.flags.get(flag, path if kubelet is before else "")
+            if value.rstrip("/") != path:
+                has = f"has {flag}={value}" if value else f"would lack {flag}"
+                where = kubelet_unit.origin(flag if value else "--config", kubelet) or "its unit"
+                yield Finding(
+                    "KubeletPath",
+                    f"the kubelet {has}, and kubeboot's needs {path}",
+                    f"move or mount the files there, set {flag}={path} in {where}, and restart the kubelet",
+                )
+
+
+def _check_config(edited: Sequence[str], invalid: Iterable[str]) -> Iterator[Finding]:
+    if edited:
+        yield Finding(
+            "KubeletEdited",
+            f"{', '.join(edited)} changed after the kubelet started: the adoption puts that into effect",
+            "nothing, if that is meant; `systemctl restart kubelet` tries it first",
+            "warning",
+        )
+    for problem in sorted(invalid):
+        yield Finding(
+            "KubeletSetting",
+            f"the kubelet would not start with its future configuration: {problem}",
+            "correct the kubelet's configuration file or its flags, then: systemctl restart kubelet",
+        )

@@ -1,0 +1,116 @@
+"""What else changes on a machine and in its Node: sysctls, files, labels, taints and addresses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from kubeboot.actions.existing_settings import read_fields
+from kubeboot.components import adopted_pods, cni_config
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.node_registration import MarkNode
+from kubeboot.config.patches import json_patch
+from kubeboot.engine import dry_run
+from kubeboot.engine.events import Event, StepFinished
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Step, View
+from kubeboot.fleet.adopt.comparison import intended
+from kubeboot.fleet.adopt.comparison.differences import Difference, Subject, between
+from kubeboot.fleet.tasks import Task
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.kube.api import Object
+from kubeboot.kube.cluster import node_addresses
+from kubeboot.preflight.model import Finding
+from kubeboot.steps.kernel import EnsureSysctl
+from kubeboot.steps.restarts import MANIFEST_DIR
+
+_COMPARED_ELSEWHERE = frozenset(
+    {kubelet_service.UNIT_FILE, kubelet_service.KUBEADM_FILE, kubelet_service.CONFIG, kubelet_service.FLAGS}
+    | {f"{MANIFEST_DIR}/{name}.yaml" for name in (*adopted_pods.COMPONENTS, "haproxy", "keepalived")}
+)
+_WITHOUT_FIXED_CONTENT = ("pki/", "kubeconfig/", "etcd/data-dir", "runtime/cni-", "kubelet/kubectl")
+_CNI_CONFIG = Subject(
+    cni_config.PATH,
+    "CNIConfig",
+    "adopt the cluster with `networking: {podNetwork: none}` in --config FILE, which leaves the file",
+)
+
+
+def compare_steps(task: Task, first_steps: Sequence[Step]) -> tuple[list[Difference], list[Finding]]:
+    """The sysctls and files that the machine's steps would change, and the steps that could not run."""
+    host, steps = task.machine.view(), {step.id: step for step in (*task.plan.steps, *first_steps)}
+    plan = Plan("adopt", "", tuple(steps.values()), task.plan.roles, task.plan.skipped).only(_is_compared)
+    events: list[Event] = []
+    fetch = host.fetch if isinstance(host, batch_reads.BatchedView) else lambda: None
+    dry_run.preview(plan, dict.fromkeys((task.on, CLUSTER), View(host, task.api)), events.append, fetch)
+    results = [event for event in events if isinstance(event, StepFinished) and event.state != "ok"]
+    differences = [each for result in results for each in _describe(host, steps[result.step], result)]
+    if "node/cni-config" in steps and (
+        current := batch_reads.fetch_and_read(host, lambda: host.read(cni_config.PATH))
+    ):
+        future = batch_reads.fetch_and_read(host, lambda: cni_config.content(host))
+        differences += between(_CNI_CONFIG, _plugins(current), _plugins(future))
+    blocked = (result for result in results if result.state == "blocked")
+    return differences, [Finding(f"Step-{each.step}", each.summary, each.hint or "") for each in blocked]
+
+
+def _is_compared(step: Step) -> bool:
+    if path := step.exact_file():
+        return path not in _COMPARED_ELSEWHERE
+    return isinstance(step, EnsureSysctl) or step.id.startswith(_WITHOUT_FIXED_CONTENT)
+
+
+def _describe(host: HostView, step: Step, result: StepFinished) -> Iterator[Difference]:
+    if isinstance(step, EnsureSysctl) and result.state != "blocked":
+        fix = f"try it first with `sysctl -w {step.key}={step.value}`, and correct your file in /etc/sysctl.d"
+        if "conntrack" in step.key:
+            fix += "; or keep it, and kube-proxy, with `networking: {kubeProxy: false}` in --config FILE"
+        current = batch_reads.fetch_and_read(host, lambda: host.sysctl(step.key))
+        yield Difference(
+            Subject(intended.SYSCTLS, f"Sysctl-{step.key}", fix), (step.key,), current, step.value
+        )
+    elif result.state == "drift":
+        path = step.exact_file()
+        fix = f"kubeboot writes a file of that name: move yours away, as with `mv {path} {path}.own`"
+        subject = Subject(intended.FILES, f"File-{(path or step.id).replace('/', '-')}", fix)
+        if result.change == "create":
+            yield Difference(subject, (path or step.id,), None, "created")
+        else:
+            yield Difference(
+                subject, (path or step.id,), "as found", "kubeboot's" if path else result.summary
+            )
+
+
+def _plugins(data: bytes) -> dict[str, Any]:
+    config = read_fields(data)
+    return {**config, "plugins": {each.get("type"): each for each in config.get("plugins") or ()}}
+
+
+def compare_node(node: Object, steps: Iterable[Step], flags: Mapping[str, Any]) -> Iterator[Difference]:
+    """The Node as these steps, and a kubelet with these flags, would leave it."""
+    future, name, addresses = node, node["metadata"]["name"], node_addresses(node)
+    for step in steps:
+        if isinstance(step, MarkNode):
+            future = json_patch.merge(future, step.patch(future))
+    given = flags.get("--node-ip", "").split(",")
+    is_detected = flags.get("--cloud-provider") or given[0] in ("", "::", "0.0.0.0")  # noqa: S104 - no listener
+    fix = (
+        f"correct the machine's group, address, labels or taints in the inventory, "
+        f"or make this change first: `kubectl edit node {name}`"
+    )
+    return between(
+        Subject(intended.NODE, "NodeDiffers", fix),
+        _normalize_node(node, name, addresses),
+        _normalize_node(future, flags.get("--hostname-override", name), addresses if is_detected else given),
+    )
+
+
+def _normalize_node(node: Object, name: str, addresses: Sequence[str]) -> dict[str, Any]:
+    taints = node.get("spec", {}).get("taints") or ()
+    return {
+        "name": node["metadata"]["name"] if "%" in name else name.lower(),
+        "labels": node["metadata"].get("labels"),
+        "taints": {f"{each['key']}:{each['effect']}": each.get("value") or "" for each in taints},
+        "addresses": dict(zip(("primary", "secondary"), addresses, strict=False)),
+    }

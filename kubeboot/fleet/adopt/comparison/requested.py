@@ -1,0 +1,103 @@
+"""The differences that the user asks for with --config or in the inventory."""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections.abc import Iterable, Iterator, Mapping
+
+from kubeboot import render
+from kubeboot.config import derived, security
+from kubeboot.config.patches import user_patches
+from kubeboot.config.spec import ClusterSpec, Component, Patch
+from kubeboot.fleet import staged_run
+from kubeboot.fleet.adopt.comparison import documents, intended
+from kubeboot.fleet.adopt.comparison.component_config import value_at, without_zeros
+from kubeboot.fleet.adopt.comparison.differences import Condition, Difference, Path, Rule, always, field_name
+from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.tasks import Task
+from kubeboot.plans import up
+
+REASON = "your configuration or inventory sets it"
+_PATCHED = {user_patches.KUBELET: intended.KUBELET_CONFIG, user_patches.COREDNS: intended.COREDNS}
+
+
+def for_machine(run: FleetRun, task: Task) -> tuple[Rule, ...]:
+    """The rules for one machine. If it is adopted later than its cluster, it gets what new machines get."""
+    facts, spec = staged_run.require_cluster(run).facts, run.given_spec
+    if facts.adoption and facts.adoption.started_at:
+        spec = spec.model_copy(update={"node": run.factory.spec.node, "profile": facts.spec.profile})
+    return rules(up.machine_spec(spec, task.machine.entry))
+
+
+def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
+    """The rules for a configuration that has only what the user has given."""
+    kubelet = derived.kubelet_config(spec, security.kubelet_fields(spec))
+    dns, has_mtu = spec.dns.model_fields_set, spec.networking.mtu is not None
+    fields: Mapping[str, Iterable[str]] = {
+        "static pod kube-apiserver": _component_fields(derived.api_server(spec)),
+        "static pod kube-controller-manager": _component_fields(derived.controller_manager(spec)),
+        "static pod kube-scheduler": _component_fields(derived.scheduler(spec)),
+        intended.ETCD: _component_fields(derived.etcd(spec)),
+        intended.KUBELET_CONFIG: ["protectKernelDefaults"] if security.is_on(spec) else [],
+        intended.KUBELET_FLAGS: (
+            *(f"--{each.name}" for each in spec.node.kubelet_extra_args),
+            *(f"--node-labels.{name}" for name in spec.node.labels),
+        ),
+        intended.NODE: (
+            *(f"labels.{name}" for name in spec.node.labels),
+            *(["taints"] if spec.single or spec.node.taints is not None else []),
+            *(["labels.*/exclude-from-external-load-balancers"] if spec.single else []),
+            *(["addresses.primary"] if spec.node.advertise_address else []),
+        ),
+        intended.PROXY_CONFIG: _leaves(derived.kube_proxy_config(spec, {}), ("config.conf",)),
+        intended.COREDNS: dns & {"replicas"},
+        "ConfigMap kube-system/coredns": ["Corefile"] if dns - {"replicas"} else [],
+        f"{intended.FLANNEL}|{intended.FLANNEL_CONFIG}": ["*MTU"] if has_mtu else [],
+    }
+    return (
+        Rule(REASON, intended.KUBELET_CONFIG, {"*": functools.partial(_gets_value_from, kubelet)}),
+        *(Rule(REASON, subject, dict.fromkeys(names, always)) for subject, names in fields.items()),
+        *(
+            Rule(REASON, _PATCHED.get(patch.target, f"static pod {patch.target}"), dict(_patch_fields(patch)))
+            for patch in spec.patches.inline
+        ),
+    )
+
+
+def _gets_value_from(settings: Mapping[str, object], difference: Difference) -> bool:
+    """Also a default that goes away, as those of `evictionHard` do once one threshold is set."""
+    wanted = value_at(without_zeros(settings), difference.path)
+    return difference.path[0] in settings and difference.after == wanted
+
+
+def _component_fields(component: Component) -> Iterator[str]:
+    yield from (f"*.--{each.name}" for each in component.extra_args)
+    yield from (f"*.env.{each.name}" for each in component.extra_envs)
+    for each in component.extra_volumes:
+        yield from (f"volumes.{each.name}", f"*.volumeMounts.{each.mount_path.rstrip('/')}")
+
+
+def _patch_fields(patch: Patch) -> Iterator[tuple[str, Condition]]:
+    for change in render.load_all(patch.patch):
+        if isinstance(change, Mapping):
+            yield from ((name, always) for name in _leaves(documents.normalize(change)))
+            continue
+        for operation in change:
+            parts = [part.replace("~1", "/").replace("~0", "~") for part in operation["path"].split("/")[1:]]
+            name = field_name(tuple(re.sub(r"^(\d+|-)$", "*", part) for part in parts))
+            yield name.removesuffix(".*"), _is_extended if parts[-1:] == ["-"] else always
+
+
+def _is_extended(difference: Difference) -> bool:
+    old, new = difference.before, difference.after
+    return old is None or (isinstance(old, list) and isinstance(new, list) and new[: len(old)] == old)
+
+
+def _leaves(document: Mapping[str, object], path: Path = ()) -> Iterator[str]:
+    """The names of the fields that a document sets or removes."""
+    for name, value in document.items():
+        if isinstance(value, Mapping) and "$patch" not in value:
+            yield from _leaves(value, (*path, name))
+        else:
+            yield field_name((*path, name))
