@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from kubeboot import errors
+from kubeboot.components.optional_addons import gateway_kinds
 from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.ownership import has_label
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
@@ -44,7 +45,11 @@ class RequireApplicable(Step):
     def _check(self, api: ApiView) -> Check:
         live = {ObjectKey.of(obj): api.get(*ObjectKey.of(obj)) for obj in self.objects}
         foreign = {key: found for key, found in live.items() if found is not None and not has_label(found)}
-        if taken := [key for key in foreign if key.kind != "Namespace"]:
+        shared = {key: found for key, found in foreign.items() if gateway_kinds.is_provided(found)}
+        for definition in shared.values():
+            if too_old := gateway_kinds.refusal(definition, self.addon):
+                return too_old
+        if taken := [key for key in foreign if key.kind != "Namespace" and key not in shared]:
             return Blocked(
                 f"{self.addon} would replace what kubeboot did not make: {shortened(map(str, taken))}",
                 f"remove them with the program that they belong to; or give each to {self.addon}, as with"
@@ -55,7 +60,7 @@ class RequireApplicable(Step):
         for obj in self.objects:
             key = ObjectKey.of(obj)
             if key in foreign:
-                if missing := _missing_labels(obj, foreign[key]):
+                if key not in shared and (missing := _missing_labels(obj, foreign[key])):
                     return _lacks(key, missing)
             elif error := _refusal(api, _on_trial(obj) if key.namespace in new else _as_new(obj)):
                 is_missing = isinstance(error, ApiError) and error.status == _NOT_FOUND
@@ -169,6 +174,15 @@ class EnsureNamespace(EnsureObject):
         return Ok() if live is not None and not has_label(live) else super()._compare(view, obj)
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureDefinition(EnsureObject):
+    """The definition of a kind; one of the Gateway API that somebody else has installed stays as it is."""
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        is_provided = gateway_kinds.is_provided(view.api.get(*ObjectKey.of(obj)))
+        return Ok() if is_provided else super()._compare(view, obj)
+
+
 _IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 _DEFAULT_ANNOTATIONS = (_IS_DEFAULT, "storageclass.beta.kubernetes.io/is-default-class")
 
@@ -228,6 +242,7 @@ class EnsureJob(EnsureObject):
 
 
 STEPS: dict[str, type[EnsureObject]] = {
+    "CustomResourceDefinition": EnsureDefinition,
     "Job": EnsureJob,
     "Namespace": EnsureNamespace,
     "StorageClass": EnsureStorageClass,
