@@ -28,6 +28,7 @@ from kubeboot.components.adopted_objects import (
     RecordAdoption,
     RemoveOwnLabels,
 )
+from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -92,13 +93,22 @@ class AdoptedMachine:
         return self._adopt(kept)
 
     def replace_kubelet(self) -> Plan:
-        """Replace the kubelet under running pods, and everything else but the static pods."""
+        """Replace the kubelet under running pods, and everything else but the static pods.
+
+        A failure puts kubelet.conf back with the unit: the new one leads to a haproxy that may not run.
+        """
         version, port = self.spec.kubernetes_version, self._port
         controllers = (step.id for step in self.plan.steps if step.part is Part.CONTROLLERS)
         plan = self.plan.without({*controllers, haproxy_stand_in.START})
         part = upgrade.plan_machine(plan, self.node, version, port, phase=PHASE)
+        restored = (
+            dataclasses.replace(step, configures=kubelet_service.RUNS)
+            if step.id == "kubeconfig/kubelet"
+            else step
+            for step in part.steps
+        )
         steps = with_order(
-            part.steps, dict.fromkeys(("kubelet/unit", "kubeconfig/kubelet"), self.first_steps)
+            tuple(restored), dict.fromkeys(("kubelet/unit", "kubeconfig/kubelet"), self.first_steps)
         )
         return self._adopt(dataclasses.replace(part, steps=(*self.first_steps, *steps)))
 

@@ -26,6 +26,11 @@ def test_a_failure_puts_kubeconfigs_back_with_their_pods() -> None:
     }
 
 
+def test_a_failure_gives_the_former_kubelet_its_way_to_the_api_back() -> None:
+    plan = plans.AdoptedMachine(whole("worker"), node("worker"), SPEC).replace_kubelet()
+    assert {step.id for step in plan.steps if step.configures} >= {"kubelet/unit", "kubeconfig/kubelet"}
+
+
 def test_kubeadms_manifest_can_be_waited_for_after_that() -> None:
     assert restarts.manifest_inputs(b"metadata: {name: kube-scheduler}") is None
 

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from kubeboot.components import kernel
 from kubeboot.config.spec import ApiServer, Argument, Etcd, ExternalEtcd, HostPathMount
 from kubeboot.host.model import Nic
 from tests.preflight import seeds
@@ -79,3 +80,18 @@ def test_a_control_plane_does_not_join_without_the_files_of_adopted_volumes(flag
     assert errors(joining) == {"ConfiguredPath-srv-a.yaml"}
     seeds.put("/srv/a.yaml")(joining)
     assert errors(joining) == set()
+
+
+def test_a_machine_with_cilium_has_no_findings_and_keeps_its_sysctls() -> None:
+    """The links and the sysctl file of Cilium 1.20 (tools/sysctlfix)."""
+    keys = ("-net.ipv4.conf.lxc*", "-net.ipv4.conf.cilium_*", "net.ipv4.conf.all")
+    stage = machine(
+        seeds.spec(networking={"pod_network": "none", "kube_proxy": False}),
+        seeds.put("/etc/sysctl.d/99-zzz-override_cilium.conf", "".join(f"{k}.rp_filter = 0\n" for k in keys)),
+        seeds.put("/etc/cni/net.d/05-cilium.conflist", '{"plugins": [{"type": "cilium-cni"}]}'),
+        seeds.put("/proc/net/route", "Iface\ncilium_host 0001F40A 0700F40A 0003 0 0 0 00FFFFFF\n"),
+        seeds.facts(nics=(*FIT.nics, Nic("cilium_host", ("10.244.0.7/32",)))),
+        *map(seeds.link, ("cilium_host", "cilium_net", "cilium_vxlan", "lxc_health")),
+    )
+    assert stage.findings() == ()
+    assert "rp_filter" not in str(kernel.settings(stage.spec, 2))

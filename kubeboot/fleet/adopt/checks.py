@@ -17,7 +17,12 @@ from kubeboot.fleet import connect, health, owners_parts, staged_run
 from kubeboot.fleet.adopt import machine_checks, network_addons, settings, workloads
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.comparison import report
-from kubeboot.fleet.adopt.installers import cluster_configuration, cluster_dns, recognition
+from kubeboot.fleet.adopt.installers import (
+    certificate_directory,
+    cluster_configuration,
+    cluster_dns,
+    recognition,
+)
 from kubeboot.fleet.adopt.keeping import KeptAddons
 from kubeboot.fleet.run import FleetRun
 from kubeboot.fleet.staged_run import node_of
@@ -74,6 +79,7 @@ def find_problems(run: FleetRun, found: FoundCluster, comparison: report.Compari
     haproxy_ports = {spec.load_balancer.port, haproxy.health_port(spec)}
     problems = (
         *recognition.find_problems(nodes, run.lead.view()),
+        *certificate_directory.describe(run.lead.view()),
         *_find_in_settings(spec),
         *cluster_configuration.find_replaced_endpoint(api),
         *owners_parts.find_for_adoption(api, spec),

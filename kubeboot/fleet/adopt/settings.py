@@ -28,7 +28,7 @@ _CONDITIONAL_DEFAULTS = ("serverTLSBootstrap", "makeIPTablesUtilChains", "maxPar
 _PROXY_KUBECONFIG = "/var/lib/kube-proxy/kubeconfig.conf"
 
 
-def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView | None = None) -> ClusterFacts:
+def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView) -> ClusterFacts:
     """The cluster as `kube.cluster.read_facts` gives one of kubeboot.
 
     ConfigProblems names the settings that kubeboot does not have.

@@ -16,6 +16,7 @@ from kubeboot.fleet.adopt.comparison import component_config, intended
 from kubeboot.fleet.adopt.comparison.component_config import value_at
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, find_rule
 from kubeboot.fleet.adopt.comparison.kubelet_unit import Kubelet
+from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import read_each
@@ -74,7 +75,12 @@ def read(host: HostView, kubelet: Kubelet, version: str, planned: Mapping[str, b
     """The fields that are set once the kubelet has merged its files. It ignores unknown ones."""
     paths = find_files(host, kubelet, planned)
     stored = batch_reads.fetch_and_read(host, lambda: read_each(host.read, paths))
-    base, *drop_ins = (existing_settings.read_fields(planned.get(path, stored[path])) for path in paths)
+    linked = certificate_directory.find(host)
+    texts = (
+        certificate_directory.with_usual_paths(planned.get(path, stored[path] or b""), linked)
+        for path in paths
+    )
+    base, *drop_ins = map(existing_settings.read_fields, texts)
     merged = functools.reduce(json_patch.merge, drop_ins, with_early_defaults(base))
     known = component_schema.for_version(version).types[_KIND].keys() - {"apiVersion", "kind"}
     return component_config.without_zeros({name: value for name, value in merged.items() if name in known})

@@ -46,7 +46,7 @@ def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
         ),
         intended.NODE: (
             *(f"labels.{name}" for name in spec.node.labels),
-            *(["taints"] if spec.single or spec.node.taints is not None else []),
+            *(["taints"] if spec.single else []),
             *(["labels.*/exclude-from-external-load-balancers"] if spec.single else []),
             *(["addresses.primary"] if spec.node.advertise_address else []),
         ),
@@ -57,6 +57,12 @@ def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
     }
     return (
         Rule(REASON, intended.KUBELET_CONFIG, {"*": functools.partial(_gets_value_from, kubelet)}),
+        # kubespray's inventories only add taints, so one that they lack was not meant to be removed.
+        Rule(
+            REASON,
+            intended.NODE,
+            {"taints": lambda taint: bool(spec.node.taints) and taint.after is not None},
+        ),
         *(Rule(REASON, subject, dict.fromkeys(names, always)) for subject, names in fields.items()),
         *(
             Rule(REASON, _PATCHED.get(patch.target, f"static pod {patch.target}"), dict(_patch_fields(patch)))

@@ -13,10 +13,11 @@ from kubeboot.components import adopted_pods, static_pod
 from kubeboot.components.adopted_pods import PodSettings
 from kubeboot.components.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.config import etcd_flags
-from kubeboot.config.spec import ClusterSpec, Component, Variable
+from kubeboot.config.spec import ClusterSpec, Component, ExternalEtcd, Variable
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.adopt.comparison import documents, images
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, matches
+from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import read_each
@@ -44,7 +45,11 @@ def read(host: HostView, plan: Plan) -> tuple[PodChange, ...]:
     manifests = batch_reads.fetch_and_read(host, lambda: read_each(host.read, pods))
     stats = batch_reads.fetch_and_read(host, lambda: read_each(host.stat, sorted(optional)))
     present = tuple(path for path, stat in stats.items() if stat)
-    return tuple(PodChange(pod, manifests[path] or b"", present) for path, pod in pods.items())
+    linked = certificate_directory.find(host)
+    usual = {
+        path: certificate_directory.as_usual_manifest(data or b"", linked) for path, data in manifests.items()
+    }
+    return tuple(PodChange(pod, usual[path], present) for path, pod in pods.items())
 
 
 def read_settings(change: PodChange, requested: Sequence[Rule] = ()) -> PodSettings:
@@ -53,6 +58,7 @@ def read_settings(change: PodChange, requested: Sequence[Rule] = ()) -> PodSetti
     A patch never has the command, which differs between machines, or the image, which upgrades replace.
     """
     settings, name = adopted_pods.read_settings(change.pod, change.manifest), change.pod.name
+    settings = _with_shared_etcd_client(settings, change.pod)
     variables = tuple(Variable(name=key, value=value) for key, value in settings.variables)
     pod = static_pod.with_user_settings(
         change.pod, Component(extra_envs=variables, extra_volumes=settings.volumes)
@@ -65,6 +71,17 @@ def read_settings(change: PodChange, requested: Sequence[Rule] = ()) -> PodSetti
     return dataclasses.replace(
         settings, patch=json.dumps(patch, sort_keys=True, default=str) if patch else ""
     )
+
+
+def _with_shared_etcd_client(settings: PodSettings, pod: StaticPod) -> PodSettings:
+    """kubespray and KubeKey name an external etcd's client certificate after each machine.
+
+    All control planes get the one in `etcd.external`.
+    """
+    if f"--etcd-certfile={ExternalEtcd(endpoints=()).cert_file}" in pod.command:
+        return settings
+    others = tuple(each for each in settings.arguments if each[0] not in ("etcd-certfile", "etcd-keyfile"))
+    return dataclasses.replace(settings, arguments=others)
 
 
 def compare(change: PodChange, spec: ClusterSpec) -> Iterator[Difference]:

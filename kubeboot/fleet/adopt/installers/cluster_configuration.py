@@ -6,6 +6,7 @@ The rules for new clusters do not apply while it is read. What they find is repo
 from __future__ import annotations
 
 import dataclasses
+import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -16,6 +17,7 @@ from kubeboot.config.kubeadm import kubeadm_documents
 from kubeboot.config.problems import ConfigProblems, Problem, format_path
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.config.validate import validate
+from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube import cluster, configmaps
@@ -59,6 +61,9 @@ def read_spec(api: ApiView, control_plane: HostView | None) -> ClusterSpec:
         raise ConfigProblems(translated.problems or problems)
     if control_plane is not None:
         running = batch_reads.fetch_and_read(control_plane, lambda: _read_manifests(control_plane))
+        stored = spec.etcd.external
+        if stored and running.etcd.external and stored.http_endpoints == stored.endpoints:
+            spec = spec.model_copy(update={"etcd": running.etcd})  # kubeadm's default would go stale.
         spec = existing_cluster.merge(spec, running)
     version = versions.normalize(spec.kubernetes_version)
     return spec.model_copy(update={"kubernetes_version": version, "control_plane_endpoint": _endpoint(spec)})
@@ -81,6 +86,10 @@ def _read_manifests(host: HostView) -> ClusterSpec:
     port = server.get("secure-port", "")
     is_stacked = local_member.read_manifest(host, "etcd") is not None
     external = None if is_stacked else external_etcd.read_manifest(host)
+    stored = external.model_dump_json(by_alias=True, exclude_unset=True) if external else "null"
+    etcd = json.loads(
+        certificate_directory.with_usual_paths(stored.encode(), certificate_directory.find(host))
+    )
     return existing_cluster.from_data(
         {
             "apiServer": {"bindPort": int(port) if port.isdecimal() else None},
@@ -88,7 +97,7 @@ def _read_manifests(host: HostView) -> ClusterSpec:
                 "podSubnet": manager.get("cluster-cidr") or None,
                 "serviceSubnet": server.get("service-cluster-ip-range") or None,
             },
-            "etcd": {"external": external and external.model_dump(by_alias=True, exclude_unset=True)},
+            "etcd": {"external": etcd},
         }
     )
 

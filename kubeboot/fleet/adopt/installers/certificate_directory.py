@@ -1,0 +1,64 @@
+"""Another certificatesDir, such as kubespray's /etc/kubernetes/ssl, to which /etc/kubernetes/pki is a link.
+
+The files stay where they are. kubeboot names them by the link, so that new machines need no such directory.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator
+
+from kubeboot import render
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.preflight.model import Finding
+
+_VOLUME = "former-certificates-dir"
+
+
+def find(host: HostView) -> str | None:
+    """The directory; None if the usual one is no link."""
+    stat = batch_reads.fetch_and_read(host, lambda: host.stat(PKI_DIRECTORY))
+    if stat is None or not stat.target:
+        return None
+    return posixpath.normpath(posixpath.join(posixpath.dirname(PKI_DIRECTORY), stat.target))
+
+
+def with_usual_paths(data: bytes, directory: str | None) -> bytes:
+    """A document in which the paths below that directory lead through the link."""
+    if directory is None:
+        return data
+    return re.sub(rb"(?<![\w./-])%b(?![\w.-])" % re.escape(directory.encode()), PKI_DIRECTORY.encode(), data)
+
+
+def as_usual_manifest(manifest: bytes, directory: str | None) -> bytes:
+    """The same for a static pod, which keeps its mount: a webhook's kubeconfig may name a file in it."""
+    usual = with_usual_paths(manifest, directory)
+    if usual == manifest:
+        return manifest
+    try:
+        pod = render.load_untrusted(usual)
+        containers = pod["spec"]["containers"]
+        for container in containers:
+            mounts = container.get("volumeMounts") or []
+            shared = [each for each in mounts if each["mountPath"] == PKI_DIRECTORY]
+            mounts += [{**each, "name": _VOLUME, "mountPath": directory} for each in shared]
+        if any(mount["name"] == _VOLUME for each in containers for mount in each.get("volumeMounts") or ()):
+            source = {"path": PKI_DIRECTORY, "type": "DirectoryOrCreate"}
+            pod["spec"]["volumes"].append({"name": _VOLUME, "hostPath": source})
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return manifest  # Its reader reports that it is damaged.
+    return render.dump(pod).encode()
+
+
+def describe(host: HostView) -> Iterator[Finding]:
+    """Report the change of paths, which the comparison does not see."""
+    if directory := find(host):
+        yield Finding(
+            "CertificatesDir",
+            f"certificates stay in {directory}; settings will name them by the link {PKI_DIRECTORY}",
+            "nothing, but keep that link",
+            "warning",
+        )

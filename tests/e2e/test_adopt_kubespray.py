@@ -1,0 +1,93 @@
+"""A cluster with kubespray's layout is adopted with its own inventory, and upgraded.
+
+These tests run in their order on the same machines.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.e2e import adoption, calico_layout, kubespray_cluster
+from tests.e2e.adoption import without_failed_requests
+from tests.e2e.harness import Lab, Machine, await_health
+from tests.e2e.kubespray_cluster import DNS_CACHE, KUBELET, OPEN_FILES
+from tests.e2e.test_ha import kubectl
+from tests.e2e.test_up import kubeboot
+from tests.e2e.test_upgrade import NEW, OLD
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
+
+OWNERS = (
+    "systemctl show -p MainPID etcd; readlink /etc/kubernetes/pki; "
+    "find /etc/ssl/etcd /etc/containerd/config.toml /etc/kubernetes/manifests/*.yml -printf '%p %u %m %T@\\n'"
+)
+WORKLOADS = ("ds/kube-proxy", "ds/nodelocaldns", "ds/calico-node", "deployment/coredns", "service/coredns")
+NAMED = ("etcd", "pod network", "cluster DNS", "KubeProxy", "nodelocaldns", "nginx-proxy")
+BUDGET = ("create", "poddisruptionbudget", "web", "--selector=app=web", "--min-available=1")
+
+
+@pytest.fixture(scope="module")
+def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    kubespray_cluster.make(lab, OLD)
+    adoption.deploy(lab["cp-1"])
+    kubectl(lab["cp-1"], *BUDGET)
+    return kubespray_cluster.write_inventory(lab, tmp_path_factory.mktemp("inventory"))
+
+
+def owners_parts(lab: Lab) -> list[str]:
+    """What neither the adoption nor the upgrade may change."""
+    return [
+        kubectl(lab["cp-1"], "-n", "kube-system", "get", *WORKLOADS, "-o", "jsonpath={.items[*].spec}"),
+        *(machine.run("sh", "-c", OWNERS, check=False).out for machine in lab.machines),
+        *map(calico_layout.state, lab.machines),
+    ]
+
+
+def require_working(lab: Lab, cp: Machine) -> None:
+    await_health(*lab.machines)
+    script = "cat /etc/resolv.conf; ulimit -Hn; wget -qO- web.default.svc.cluster.local"
+    seen = kubectl(cp, "exec", "deployment/web", "--", "sh", "-c", script)
+    assert DNS_CACHE in seen and f"\n{OPEN_FILES}\n" in seen and "It works" in seen
+    for machine in lab.machines:
+        config = json.loads(kubectl(cp, "get", "--raw", f"/api/v1/nodes/{machine.name}/proxy/configz"))
+        assert config["kubeletconfig"]["kubeReserved"] == KUBELET["kubeReserved"]
+        assert "--runtime-cgroups=" in machine.run("pgrep", "-ax", "kubelet").out
+
+
+def test_the_plan_names_kubespray_and_what_stays_its_owners(lab: Lab, hosts: Path) -> None:
+    plan = adoption.preview(lab, inventory=hosts)
+    assert adoption.errors(plan) == set()
+    assert [name for name in ("kubespray", *NAMED) if name not in json.dumps(plan["findings"])] == []
+
+
+def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
+    before = owners_parts(lab), adoption.started(cp)
+    with without_failed_requests(lab["worker-1"]):
+        kubeboot(lab, "adopt", inventory=hosts)
+    assert (owners_parts(lab), adoption.started(cp)) == before
+    require_working(lab, cp)
+    adoption.require_nothing_left(lab, inventory=hosts)
+
+
+def test_it_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
+    before = owners_parts(lab)
+    plan = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", inventory=hosts, before=2, code=10).out
+    assert [name for name in (*NAMED, "LimitNOFILE") if name not in plan] == []
+    with without_failed_requests(lab["worker-1"]):
+        kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts, before=2)
+    assert kubectl(cp, "get", "nodes", "-o", "jsonpath={..kubeletVersion}").split() == [NEW] * len(
+        lab.machines
+    )
+    assert owners_parts(lab) == before
+    require_working(lab, cp)
+    kubeboot(lab, "plan", inventory=hosts)
+
+
+def test_a_reset_leaves_the_owners_etcd(cp: Machine, hosts: Path) -> None:
+    script = "systemctl show -p MainPID etcd && ls /var/lib/etcd/member/snap/db /etc/ssl/etcd/ssl"
+    before = cp.run("sh", "-c", script).out
+    cp.run("kubeboot", "reset", "--yes", "--force")
+    assert cp.run("sh", "-c", script).out == before
