@@ -82,7 +82,7 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
         source = artifact_source.select(spec, host.facts().arch, emit, dry=options.dry_run)
     member = membership.find(host)
     node = (member.node if member else None) or host.name
-    plan = plans.plan_enable(host.name, node, addon, spec, source)
+    plan = plans.plan_enable(host.name, node, addon, spec, source, host.cri_socket() if source else "")
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
     if _OPTIONS_IN_ANNOTATIONS in addon.template:

@@ -146,6 +146,12 @@ node_name_option = spec_option(
     metavar="NAME",
     help="this machine's name in the cluster; default: its hostname",
 )
+cri_socket_option = spec_option(
+    "--cri-socket",
+    field="node.criSocket",
+    metavar="PATH",
+    help="use your own container runtime; default: install containerd",
+)
 certificate_key_option = click.option(
     "--certificate-key",
     metavar="KEY",

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 
 from kubeboot import errors
 from kubeboot.components import keepalived
-from kubeboot.config import containerd
-from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
+from kubeboot.components.external_runtime import advice
+from kubeboot.config import containerd, cri
+from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable, Mount
@@ -62,12 +63,18 @@ def paths_to_remove(view: HostView, path: str) -> tuple[str, ...]:
 
 
 def steps(
-    host: str, *, keeps_containerd: bool = False, shares_cni_plugins: bool = False, keeps_slice: bool = False
+    host: str,
+    *,
+    keeps_containerd: bool = False,
+    shares_cni_plugins: bool = False,
+    keeps_slice: bool = False,
+    cri_socket: str = "",
 ) -> tuple[Step, ...]:
     """In order: the kubelet first, because it restarts the pods that are stopped while it runs.
 
     `keeps_containerd` and `shares_cni_plugins` say what other software on the machine uses too.
-    With `keeps_slice` the pods' slice is emptied, and stays.
+    With `keeps_slice` the pods' slice is emptied, and stays. `cri_socket`: the endpoint of an external
+    runtime, from which only the pods are removed.
     """
     runtime: Step = EnsureStopped(
         id="sweep/containerd", title="Stop containerd", on=host, unit=containerd.UNIT
@@ -80,17 +87,17 @@ def steps(
     if keeps_slice:
         stop_slice = StopInnerSlices(id="sweep/slice", title="Empty the pods' slice", on=host)
     cgroups = RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host)
-    roots = _POD_MOUNT_ROOTS if keeps_containerd else MOUNT_ROOTS
+    roots = _POD_MOUNT_ROOTS if keeps_containerd or cri_socket else MOUNT_ROOTS
+    shims = EndShims(id="sweep/shims", title="End the containers' shims", on=host, settle=ShimsEnded())
     tables = _COMPONENT_TABLES if shares_cni_plugins else NFT_TABLES
     ordered: tuple[Step, ...] = (
         EnsureStopped(id="sweep/kubelet", title="Stop the kubelet", on=host, unit="kubelet.service"),
         ReleaseVirtualAddress(
             id="sweep/virtual-ip", title="Release the virtual IP", on=host, settle=KeepalivedEnded()
         ),
-        RemovePods(id="sweep/pods", title="Remove the pods' containers", on=host),
+        RemovePods(id="sweep/pods", title="Remove the pods' containers", on=host, cri_socket=cri_socket),
         stop_slice,
-        runtime,
-        EndShims(id="sweep/shims", title="End the containers' shims", on=host, settle=ShimsEnded()),
+        *(() if cri_socket else (runtime, shims)),
         *(() if keeps_slice else (cgroups,)),
         UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
         DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
@@ -200,7 +207,14 @@ ATTEMPTS = 3
 class RemovePods(Step):
     """No container of a pod exists, nor one that a killed run of kubeboot has left."""
 
+    cri_socket: str = ""
+
     def check(self, view: View, values: Values) -> Check:
+        if self.cri_socket and (problem := view.host.runtime_status(self.cri_socket).problem):
+            path = cri.socket_path(self.cri_socket)
+            hint = f"{advice.start_hint(self.cri_socket)}; if the runtime was uninstalled, remove {path}"
+            blocked = Blocked(advice.describe_problem(self.cri_socket, problem), hint, "KB_RUNTIME")
+            return blocked if view.host.stat(path) else Ok()
         containers = _pods(view)
         return Drift(f"remove {len(containers)} containers", "remove") if containers else Ok()
 
@@ -226,7 +240,7 @@ def _remove_all(target: Target) -> errors.KubebootError | None:
 
 
 def _pods(view: View) -> tuple[Container, ...]:
-    if view.host.unit(containerd.UNIT).active != "active":
+    if view.host.unit(containerd.UNIT).active != "active" and not view.host.cri_socket():
         return ()
     return tuple(c for c in view.host.containers() if c.pod or c.sandbox or c.id.startswith(CONTAINER_PREFIX))
 

@@ -13,7 +13,7 @@ import posixpath
 from typing import Any
 
 from kubeboot import render
-from kubeboot.config import containerd
+from kubeboot.config import containerd, cri
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.edits.guard import COPIES_DIR
 from kubeboot.engine.journal import DIR_MODE
@@ -100,7 +100,8 @@ def boot_steps(node: NodeSettings) -> tuple[Step, ...]:
     """The service that moves the file at boot."""
     text = render.template(
         "systemd/kubeboot-cni-config.service.j2",
-        runtime=containerd.UNIT, config=PATH, saved=SAVED, subnet_file=SUBNET_FILE, run_dir=RUN_DIR,
+        runtime=" ".join(cri.UNITS) if node.cri_socket else containerd.UNIT,
+        config=PATH, saved=SAVED, subnet_file=SUBNET_FILE, run_dir=RUN_DIR,
     )  # fmt: skip
     unit = files.EnsureUnitFile(
         id="node/cni-unit",

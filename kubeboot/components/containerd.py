@@ -9,6 +9,8 @@ from kubeboot import errors, render
 from kubeboot.artifacts import mirrors, registry
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog, Image, Source
 from kubeboot.components import addons, network_policies
+from kubeboot.components.external_runtime import service as external_service
+from kubeboot.components.external_runtime.images import EnsureExternalImage
 from kubeboot.components.kept_containerd import unit as kept_unit
 from kubeboot.config import endpoint
 from kubeboot.config.addons import IMAGE_PREFIX
@@ -85,6 +87,8 @@ def _plugin_steps(
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
     """Binaries, files, service. The service does not wait for the CNI plugins, which only pods need."""
     plugins = _plugin_steps(spec, node, catalog, source)
+    if node.cri_socket:
+        return (*plugins, *external_service.steps(spec, node))
     if node.keeps_containerd:
         return (*plugins, *_kept_steps(spec, node, catalog, source))
     reader = units.UnitReader(UNIT, input_digest(node, catalog))
@@ -259,6 +263,7 @@ def registry_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
             data=hosts_toml(registry).encode(),
         )
         for registry in spec.registries
+        if not node.cri_socket
     )
     if spec.registry_credentials_file is None:
         return files
@@ -354,7 +359,35 @@ def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Im
 
 def image_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
     """A step that lists the images, and one for each import: first those that most steps wait for."""
-    return import_steps(required_images(spec, node.role, catalog), node.name, source)
+    images = required_images(spec, node.role, catalog)
+    if node.cri_socket:
+        return external_image_steps(images, node.name, source, spec, node.cri_socket)
+    return import_steps(images, node.name, source)
+
+
+def external_image_steps(
+    images: Iterable[Image], on: str, source: Source, spec: ClusterSpec, cri_socket: str
+) -> tuple[Step, ...]:
+    """The steps that provide these images in an external runtime."""
+    images, credentials = tuple(images), spec.registry_credentials_file
+    slots = assign_lanes(images)
+    return tuple(
+        EnsureExternalImage(
+            id=f"images/{image.component}",
+            title=f"Provide {image.name}",
+            on=on,
+            requires=frozenset({SERVICE, artifacts.VERIFY_STEP}),
+            semaphores=frozenset({slots[image.component]}),
+            cost=_seconds(image),
+            image=image,
+            source=source,
+            endpoint=cri_socket,
+            is_offline=spec.artifacts.is_offline,
+            is_optional=_is_extra("worker", image.component),
+            credentials_files=(credentials, KUBELET_CREDENTIALS) if credentials else (KUBELET_CREDENTIALS,),
+        )
+        for image in images
+    )
 
 
 def import_steps(images: Iterable[Image], on: str, source: Source) -> tuple[Step, ...]:

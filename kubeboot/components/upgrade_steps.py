@@ -78,7 +78,13 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
     images = []
     for image in wanted.images:
         same = [other for other in found if _repository(other.name) == _repository(image.name)]
-        same.sort(key=lambda each: (each.name not in running, not each.pinned, each.name == image.name))
+        same.sort(
+            key=lambda each: (
+                running.isdisjoint({each.name, each.id} - {""}),
+                not each.pinned,
+                each.name == image.name,
+            )
+        )
         for other in same[:1]:
             images.append(Image(image.component, other.name, other.digest))
     return Catalog(version, wanted.arch, binaries, tuple(images))

@@ -6,6 +6,8 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Literal
 
+from kubeboot.config import containerd
+
 RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 """The name servers behind the stub of systemd-resolved."""
 Role = Literal["control_plane", "worker", "etcd", "load_balancer"]
@@ -67,6 +69,8 @@ class NodeSettings:
     signs_serving_certificate: bool = False
     """Its kubelet signs its serving certificate itself: a cloud's names for it are on no record, or it lacks
     the feature gate to ask for one."""
+    cri_socket: str = ""
+    """The endpoint of its external container runtime; empty if kubeboot provides containerd."""
     keeps_containerd: bool = False
     """containerd, its shim and runc are those that the machine had before it was adopted."""
     keeps_containerd_config: bool = False
@@ -77,3 +81,8 @@ class NodeSettings:
     """By this factor its static pods have longer to start."""
     keeps_timeouts: bool = False
     """The machine is already part of a running cluster, so `timeout_scale` changes no existing file."""
+
+    @property
+    def runtime_endpoint(self) -> str:
+        """The endpoint to which its kubelet connects."""
+        return self.cri_socket or containerd.ENDPOINT

@@ -47,7 +47,12 @@ def has_disk_pressure(host: HostView, line: str) -> bool:
 
 
 def is_containerd_down(host: HostView, line: str) -> bool:
-    return host.unit(containerd.UNIT).active != "active"
+    return has_containerd(host, line) and host.unit(containerd.UNIT).active != "active"
+
+
+def has_containerd(host: HostView, line: str) -> bool:
+    """Whether the runtime is kubeboot's."""
+    return not host.cri_socket()
 
 
 def is_kubelet_down(host: HostView, line: str) -> bool:

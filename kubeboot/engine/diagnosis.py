@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from kubeboot import errors
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host.api import HostView
+from kubeboot.host.cri.logs import parse_line
 from kubeboot.kube.api import ApiView, NoApi, Object
 
 LOG_DIR = "/var/log/pods"
@@ -229,9 +230,9 @@ def _read_pod_logs(host: HostView, directory: str, since: float) -> Iterator[Log
         for log in logs:
             data = host.read(f"{directory}/{container}/{log}") or b""
             for line in data.decode(errors="replace").splitlines()[-MAX_LINES:]:
-                timestamp, _, rest = line.partition(" ")
+                timestamp, message = parse_line(line)
                 if _parse_timestamp(timestamp) >= since:
-                    yield LogLine(container, rest.split(" ", 2)[-1])
+                    yield LogLine(container, message)
 
 
 def _parse_timestamp(timestamp: str) -> float:

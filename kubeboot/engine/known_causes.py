@@ -259,6 +259,7 @@ MACHINE = (
         r"expected cgroupsPath to be of format|cgroup driver.*(different|mismatch|misconfig)",
         "containerd and the kubelet use different cgroup drivers",
         "run the same command again: it sets SystemdCgroup = true and restarts containerd",
+        cause_checks.has_containerd,
     ),
     cause(
         "cgroup-controller",
@@ -282,6 +283,7 @@ MACHINE = (
         "containerd's CRI plugin is disabled or misconfigured",
         f"remove cri from disabled_plugins in {containerd.CONFIG_DIR}/*.toml, then systemctl restart "
         "containerd",
+        cause_checks.has_containerd,
     ),
     cause(
         "manifest",
@@ -475,6 +477,7 @@ MACHINE = (
         r"from runtime service failed.*(DeadlineExceeded|context deadline exceeded)",
         "containerd does not respond in time",
         "uptime; iostat; journalctl -u containerd; systemctl restart containerd (containers keep running)",
+        cause_checks.has_containerd,
     ),
 )
 

@@ -11,7 +11,9 @@ from concurrent.futures import as_completed
 from kubeboot import errors
 from kubeboot.components import foreign_cluster
 from kubeboot.components.etcd import external_etcd
+from kubeboot.config import cri
 from kubeboot.config.spec import ExternalEtcd
+from kubeboot.engine import journal
 from kubeboot.fleet.connect import ConnectedMachine, Connector
 from kubeboot.host import batch_reads
 from kubeboot.inventory.model import Inventory
@@ -35,10 +37,18 @@ def _uses_owners_etcd(machine: ConnectedMachine) -> bool | None:
     )
     if manifest is None:
         return None
-    is_from_kubeadm = bool(machine.facts.kept_containerd) or not foreign_cluster.is_own(manifest)
+    is_from_kubeadm = _was_adopted(machine) or not foreign_cluster.is_own(manifest)
     return external is not None and (
         is_from_kubeadm or external != ExternalEtcd(endpoints=external.endpoints)
     )
+
+
+def _was_adopted(machine: ConnectedMachine) -> bool:
+    if not cri.external_endpoint(machine.facts.cri_socket):
+        return bool(machine.facts.kept_containerd)
+    view = machine.view()
+    entries = batch_reads.fetch_and_read(view, lambda: journal.read_entries(view))
+    return any("before" in entry for entry in entries)
 
 
 def without_members(inventory: Inventory) -> Inventory:

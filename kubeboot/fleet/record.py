@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components import coredns
-from kubeboot.config import syntax
+from kubeboot.config import cri, syntax
 from kubeboot.config.spec import NodeOptions
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.discover import Cluster
@@ -195,6 +195,7 @@ def _data(machine: Machine) -> dict[str, Any]:
         "taints": machine.taints,
         "bundle": machine.bundle,
         "node_name": machine.node_name,
+        **({"cri_socket": machine.cri_socket} if machine.cri_socket else {}),
         "access": {
             "host": access.host or (machine.address if access.local else None),
             "user": access.user,
@@ -218,6 +219,12 @@ def _node_name(name: str | None) -> str | None:
     return name
 
 
+def _cri_socket(endpoint: str | None) -> str | None:
+    if endpoint is not None and not cri.is_endpoint(str(endpoint)):
+        raise ValueError("this is not the endpoint of a container runtime")
+    return endpoint
+
+
 def _machine(data: Mapping[str, Any]) -> Machine:
     access = data["access"]
     taints = None if data["taints"] is None else tuple((k, v, e) for k, v, e in data["taints"])
@@ -236,5 +243,6 @@ def _machine(data: Mapping[str, Any]) -> Machine:
         labels=tuple((name, value) for name, value in data["labels"]),
         taints=taints,
         bundle=data.get("bundle"),
+        cri_socket=_cri_socket(data.get("cri_socket")),
         node_name=_node_name(data.get("node_name")),
     )

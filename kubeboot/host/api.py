@@ -30,6 +30,7 @@ from kubeboot.host.model import (
     PackagedFile,
     Process,
     Rule,
+    RuntimeStatus,
     StandaloneContainer,
     Stat,
     Unit,
@@ -74,7 +75,18 @@ class HostView(Protocol):
     def listeners(self) -> tuple[Listener, ...]: ...
     def processes(self) -> tuple[Process, ...]: ...
     def nft_tables(self) -> tuple[tuple[str, str], ...]: ...
-    def images(self) -> tuple[Image, ...]: ...
+    def cri_socket(self) -> str:
+        """The recorded endpoint of the machine's external runtime; empty with kubeboot's containerd."""
+        ...
+
+    def runtime_status(self, endpoint: str) -> RuntimeStatus:
+        """What the external runtime at this endpoint reports."""
+        ...
+
+    def images(self, endpoint: str = "") -> tuple[Image, ...]:
+        """The images in the machine's runtime, or in the external one at this endpoint."""
+        ...
+
     def containers(self) -> tuple[Container, ...]: ...
     def damaged_images(self) -> tuple[DamagedImage, ...]:
         """Images whose containers cannot run, because unpacked files are damaged."""
@@ -202,6 +214,18 @@ class HostTarget(HostView, Protocol):
     def set_sysctl(self, key: str, value: str) -> None: ...
     def import_images(self, chunks: Iterable[bytes], names: tuple[str, ...], pinned: bool = False) -> None:
         """Import an OCI image layout that contains `names`; the kubelet never deletes pinned ones."""
+        ...
+
+    def pull_image(self, endpoint: str, name: str, login: str) -> None:
+        """Make an external runtime pull an image. `login` is `user:password`, or empty."""
+        ...
+
+    def load_into_docker(self, chunks: Iterable[bytes]) -> None:
+        """Load an archive of images into Docker."""
+        ...
+
+    def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
+        """Run etcdctl or etcdutl of the running member with this database, and return its output."""
         ...
 
     def remove_image(self, name: str) -> None: ...

@@ -7,8 +7,12 @@ import threading
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
+from kubeboot.config import cri
 from kubeboot.host import commands, containerd, iptables, packages, scripts, selinux
-from kubeboot.host.command import Command, Query, Runner
+from kubeboot.host.command import Command, Query, Result, Runner
+from kubeboot.host.cri import commands as cri_commands
+from kubeboot.host.cri import logs
+from kubeboot.host.cri.client import Client
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     Chain,
@@ -21,7 +25,9 @@ from kubeboot.host.model import (
     IptablesTable,
     Link,
     PackagedFile,
+    Process,
     Rule,
+    RuntimeStatus,
     StandaloneContainer,
     Unit,
 )
@@ -76,13 +82,39 @@ class CommandView(abc.ABC):
         """nftables' tables as (family, name)."""
         return self._query(commands.nft_tables())
 
-    def images(self) -> tuple[Image, ...]:
-        """Images in containerd's k8s.io namespace."""
-        return self._query(containerd.list_images())
+    @abc.abstractmethod
+    def read(self, path: str) -> bytes | None:
+        """A file's bytes."""
+
+    @abc.abstractmethod
+    def processes(self) -> tuple[Process, ...]:
+        """Running processes."""
+
+    def cri_socket(self) -> str:
+        """The recorded endpoint of the machine's external runtime."""
+        return (self.read(cri.RECORD) or b"").decode(errors="replace").strip()
+
+    def _external_runtime(self, endpoint: str = "") -> Client | None:
+        endpoint = endpoint or self.cri_socket()
+        return Client(endpoint, self._query) if endpoint else None
+
+    def runtime_status(self, endpoint: str) -> RuntimeStatus:
+        """What the external runtime at this endpoint reports."""
+        return Client(endpoint, self._query).status()
+
+    def images(self, endpoint: str = "") -> tuple[Image, ...]:
+        """Images in the runtime. kubeboot's containerd is asked first, which usually saves a round trip."""
+        if not endpoint and (images := self._query(containerd.list_images())):
+            return images
+        runtime = self._external_runtime(endpoint)
+        return runtime.images() if runtime else ()
 
     def containers(self) -> tuple[Container, ...]:
-        """Containers in containerd's k8s.io namespace."""
-        return self._query(containerd.list_containers())
+        """The containers of Kubernetes in the runtime."""
+        if containers := self._query(containerd.list_containers()):
+            return containers
+        runtime = self._external_runtime()
+        return runtime.containers(self.processes()) if runtime else ()
 
     def damaged_images(self) -> tuple[DamagedImage, ...]:
         """Images whose containers cannot run, because unpacked files are damaged."""
@@ -206,6 +238,18 @@ class CommandTarget(CommandView):
         """Stream an OCI image layout into containerd."""
         self._execute(containerd.import_images(pinned), chunks)
 
+    def pull_image(self, endpoint: str, name: str, login: str) -> None:
+        """Make an external runtime pull an image."""
+        Client(endpoint, self._query).pull_image(name, login)
+
+    def load_into_docker(self, chunks: Iterable[bytes]) -> None:
+        """Stream an archive of images into Docker."""
+        self._execute(cri_commands.load_into_docker(), chunks)
+
+    def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
+        """Run a program of the running etcd member, and return its output."""
+        return self._query(cri_commands.run_etcd_tool(database, argv))
+
     def remove_image(self, name: str) -> None:
         """Remove an image from containerd."""
         self._execute(containerd.remove_image(name))
@@ -216,6 +260,9 @@ class CommandTarget(CommandView):
 
     def remove_container(self, id: str) -> None:
         """Kill a container's processes and delete it."""
+        if runtime := self._external_runtime():
+            runtime.remove(id)
+            return
         self._execute(containerd.remove_task(id))
         self._execute(containerd.remove_container(id))
 
@@ -237,8 +284,18 @@ class CommandTarget(CommandView):
 
     def restore_snapshot(self, snapshot: str, to: str, tool: EtcdRestore) -> None:
         """Create etcd's data directory from a snapshot, after removing what an earlier attempt left."""
+        if runtime := self._external_runtime():
+            self._run_to_end(runtime, containerd.restore_container(snapshot, to, tool))
+            return
         self.remove_container(containerd.ETCDUTL)
         self._execute(containerd.restore_snapshot(snapshot, to, tool))
+
+    def _run_to_end(self, runtime: Client, container: StandaloneContainer) -> None:
+        with runtime.run_to_end(container) as exit_code:
+            lines = (self.read(container.log) or b"").decode(errors="replace").splitlines()
+        self._execute(scripts.remove(container.log))
+        output = "\n".join(logs.parse_line(line)[1] for line in lines)
+        Command(container.command).verify(Result(exit_code, b"", output.encode()), self._name)
 
     def start_container(self, container: StandaloneContainer) -> None:
         """Start it, in place of one with the same id."""

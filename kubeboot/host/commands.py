@@ -1,6 +1,6 @@
 """The closed table of commands that kubeboot runs on machines, local and remote ones alike.
 
-Besides it only `containerd`, `iptables`, `packages`, `scripts` and `selinux` build command lines for
+Besides it only `containerd`, `cri`, `iptables`, `packages`, `scripts` and `selinux` build command lines for
 machines. A script goes through `sh`, with positional arguments for what varies: no value ever becomes part of
 a script's text.
 """

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kubeboot.config import cri
 from kubeboot.config.containerd import CTR, DATA_DIR, SOCKET
 from kubeboot.host.command import NOT_FOUND_STATUS, Command, Query
 from kubeboot.host.commands import ABSENT_STATUS, sh
@@ -29,13 +30,15 @@ _SANDBOX = ("io.cri-containerd.kind", "sandbox")
 _IMAGE = re.compile(r"^(?P<name>\S+)\s+\S+\s+(?P<digest>sha256:[0-9a-f]{64})\s.*?(?P<labels>\S+)\s*$")
 
 _LISTENING = f"""\
+[ ! -e {cri.RECORD} ] || exit {ABSENT_STATUS}
 listening=
 while read -r line; do
     case $line in *" {SOCKET}") listening=1 ;; esac
 done </proc/net/unix
 [ "$listening" ] || exit {ABSENT_STATUS}
 """
-"""`ctr` itself would wait for ten seconds for a socket on which nothing listens."""
+"""`ctr` itself would wait for ten seconds for a socket on which nothing listens. On a machine with an
+external runtime the socket is somebody else's, such as Docker's."""
 _IMAGES = f"{_LISTENING}exec {CTR} images ls\n"
 _CONTAINERS = f"""\
 {_LISTENING}ids=$({CTR} containers ls -q) || exit
@@ -156,8 +159,8 @@ def remove_container(id: str) -> Command:
     return Command((*_CTR, "containers", "rm", id), (b"not found",))
 
 
-def restore_snapshot(snapshot: str, to: str, tool: EtcdRestore) -> Command:
-    """Run etcdutl from etcd's own image, without a network.
+def restore_container(snapshot: str, to: str, tool: EtcdRestore) -> StandaloneContainer:
+    """The container in which etcdutl from etcd's own image restores a snapshot.
 
     The revisions that it skips count as compacted: who watches from one of them lists again.
     """
@@ -166,10 +169,16 @@ def restore_snapshot(snapshot: str, to: str, tool: EtcdRestore) -> Command:
              "--name", tool.member, "--initial-cluster", f"{tool.member}={tool.peer_url}",
              "--initial-advertise-peer-urls", tool.peer_url, "--initial-cluster-token", tool.token,
              "--bump-revision", str(tool.revision_bump), "--mark-compacted")  # fmt: skip
-    mounts = ("--mount", _mount(snapshot, "/snapshot.db", "ro"), "--mount", _mount(folder, "/data", "rw"))
-    return Command(
-        (*_CTR, "run", "--rm", *mounts, tool.image, ETCDUTL, *etcdutl), deadline=1800.0, repeatable=False
-    )
+    mounts = ((snapshot, "/snapshot.db", "ro"), (folder, "/data", "rw"))
+    return StandaloneContainer(ETCDUTL, tool.image, etcdutl, mounts)
+
+
+def restore_snapshot(snapshot: str, to: str, tool: EtcdRestore) -> Command:
+    """Run that container without a network."""
+    container = restore_container(snapshot, to, tool)
+    mounts = (word for mount in container.mounts for word in ("--mount", _mount(*mount)))
+    argv = (*_CTR, "run", "--rm", *mounts, container.image, container.id, *container.command)
+    return Command(argv, deadline=1800.0, repeatable=False)
 
 
 def start_container(container: StandaloneContainer) -> Command:

@@ -126,7 +126,7 @@ class Listener:
 
 @dataclasses.dataclass(frozen=True)
 class Image:
-    """An image in containerd's k8s.io namespace."""
+    """An image that the kubelet can use."""
 
     name: str
     digest: str
@@ -153,7 +153,7 @@ class DamagedImage:
 
 @dataclasses.dataclass(frozen=True)
 class Container:
-    """A container in containerd's k8s.io namespace. `pid` is 0 if it does not run."""
+    """A container of Kubernetes. `pid` is 0 if it does not run."""
 
     id: str
     image: str
@@ -163,6 +163,28 @@ class Container:
     sandbox: bool = False
     pid: int = 0
     labels: Mapping[str, str] = dataclasses.field(default_factory=dict)
+
+
+@dataclasses.dataclass(frozen=True)
+class RuntimeStatus:
+    """What an external container runtime reports through the CRI. What it does not report is empty."""
+
+    name: str = ""
+    version: str = ""
+    cgroup_driver: str = ""
+    sandbox_image: str = ""
+    problem: str = ""
+    """Why it cannot be used."""
+    lacks_v1: bool = False
+    """A gRPC server answers, and does not offer CRI v1."""
+
+    @property
+    def is_docker(self) -> bool:
+        """Whether it is Docker behind cri-dockerd."""
+        return self.name == "docker"
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.version}"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -288,6 +310,8 @@ class Facts:
     """The kubelet has a kubeconfig."""
     kept_containerd: str = ""
     """The first line of `config.containerd.KEPT`."""
+    cri_socket: str = ""
+    """The endpoint of the runtime with which kubeboot has set up the machine; empty if it has not."""
     kubelet_certificate: str = dataclasses.field(default="", repr=False)
     """The kubelet's client certificate, which names its Node, in base64."""
 
@@ -365,6 +389,7 @@ def _facts(fields: _Fields) -> Facts:
         joined="joined" in fields,
         kept_containerd=_last(fields, "kept_containerd"),
         kubelet_certificate="".join(fields.get("kubelet_certificate", ())),
+        cri_socket=_last(fields, "cri_socket") or _word(fields, "kubelet_endpoint", 1).strip("\"'"),
         init=_last(fields, "init"),
         swap=tuple(line.split()[0] for line in fields.get("swap", ())),
         nics=nics,

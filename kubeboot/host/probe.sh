@@ -47,6 +47,11 @@ inside=
     esac
 done <$credentials
 first_line kept_containerd /etc/containerd/kept-by-kubeboot
+first_line cri_socket /var/lib/kubeboot/cri-socket
+fields kubelet_endpoint /var/lib/kubelet/config.yaml.d/10-kubeboot.conf containerRuntimeEndpoint:
+if [ -e /etc/systemd/system/kubelet.service.d/10-kubeboot-standalone.conf ]; then
+    fields kubelet_endpoint /var/lib/kubelet/config.yaml containerRuntimeEndpoint:
+fi
 for name in sh systemctl journalctl modprobe ip nft mount umount flock sha256sum openssl conntrack ethtool iptables socat tc \
     swapoff tar ctr containerd runc crictl docker dockerd kubelet kubeadm kubectl firewall-cmd ufw apt-get dnf yum zypper \
     rpm-ostree transactional-update awk find cmp findmnt gzip age curl wget restorecon; do

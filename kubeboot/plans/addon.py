@@ -19,11 +19,13 @@ _PRESENT = frozenset({containerd.SERVICE, artifacts.VERIFY_STEP})
 """Steps of other plans that are done on a control plane."""
 
 
-def plan_enable(host: str, node: str, addon: Addon, spec: ClusterSpec, source: Source | None) -> Plan:
+def plan_enable(
+    host: str, node: str, addon: Addon, spec: ClusterSpec, source: Source | None, cri_socket: str = ""
+) -> Plan:
     """Apply the addon's objects, and ask whether it works.
 
     `source`: the bundle or directory whose images this machine, the Node `node`, gets; None: machines pull
-    them.
+    them. `cri_socket`: the endpoint of this machine's external runtime.
     """
     only = spec.model_copy(update={"addons": {addon.name: spec.addons[addon.name]}})
     catalog = source.catalog() if source else _NO_CATALOG
@@ -32,7 +34,10 @@ def plan_enable(host: str, node: str, addon: Addon, spec: ClusterSpec, source: S
     if source is not None:
         wanted = {names.get(component, name) for component, name in addon.images.items()}
         own = {image.name: image for image in catalog.images if image.name in wanted}
-        images = containerd.import_steps(own.values(), host, source)
+        if cri_socket:
+            images = containerd.external_image_steps(own.values(), host, source, spec, cri_socket)
+        else:
+            images = containerd.import_steps(own.values(), host, source)
     applied = enabled_addons.steps(only, catalog, receivers=frozenset({node}))
     keys = map(ObjectKey.of, objects.load(addon, only, names))
     works = enabled_addons.works_step(addon, keys)

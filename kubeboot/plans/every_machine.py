@@ -14,7 +14,8 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
     """Directories, binaries, kernel settings, firewall, containerd and images."""
     catalog = source.catalog()
     images = containerd.image_steps(spec, node, catalog, source)
-    unused = () if spec.networking.has_flannel else (cni_config.RUN_DIR,)
+    unused: tuple[str, ...] = () if spec.networking.has_flannel else (cni_config.RUN_DIR,)
+    unused += files.CONTAINERD_DIRS if node.cri_socket else ()
     directories = tuple(path for path in files.DATA_DIRS if path not in unused)
     return (
         *files.data_dir_steps(node.name, directories),
@@ -26,7 +27,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *containerd.steps(spec, node, catalog, source),
         *containerd.registry_steps(spec, node),
         *images,
-        artifacts.unpack_step(node.name),
+        *(() if node.cri_socket else (artifacts.unpack_step(node.name),)),
         *network_policies.machine_steps(spec, node),
         *packet_rules.steps(spec, node),
     )

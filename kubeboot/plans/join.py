@@ -59,7 +59,9 @@ def _load_balancer_steps(
 ) -> Iterator[Step]:
     """Steps by which a joining machine reaches the API. haproxy and its stand-in start after `requires`."""
     for step in haproxy.steps(spec, node, backends, catalog):
-        if step.id == MANIFEST:
+        if step.id == MANIFEST and node.cri_socket:  # the stand-in needs kubeboot's containerd
+            yield dataclasses.replace(step, requires=step.requires | requires)
+        elif step.id == MANIFEST:
             before = step.requires | requires
             yield from haproxy_stand_in.steps(node.name, catalog.image("haproxy").name, before)
             after = step.after | {haproxy_stand_in.START}  # which reads the old manifest

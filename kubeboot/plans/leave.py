@@ -201,6 +201,7 @@ def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
             host,
             keeps_containerd=scope.keeps_containerd,
             shares_cni_plugins=scope.shares_cni_plugins,
+            cri_socket=scope.cri_socket,
             keeps_slice=scope.keeps_slice,
         )
     )

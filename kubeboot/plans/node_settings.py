@@ -7,7 +7,7 @@ import ipaddress
 import re
 
 from kubeboot import errors
-from kubeboot.config import derived, endpoint, node_cidrs, versions
+from kubeboot.config import cri, derived, endpoint, node_cidrs, versions
 from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
@@ -55,12 +55,27 @@ def derive(
         labels=tuple(sorted(spec.node.labels.items())),
         taints=_taints(spec, role),
         runs_haproxy=endpoint.runs_haproxy(spec, role),
+        cri_socket=_cri_socket(spec, facts),
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeout_scale,
     )
+
+
+def _cri_socket(spec: ClusterSpec, facts: Facts) -> str:
+    """A machine keeps its runtime until it is reset, because its pods would go on running in the old one."""
+    wanted = cri.external_endpoint(spec.node.cri_socket or facts.cri_socket)
+    if facts.cri_socket and wanted != cri.external_endpoint(facts.cri_socket):
+        raise errors.ConfigInvalid(
+            f"{spec.node.name or facts.hostname} uses the container runtime at {facts.cri_socket}, "
+            f"which cannot be changed to {spec.node.cri_socket} while the machine is set up",
+            hint=f"set this machine's criSocket to {facts.cri_socket}; or drain it, run `kubeboot reset` "
+            "there, and add it again",
+            reason="KB_RUNTIME",
+        )
+    return wanted
 
 
 def _keeps_containerd(spec: ClusterSpec, facts: Facts) -> bool:

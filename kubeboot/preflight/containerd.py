@@ -29,6 +29,8 @@ _REPLACED = "kubeboot installs its own containerd and restarts it; running conta
 
 def versions(context: PreflightContext) -> Iterable[Finding]:
     """Only a warning: kubeboot installs newer ones, which other software on the machine may notice."""
+    if context.node.cri_socket:
+        return
     installed = context.host.installed_versions()
     for name, minimum in (("containerd", OLDEST_CONTAINERD), ("runc", MIN_RUNC)):
         version = tuple(int(part) for part in re.findall(r"\d+", installed.get(name, ""))[:2])
@@ -43,6 +45,8 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
 
 
 def config(context: PreflightContext) -> Iterable[Finding]:
+    if context.node.cri_socket:
+        return
     settings = _effective_config(context)
     if settings is None:
         yield Finding(

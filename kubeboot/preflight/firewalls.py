@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from kubeboot.components import firewall
-from kubeboot.host.model import Rule
+from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -28,7 +28,8 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
         *firewall.closed_chains(context.host.nft_chains()),
         *(chain for chain in context.host.nft_chains() if chain.hook in ("output", "prerouting")),
     )
-    closed = [f"{chain.family} {chain.table} {chain.name}" for chain in chains if chain.policy == "drop"]
+    dropping = (chain for chain in chains if chain.policy == "drop" and not _is_dockers(context, chain))
+    closed = [f"{chain.family} {chain.table} {chain.name}" for chain in dropping]
     if closed and not units:
         problem = f"the default policy of nftables is `drop` in {', '.join(closed)}"
         yield _firewall_finding(context, "Firewall-policy", problem)
@@ -40,6 +41,14 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
         more = f", and {len(rules) - 1} more rules" if len(rules) > 1 else ""
         problem = f"{first.text!r} in {first.family} {first.table} {first.chain}{more}"
         yield _firewall_finding(context, "Firewall-rules", f"nftables rejects packets by {problem}")
+
+
+def _is_dockers(context: PreflightContext, chain: Chain) -> bool:
+    """Whether it is Docker's chain FORWARD, to which a step adds rules for the pods."""
+    if not (context.node.cri_socket and context.spec.networking.has_flannel and chain.name == "FORWARD"):
+        return False
+    docker = (chain.family, chain.table, "DOCKER")
+    return any((other.family, other.table, other.name) == docker for other in context.host.nft_chains())
 
 
 def _running_or_enabled(context: PreflightContext) -> frozenset[str]:

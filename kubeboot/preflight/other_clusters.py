@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from kubeboot import render
 from kubeboot.components import foreign_cluster, other_pod_network
 from kubeboot.components.cleanup import NFT_TABLES
-from kubeboot.config import containerd
+from kubeboot.config import containerd, cri
 from kubeboot.host.model import Chain
 from kubeboot.pki import authority_chain, inspect, pem, profiles
 from kubeboot.preflight import config_dirs
@@ -80,8 +80,10 @@ def states(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _expected(context: PreflightContext) -> frozenset[str]:
-    network = frozenset() if context.spec.networking.has_flannel else POD_NETWORKS
-    return network | {"etcd.service"} if _hosts_external_etcd(context) else network
+    expected = frozenset() if context.spec.networking.has_flannel else POD_NETWORKS
+    if context.node.cri_socket:
+        expected |= {*_RUNTIMES, "/var/lib/cri-dockerd"}
+    return expected | {"etcd.service"} if _hosts_external_etcd(context) else expected
 
 
 def _hosts_external_etcd(context: PreflightContext) -> bool:
@@ -108,7 +110,13 @@ def others(context: PreflightContext) -> Iterable[Finding]:
                 yield MachineInUse(name, message, foreign_cluster.OTHER_MACHINES)
             else:
                 level: Level = "error" if unit in active | enabled else "warning"
-                yield Finding(name, message, f"if nobody needs it, remove it: {removal}", level)
+                socket = cri.DOCKER_ENDPOINT if "docker" in unit else cri.CRIO_ENDPOINT
+                use = (
+                    f"use it with --cri-socket {socket} or the field criSocket; " if unit in _RUNTIMES else ""
+                )
+                yield Finding(name, message, f"{use}if nobody needs it, remove it: {removal}", level)
+    if context.node.cri_socket:
+        return
     docker = next((unit for unit in DOCKER if unit in active | enabled), "")
     if docker and context.is_managed:
         yield Finding(
@@ -145,7 +153,8 @@ def kubelet(context: PreflightContext) -> Iterable[Finding]:
 
 
 def masked(context: PreflightContext) -> Iterable[Finding]:
-    for unit in sorted(config_dirs.masked_units(context, ("kubelet.service", containerd.UNIT))):
+    runtime = () if context.node.cri_socket else (containerd.UNIT,)
+    for unit in sorted(config_dirs.masked_units(context, ("kubelet.service", *runtime))):
         yield Finding(
             f"Masked-{unit.split('.')[0]}",
             f"{unit} is masked, so an administrator did not want it to run; kubeboot would install it again",

@@ -67,6 +67,8 @@ def downloads(context: PreflightContext) -> Iterable[Finding]:
     snapshots = context.spec.etcd.snapshots
     if context.runs_etcd and snapshots.enabled and snapshots.s3 is not None:
         yield from _command(context, "curl", "so etcd's snapshots cannot be copied to S3")
+    elif context.node.cri_socket:
+        yield from _command(context, "curl", "and kubeboot needs it to talk to the container runtime")
     elif context.downloads_artifacts and "wget" not in context.facts.commands:
         yield from _command(context, "curl", "nor is wget, and `artifacts.delivery: fetch` needs one of them")
 

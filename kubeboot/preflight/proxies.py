@@ -135,6 +135,8 @@ def drop_ins(context: PreflightContext) -> Iterable[Finding]:
 def _foreign_drop_ins(context: PreflightContext) -> Iterable[tuple[str, str, str]]:
     """The unit, the path and the content of each. Those in `service.d` apply to all services."""
     for unit in (*UNITS, "service"):
+        if unit == containerd.UNIT and context.node.cri_socket:
+            continue
         directories = (f"{parent}/{unit}.d" for parent in config_dirs.UNIT_DIRS)
         for path, text in config_dirs.read_config_files(context, directories):
             if path.rpartition("/")[2] not in OUR_DROP_INS:

@@ -102,7 +102,7 @@ def _sync_seconds(context: PreflightContext) -> float | None:
 
 def snapshots(context: PreflightContext) -> Iterable[Finding]:
     mount = find_mount(context.host.mounts(), containerd.DATA_DIR)
-    if mount is not None and _has_type(mount, NO_OVERLAY):
+    if mount is not None and _has_type(mount, NO_OVERLAY) and not context.node.cri_socket:
         yield Finding(
             f"Filesystem-{path_to_name(containerd.DATA_DIR)}",
             f"{containerd.DATA_DIR} is on {mount.fstype}, which does not support overlayfs",

@@ -121,16 +121,20 @@ class EnsureImage(Step):
             return Later("containerd")
         if current is None:
             return Drift(f"import {self.image.name}", "create")
-        if current.digest != self.image.digest:
+        if not self._is_same(current):
             return Drift(f"replace {self.image.name}, which has digest {current.digest[:19]}", "change")
         return Drift(f"pin {self.image.name}", "change") if self.pinned > current.pinned else Ok()
+
+    def _is_same(self, current: model.Image) -> bool:
+        """A catalog that was read from an external runtime has the ids of images instead of their digests."""
+        return bool(self.image.digest) and self.image.digest in (current.digest, current.id)
 
     def undo(self, view: View) -> Sequence[Undo]:
         return () if _find_image(view, self.image.name) else (RemoveImage(self.image.name),)
 
     def apply(self, target: Target, values: Values) -> None:
         current = _find_image(target.view, self.image.name)
-        if current is not None and current.digest == self.image.digest:
+        if current is not None and self._is_same(current):
             target.host.pin_image(self.image.name, pinned=self.pinned)
         else:
             target.host.import_images(self.source.image(self.image), (self.image.name,), self.pinned)

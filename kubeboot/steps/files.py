@@ -243,6 +243,14 @@ DATA_DIRS = (
     containerd.CONFIG_DIR,
     "/usr/libexec/kubernetes",
 )
+CONTAINERD_DIRS = (
+    containerd.OPT_DIR,
+    containerd.RUN_DIR,
+    "/run/nri",
+    containerd.DATA_DIR,
+    containerd.CONFIG_DIR,
+)
+"""Those that are not kubeboot's on a machine with an external runtime."""
 
 KUBELET_DIRS = frozenset({"/var/lib/kubelet", "/var/log/containers", "/var/log/pods"})
 """Only the kubelet writes here, so `reset` removes everything that did not exist before."""
@@ -265,7 +273,9 @@ class EnsureDataDir(Step):
         return Drift(f"create {self.path}")
 
     def _is_gone_since_boot(self, host: HostView) -> bool:
-        if not self.path.startswith("/run/") or host.unit(containerd.UNIT).active != "active":
+        if not self.path.startswith("/run/"):
+            return False
+        if host.unit(containerd.UNIT).active != "active" and not host.cri_socket():
             return False
         subjects = (engine_undo.subject(undo) for _, undo in journal.read_undos(host))
         return any(subject.partition(":")[2] == self.path for subject in subjects)

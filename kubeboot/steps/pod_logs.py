@@ -7,13 +7,14 @@ import math
 from collections.abc import Sequence
 
 from kubeboot.host.api import HostView
+from kubeboot.host.cri.logs import parse_line
 
 _LOGS = "/var/log/pods"
 _LINES = 8
 BRIEF = 8.0
 """Seconds in which a component ends that does not accept its settings. Without an API server it takes ten."""
-_STAMP, _LINE = 64, 1 << 14
-"""Bytes of a line's time, and of the last line at most."""
+_LINE = 1 << 14
+"""Bytes of a line at most. Docker writes the time at its end."""
 
 
 def last_log_lines(host: HostView, node: str, components: Sequence[str]) -> str:
@@ -40,34 +41,35 @@ def count_crashes(host: HostView, node: str, component: str) -> int:
 
 def _start_time(host: HostView, path: str) -> float:
     """Of a log's first line; one without lines has just started."""
-    time = _time(host.read_part(path, 0, _STAMP) or b"")
+    time = _time(_first_line(host, path))
     return math.inf if time is None else time
 
 
 def _seconds(host: HostView, path: str) -> float:
     """The time between the first line of a log and its last one."""
-    first, last = host.read_part(path, 0, _STAMP), host.read_end(path, _LINE) or b""
-    times = [time for line in (first or b"", *last.splitlines()) if (time := _time(line)) is not None]
+    first, last = _first_line(host, path), host.read_end(path, _LINE) or b""
+    times = [time for line in (first, *last.splitlines()) if (time := _time(line)) is not None]
     return times[-1] - times[0] if times else 0.0
+
+
+def _first_line(host: HostView, path: str) -> bytes:
+    return (host.read_part(path, 0, _LINE) or b"").partition(b"\n")[0]
 
 
 def _time(line: bytes) -> float | None:
     try:
-        return datetime.datetime.fromisoformat(line.decode(errors="replace").split(" ")[0]).timestamp()
+        return datetime.datetime.fromisoformat(parse_line(line.decode(errors="replace"))[0]).timestamp()
     except ValueError:
         return None
 
 
 def tail_log(host: HostView, node: str, component: str, lines: int = _LINES) -> str:
-    """The end of a static pod's newest log that is not empty, without the prefix that containerd adds."""
+    """The end of a static pod's newest log that is not empty, without what the runtime adds to each line."""
     files = sorted(_log_files(host, node, component), key=_start_order)
     logs = [data for path in files if (data := host.read(path))]
     if not logs:
         return ""
-    # `2026-11-20T21:43:01.1Z stderr F message`
-    return "\n".join(
-        line.split(" ", 3)[-1] for line in logs[-1].decode(errors="replace").splitlines()[-lines:]
-    )
+    return "\n".join(parse_line(line)[1] for line in logs[-1].decode(errors="replace").splitlines()[-lines:])
 
 
 def _log_files(host: HostView, node: str, component: str) -> list[str]:

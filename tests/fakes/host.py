@@ -9,7 +9,10 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
+import io
+import json
 import posixpath
+import tarfile
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
@@ -248,6 +251,22 @@ class FakeHost(FakeView):
             for name in names:
                 digest = digests.get(name, "sha256:" + hashlib.sha256(data).hexdigest())
                 self.image_table[name] = Image(name, digest, pinned)
+
+    def pull_image(self, endpoint: str, name: str, login: str) -> None:
+        with self._change("pull_image", f"{name} {login}".strip()):
+            self.image_table[name] = Image(name, "")
+
+    def load_into_docker(self, chunks: Iterable[bytes]) -> None:
+        with tarfile.open(fileobj=io.BytesIO(b"".join(chunks))) as archive:
+            (name,) = json.load(archive.extractfile("manifest.json") or io.BytesIO())[0]["RepoTags"]
+        with self._change("load_into_docker", f"an archive of {name}"):
+            self.image_table[name] = Image(name, "")
+
+    def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
+        with self._change("run_etcd_tool", " ".join(argv)):
+            if "save" in argv:
+                self.files[argv[-1]] = File(b"a snapshot", 0o600)
+        return '{"revision":1}'
 
     def remove_image(self, name: str) -> None:
         with self._change("remove_image", name):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import posixpath
 import re
@@ -10,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kubeboot import errors
+from kubeboot.config import cri
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import (
     Chain,
@@ -25,6 +27,7 @@ from kubeboot.host.model import (
     PackagedFile,
     Process,
     Rule,
+    RuntimeStatus,
     Stat,
     Unit,
 )
@@ -44,6 +47,8 @@ class FakeView:
             "/etc/resolv.conf": File(b"nameserver 192.0.2.53\n"),
         }
         self.dirs: dict[str, Dir] = {path: Dir() for path in DIRS}
+        self.runtimes: dict[str, RuntimeStatus] = {}
+        """External container runtimes, by endpoint."""
         self.symlinks: dict[str, str] = {}
         self.systemd = FakeSystemd(lambda: self.files)
         self.sysctls = dict(SYSCTLS)
@@ -130,7 +135,15 @@ class FakeView:
 
     def facts(self) -> Facts:
         self._reach()
-        return self.known_facts
+        recorded = self.cri_socket()
+        return dataclasses.replace(self.known_facts, cri_socket=recorded) if recorded else self.known_facts
+
+    def cri_socket(self) -> str:
+        return self.files[cri.RECORD].data.decode().strip() if cri.RECORD in self.files else ""
+
+    def runtime_status(self, endpoint: str) -> RuntimeStatus:
+        self._reach()
+        return self.runtimes.get(endpoint, RuntimeStatus(problem="the socket accepts no connections"))
 
     def read(self, path: str) -> bytes | None:
         self._reach()
@@ -207,7 +220,7 @@ class FakeView:
         self._reach()
         return tuple(self.nft)
 
-    def images(self) -> tuple[Image, ...]:
+    def images(self, endpoint: str = "") -> tuple[Image, ...]:
         self._reach()
         return tuple(self.image_table.values())
 

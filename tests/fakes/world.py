@@ -169,7 +169,7 @@ class World:
         host = self.host
         if self.runs("containerd.service"):
             self._leave(f"{CONTAINERD}/meta.db", "/run/containerd/containerd.sock", "/opt/containerd/bin/x")
-        elif f"{CONTAINERD}/meta.db" not in host.files:
+        elif f"{CONTAINERD}/meta.db" not in host.files and not host.runtimes:
             host.image_table.clear()
             host.container_table.clear()
 
@@ -246,7 +246,7 @@ class World:
 
     def _pods(self) -> None:
         host = self.host
-        if not self.runs("kubelet.service") or not self.runs("containerd.service"):
+        if not self.runs("kubelet.service") or not (self.runs("containerd.service") or host.runtimes):
             return
         for name in ("etcd", "kube-apiserver", "haproxy"):
             if self.has(name):

@@ -10,6 +10,7 @@ from tests.preflight import faults_joining as preflight_faults_joining
 from tests.preflight import faults_leftovers as preflight_faults_leftovers
 from tests.preflight import faults_machine as preflight_faults_machine
 from tests.preflight import faults_network as preflight_faults_network
+from tests.preflight import faults_runtime
 
 FAULTS = (
     *preflight_faults_machine.FAULTS,
@@ -17,4 +18,5 @@ FAULTS = (
     *preflight_faults_leftovers.FAULTS,
     *preflight_faults_joining.FAULTS,
     *preflight_faults_hardening.FAULTS,
+    *faults_runtime.FAULTS,
 )

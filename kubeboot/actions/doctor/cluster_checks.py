@@ -54,10 +54,10 @@ def units(context: DoctorContext) -> Iterable[Finding]:
 
 
 def inactive_units(host: HostView, names: Iterable[str]) -> Iterable[Finding]:
-    """A finding for each of these systemd units that is not active."""
+    """A finding for each of these systemd units that is not active. Preflight checks an external runtime."""
     for name in names:
         unit = host.unit(name)
-        if unit.active != "active":
+        if unit.active != "active" and not (name == containerd.UNIT and host.cri_socket()):
             yield Finding(
                 f"Unit-{name.split('.')[0]}",
                 f"{name} is {unit.active} ({unit.result})",

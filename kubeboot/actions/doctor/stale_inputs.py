@@ -73,7 +73,8 @@ def list_readers(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Itera
     processes = host.processes()
     kept = (containerd.CONFIG,) if host.stat(containerd.KEPT) else ()
     drop_ins = (containerd.DROP_IN_DIR, *_drop_ins(host, containerd.DROP_IN_DIR, ".toml"))
-    yield from _unit(host, containerd.UNIT, (*kept, *drop_ins, *CA_STORES))
+    if not node.cri_socket:
+        yield from _unit(host, containerd.UNIT, (*kept, *drop_ins, *CA_STORES))
     paths = [each for each in machine_paths.list_paths(spec, node) if each.is_read_once and each.is_mounted]
     flags = ((argument.name, argument.value) for argument in spec.node.kubelet_extra_args)
     named = (each.path for each in machine_paths.flag_paths("kubelet", flags) if each.is_read_once)

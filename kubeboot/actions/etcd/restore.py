@@ -18,9 +18,10 @@ from kubeboot.actions.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.components import foreign_cluster
 from kubeboot.components.etcd import local_member, nodes, repair
 from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.external_runtime import advice
 from kubeboot.components.rotation_steps import ENCRYPTION, Use, current_pair
 from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
-from kubeboot.config import containerd, existing_cluster, versions
+from kubeboot.config import existing_cluster, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
@@ -151,7 +152,7 @@ def _require_image(host: HostView, member: LocalMember) -> None:
     if member.image not in {image.name for image in host.images()}:
         raise errors.PreflightFailed(
             f"the image {member.image}, which holds etcdutl, is not on this machine",
-            hint=f"pull it: `{containerd.CTR} images pull {member.image}`",
+            hint=f"pull it: `{advice.pull_command(host.cri_socket())} {member.image}`",
         )
 
 

@@ -44,6 +44,7 @@ _address_option = options.spec_option(
 )
 @_address_option
 @options.node_name_option
+@options.cri_socket_option
 @options.bundle_option
 @options.open_firewall_option
 @options.run_options
@@ -65,6 +66,7 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @click.argument("file", metavar="FILE")
 @_address_option
 @options.node_name_option
+@options.cri_socket_option
 @options.bundle_option
 @options.open_firewall_option
 @options.run_options

@@ -90,6 +90,7 @@ if TYPE_CHECKING:
 @options.kubernetes_version_option
 @options.image_repository_option
 @options.node_name_option
+@options.cri_socket_option
 @options.spec_option(
     "--single", field="single", is_flag=True, help="one machine that is control plane and worker"
 )

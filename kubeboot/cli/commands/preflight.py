@@ -21,6 +21,7 @@ _EXIT_CODE = 3
 )
 @options.advertise_address_option
 @options.node_name_option
+@options.cri_socket_option
 @options.make_bundle_option("check for what this bundle installs")
 @options.config_option
 @options.ignore_preflight_errors_option

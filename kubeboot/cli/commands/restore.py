@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 @options.bundle_option
 @options.advertise_address_option
 @options.node_name_option
+@options.cri_socket_option
 @options.install_packages_option
 @options.ignore_preflight_errors_option
 @options.dry_run_option

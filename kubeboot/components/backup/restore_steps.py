@@ -9,6 +9,7 @@ from typing import IO
 from kubeboot import errors
 from kubeboot.components import haproxy
 from kubeboot.components.backup import archive
+from kubeboot.components.external_runtime.service import without_kubelet
 from kubeboot.engine import journal
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RemoveTree, Undo
@@ -63,7 +64,8 @@ class CreateData(Step):
             if host.stat(copy) is None:
                 host.put(copy, archive.read_chunks(self.snapshot), self.sha256, 0o600)
             host.remove_tree(restored)
-            host.restore_snapshot(copy, restored, self.tool)
+            with without_kubelet(host):
+                host.restore_snapshot(copy, restored, self.tool)
             host.rename(f"{restored}/member", f"{self.data_dir}/member")
         host.remove_tree(work)
 

@@ -181,6 +181,7 @@ def _copy_data(spec: ClusterSpec, node: NodeSettings, manifest: str) -> tuple[St
         settle=DataCopied(node.address),
         manifest=manifest,
         data_dir=spec.etcd.data_dir,
+        has_containerd=not node.cri_socket,
         cost=1.0,
     )
     copied = containers.RemoveContainer(

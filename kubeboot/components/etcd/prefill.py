@@ -63,9 +63,11 @@ class CopyData(Step):
 
     manifest: str
     data_dir: str
+    has_containerd: bool = True
+    """With an external runtime the pod copies the data too."""
 
     def check(self, view: View, values: Values) -> Check:
-        if view.host.stat(f"{self.data_dir}/member") or view.host.stat(LOG):
+        if not self.has_containerd or view.host.stat(f"{self.data_dir}/member") or view.host.stat(LOG):
             return Ok()
         if view.host.unit(KUBELET_UNIT).active not in _IDLE:
             return Ok()

@@ -25,6 +25,7 @@ from kubeboot.components.etcd.local_member import (
     replace_address,
     with_force_flag,
 )
+from kubeboot.components.external_runtime.service import without_kubelet
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RemoveTree, Undo
 from kubeboot.engine.values import Values
@@ -319,7 +320,8 @@ class RestoreData(Step):
         """The old data stays in place until the new data is complete."""
         target.host.remove_tree(self._fresh)
         if not self._is_new(target.host):
-            target.host.restore_snapshot(self.snapshot, self._fresh, self.tool)
+            with without_kubelet(target.host):
+                target.host.restore_snapshot(self.snapshot, self._fresh, self.tool)
             if target.host.stat(self.note.kept) is None and self.note.had_data:
                 target.host.rename(f"{self.data_dir}/member", self.note.kept)
             target.host.rename(f"{self._fresh}/member", f"{self.data_dir}/member")

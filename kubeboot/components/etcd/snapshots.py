@@ -25,6 +25,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, StepRef, Targe
 from kubeboot.engine.undo import RemoveDir, RemovePath, RestoreMode, RestoreUnit, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.host.cri.commands import ETCD_TOOL
 from kubeboot.host.model import CONTAINER_PREFIX
 from kubeboot.kube.etcd import CLIENT_PORT
 from kubeboot.pki import addresses
@@ -133,6 +134,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         endpoint=shlex.quote(addresses.url(loopback(node.address), CLIENT_PORT)),
         service=SERVICE,
         container=f"{CONTAINER_PREFIX}etcd-snapshot",
+        etcd_tool=ETCD_TOOL if node.cri_socket else "",
         machine=node.name,
         unfinished=_unfinished(node.name),
         s3=_server(snapshots.s3, node) if snapshots.s3 is not None else None,

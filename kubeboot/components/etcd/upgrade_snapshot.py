@@ -45,6 +45,15 @@ def describe_lack(directory: str, free: int, needed: int) -> str:
     return f"{directory} has {free >> 20} MiB free, and a snapshot of etcd needs {needed >> 20} MiB"
 
 
+def _on_host(argument: str, mounts: Sequence[tuple[str, str, str]]) -> str:
+    """The argument with the host's path in place of a path in the container."""
+    flag, equals, value = argument.rpartition("=")
+    for source, destination, _ in mounts:
+        if value.startswith(destination):
+            return f"{flag}{equals}{source}{value.removeprefix(destination)}"
+    return argument
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class SaveData(Step):
     """The data of this machine's member are saved as they are now. They replace those from before the last
@@ -107,7 +116,7 @@ class SaveData(Step):
         credentials = ((f"{CERTIFICATES}/{name}", f"/{name}", "ro") for name in _CREDENTIALS)
         mounts = ((self.directory, _MOUNTED, "rw"), *credentials)
         container = StandaloneContainer(_CONTAINER, self.member.image, command, mounts)
-        return run_to_end(host, container, self.pause)
+        return run_to_end(host, self.member, container, self.pause)
 
     def _error(self, message: str, log: str) -> errors.KubebootError:
         return errors.KubebootError(
@@ -119,9 +128,18 @@ class SaveData(Step):
 
 
 def run_to_end(
-    host: HostTarget, container: StandaloneContainer, pause: Callable[[float], None] = time.sleep
+    host: HostTarget,
+    member: LocalMember,
+    container: StandaloneContainer,
+    pause: Callable[[float], None] = time.sleep,
 ) -> str:
-    """Run a container to its end, remove it, and return its output."""
+    """Run a container of the member's image to its end, remove it, and return its output.
+
+    With an external runtime its program runs without a container.
+    """
+    if host.cri_socket():
+        argv = tuple(_on_host(word, container.mounts) for word in container.command)
+        return host.run_etcd_tool(member.database, argv)
     host.remove(container.log)
     host.start_container(container)
     while any(container.contains(process) for process in host.processes()):

@@ -33,7 +33,7 @@ class RequireEmptyV2Store(Step):
         command = ("etcdutl", "check", "v2store", "--data-dir", "/data")
         mounts = ((member.data_dir, "/data", "ro"),)
         container = StandaloneContainer(f"{CONTAINER_PREFIX}etcd-check", member.image, command, mounts)
-        log = upgrade_snapshot.run_to_end(target.host, container)
+        log = upgrade_snapshot.run_to_end(target.host, member, container)
         if "detected custom" in log:
             raise errors.KubebootError(
                 f"etcd's member {member.name} has keys of the API of version 2, with which etcd 3.6 does not "

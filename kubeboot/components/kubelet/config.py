@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot.components import coredns, kube_proxy
-from kubeboot.config import component_schema, containerd, derived, security, syntax
+from kubeboot.config import component_schema, derived, security, syntax
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 
@@ -137,7 +137,7 @@ def node_config(
     ]
     return {
         **_KIND,
-        "containerRuntimeEndpoint": containerd.ENDPOINT,
+        "containerRuntimeEndpoint": node.runtime_endpoint,
         **({} if "resolvConf" in fields else {"resolvConf": node.resolv_conf}),
         **({"protectKernelDefaults": True} if protects_kernel else {}),
         **({} if node.cgroup_v2 or "failCgroupV1" in fields else {"failCgroupV1": False}),

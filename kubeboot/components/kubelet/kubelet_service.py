@@ -14,7 +14,7 @@ from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import graceful_shutdown, pull_records
 from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config
-from kubeboot.config import command_line, containerd, derived, security
+from kubeboot.config import command_line, containerd, cri, derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Patch
@@ -123,10 +123,14 @@ def _plain_words(text: str) -> list[str]:
     return re.sub(r"""["'\\]""", "", text).split()
 
 
-def unit(catalog: Catalog) -> str:
-    """kubelet.service."""
+def unit(catalog: Catalog, cri_socket: str = "") -> str:
+    """kubelet.service. It starts kubeboot's containerd, and only waits for an external runtime."""
+    network = "network-online.target"
     return render.template(
-        "systemd/kubelet.service.j2", kubelet=catalog.binary("kubelet").path, runtime=containerd.UNIT
+        "systemd/kubelet.service.j2",
+        kubelet=catalog.binary("kubelet").path,
+        wants=(network,) if cri_socket else (network, containerd.UNIT),
+        after=(network, *cri.UNITS) if cri_socket else (network, containerd.UNIT),
     )
 
 
@@ -154,7 +158,7 @@ def input_digest(config_text: str, node: NodeSettings, catalog: Catalog) -> str:
     """The digest of the kubelet's inputs."""
     return files.digest(
         catalog.binary("kubelet").sha256,
-        unit(catalog),
+        unit(catalog, node.cri_socket),
         kubeadm_drop_in(catalog),
         config_text,
         own_config(node, config_text, catalog.kubernetes_version),
@@ -248,7 +252,7 @@ def unit_step(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) ->
         on=node.name,
         requires=frozenset({"trees/"}),
         path=UNIT_FILE,
-        data=unit(catalog).encode(),
+        data=unit(catalog, node.cri_socket).encode(),
         mode=0o600,
         unit=UNIT,
         reader=reader,
@@ -272,7 +276,7 @@ def _file_steps(
     text: str, node: NodeSettings, catalog: Catalog, reader: units.UnitReader
 ) -> tuple[Step, ...]:
     # instance-config.yaml is not read by the kubelet: `kubeadm upgrade node` merges it into config.yaml
-    instance = render.dump({"containerRuntimeEndpoint": containerd.ENDPOINT})
+    instance = render.dump({"containerRuntimeEndpoint": node.runtime_endpoint})
     table = (
         ("kubelet/config", "Write the kubelet's shared configuration", CONFIG, text),
         (

@@ -10,7 +10,6 @@ from typing import Any
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.steps import artifacts, units
@@ -32,7 +31,7 @@ def config(node: NodeSettings) -> dict[str, Any]:
         "healthzBindAddress": "127.0.0.1",
         "healthzPort": 10248,
         "cgroupDriver": "systemd",
-        "containerRuntimeEndpoint": containerd.ENDPOINT,
+        "containerRuntimeEndpoint": node.runtime_endpoint,
         **({} if node.cgroup_v2 else {"failCgroupV1": False}),
         "makeIPTablesUtilChains": False,
         # its pods are on the host's network, where a resolver on a loopback address works as well
@@ -55,7 +54,10 @@ def steps(
     """Binary, files, service. `requires`: the steps before its start (static pods, their images)."""
     config_text, drop_in_text = render.dump(config(node)), drop_in(node, catalog)
     digest = file_steps.digest(
-        catalog.binary("kubelet").sha256, kubelet_service.unit(catalog), drop_in_text, config_text
+        catalog.binary("kubelet").sha256,
+        kubelet_service.unit(catalog, node.cri_socket),
+        drop_in_text,
+        config_text,
     )
     reader = units.UnitReader(kubelet_service.UNIT, digest)
     files = (

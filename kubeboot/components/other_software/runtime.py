@@ -61,6 +61,12 @@ def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
     return SharedRuntime((claim,), last_undos=restart)
 
 
+def external(endpoint: str) -> SharedRuntime:
+    """An external runtime stays as it is."""
+    message = f"the container runtime at {endpoint} stays, with all images and the containers outside of pods"
+    return SharedRuntime((Claim(message, _DATA | {containerd.UNIT, containerd.CONFIG_DIR}),))
+
+
 def slice_claims(host: HostView) -> tuple[Claim, ...]:
     """Keep kubepods.slice for other containers on a machine with cgroup v1.
 

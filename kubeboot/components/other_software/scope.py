@@ -22,6 +22,7 @@ class ResetScope:
     kept: tuple[str, ...] = ()
     """One sentence for each thing that stays."""
     keeps_containerd: bool = False
+    cri_socket: str = ""
     keeps_slice: bool = False
     shares_cni_plugins: bool = False
     declined_files: Mapping[str, str] = dataclasses.field(default_factory=dict)
@@ -34,7 +35,9 @@ def read(host: HostView) -> ResetScope:
     if not undo_list:
         return ResetScope()
     undos = [undo for _, undo in undo_list]
-    shared, cni_networks = runtime.find(host, undo_list), networks.read_networks(host, undo_list)
+    cri_socket = host.cri_socket()
+    shared = runtime.external(cri_socket) if cri_socket else runtime.find(host, undo_list)
+    cni_networks = networks.read_networks(host, undo_list)
     slice_claims = runtime.slice_claims(host)
     in_use = (
         *shared.claims,
@@ -53,6 +56,7 @@ def read(host: HostView) -> ResetScope:
         undo_list=(*narrowed, *(("runtime/shared", undo) for undo in shared.last_undos)),
         kept=tuple(claim.message for claim in (*in_use, *owned)),
         keeps_containerd=shared.keeps_running,
+        cri_socket=cri_socket,
         keeps_slice=bool(slice_claims),
         shares_cni_plugins=bool(cni_networks),
         declined_files=declined,

@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.components import adopted_pods, certificates, foreign_cluster
 from kubeboot.components.adopted_pods import PodSettings
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config import containerd
+from kubeboot.config import containerd, cri
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet import connect, staged_run
 from kubeboot.fleet.adopt import keeping, settings
@@ -105,15 +105,23 @@ def use_recorded_spec(run: FleetRun) -> None:
 
 
 def _find_foreign(run: FleetRun) -> frozenset[str]:
-    """The machines that are still kubeadm's; the run takes them for machines that keep their containerd."""
+    """The machines that are still kubeadm's; the run takes them for machines that keep their runtime."""
     found, failed = connect.map_parallel(run.selected, _read_owners)
     run.results.fail(failed)
-    for name, (kubelet, runtime) in found.items():
-        machine = run.selected[name]
-        if kubelet and runtime and not machine.facts.kept_containerd:
-            facts = dataclasses.replace(machine.facts, kept_containerd=run.factory.spec.kubernetes_version)
-            run.selected[name] = dataclasses.replace(machine, facts=facts)
-    return frozenset(name for name, (kubelet, _) in found.items() if kubelet)
+    version = run.factory.spec.kubernetes_version
+    foreign = {name: run.selected[name] for name, (kubelet, _) in found.items() if kubelet}
+    endpoints, failed = connect.map_parallel(
+        foreign,
+        lambda machine: machine.facts.cri_socket or kubelets.read_runtime_endpoint(machine.view(), version),
+    )
+    run.results.fail(failed)
+    for name, endpoint in endpoints.items():
+        machine, (_, runtime) = run.selected[name], found[name]
+        facts = dataclasses.replace(machine.facts, cri_socket=endpoint if cri.is_endpoint(endpoint) else "")
+        if runtime and not cri.external_endpoint(facts.cri_socket) and not machine.facts.kept_containerd:
+            facts = dataclasses.replace(facts, kept_containerd=version)
+        run.selected[name] = dataclasses.replace(machine, facts=facts)
+    return frozenset(foreign)
 
 
 def _read_owners(machine: ConnectedMachine) -> tuple[bool, bool]:

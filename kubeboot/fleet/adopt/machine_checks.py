@@ -12,7 +12,7 @@ from kubeboot.components import foreign_cluster, haproxy
 from kubeboot.components.adopted_machine import KeptKubelet
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config import command_line, component_schema, containerd, endpoint
+from kubeboot.config import command_line, component_schema, containerd, cri, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.preflight import checks, static_pods
@@ -105,28 +105,32 @@ def runtime(context: PreflightContext) -> Iterator[Finding]:
     flags = _kubelet_flags(context)
     config = existing_settings.read_fields(context.host.read(flags.get("--config", kubelet_service.CONFIG)))
     socket = flags.get("--container-runtime-endpoint") or config.get("containerRuntimeEndpoint")
-    if socket and socket not in (*containerd.ENDPOINTS, containerd.SOCKET):
+    if socket and not cri.is_endpoint(str(socket)):
         yield Finding(
             "ContainerRuntime",
-            f"the kubelet uses {socket}, and kubeboot's machines run containerd",
-            "drain the machine, install containerd there as Kubernetes' documentation says, and adopt it",
+            f"the kubelet uses {socket}, which is not the path of a Unix socket",
+            "set containerRuntimeEndpoint to the runtime's Unix socket, then: systemctl restart kubelet",
         )
 
 
 def image_collection(context: PreflightContext) -> Iterator[Finding]:
-    """An old containerd does not tell the kubelet which images are pinned, so a full disk costs them all."""
+    """Images cannot be pinned in an old containerd or an external runtime, so a full disk costs them all."""
     installed = context.host.installed_versions().get("containerd", "")
     version = tuple(int(part) for part in re.findall(r"\d+", installed)[:3])
-    if not version or version >= _PINS_IMAGES.get(version[:2], (1, 8)):
+    is_external = bool(context.node.cri_socket)
+    if not is_external and (not version or version >= _PINS_IMAGES.get(version[:2], (1, 8))):
         return
+    directory = "/var/lib" if is_external else containerd.DATA_DIR
+    runtime = "the container runtime" if is_external else f"containerd {installed}"
+    upgrade = "" if is_external else ", or install containerd 1.6.22 or 1.7.3, or a later one"
     config = existing_settings.read_fields(context.host.read(kubelet_service.CONFIG))
-    limit, space = config.get("imageGCHighThresholdPercent", 85), context.host.space(containerd.DATA_DIR)
+    limit, space = config.get("imageGCHighThresholdPercent", 85), context.host.space(directory)
     if limit < 100 and space.free - _NEW_FILES < space.size * (100 - limit) / 100:
         yield Finding(
             "ImageCollection",
-            f"the disk of {containerd.DATA_DIR} gets fuller than {limit} %, at which the kubelet deletes "
-            f"unused images, and containerd {installed} does not protect those of kubeboot",
-            "free some space there, or install containerd 1.6.22 or 1.7.3, or a later one",
+            f"the disk of {directory} gets fuller than {limit} %, at which the kubelet deletes "
+            f"unused images, and {runtime} does not protect those of kubeboot",
+            f"free some space there{upgrade}",
         )
 
 

@@ -125,6 +125,9 @@ def _versions(api: ApiView, catalog: Catalog) -> Iterable[VersionChange]:
     infos = api.list("v1", "Node", keep=_read_node_info)
     for binary, field in (("kubelet", "kubeletVersion"), ("containerd", "containerRuntimeVersion")):
         found = {str(info.get(field, "")).removeprefix("containerd://") for info in infos}
+        found = {version for version in found if "://" not in version}  # other runtimes are not upgraded
+        if infos and not found:
+            continue
         target = catalog.binary(binary).version
         yield VersionChange(
             binary, tuple(sorted(found)), target if binary == "kubelet" else target.removeprefix("v")

@@ -63,7 +63,7 @@ def test_what_stays_is_no_finding() -> None:
     [
         (
             "ContainerRuntime",
-            [put(kubelet_service.CONFIG, "containerRuntimeEndpoint: unix:///run/crio/crio.sock")],
+            [put(kubelet_service.CONFIG, "containerRuntimeEndpoint: tcp://192.0.2.9:3735")],
         ),
         ("PortInUse", [listening(8443)]),
         ("StaticPod", [listening(8443), put(f"{MANIFESTS}/haproxy.yaml", POD % ("haproxy", "-f"))]),

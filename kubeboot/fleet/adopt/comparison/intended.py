@@ -151,7 +151,7 @@ CHANGES = (
     Rule("these settings of the kubelet follow from its machine and its Node", KUBELET_CONFIG, {
         "failCgroupV1|makeIPTablesUtilChains|registerWithTaints": ADDED,
         "resolvConf": was(None, RESOLVED_RESOLV_CONF),
-        "containerRuntimeEndpoint": always,  # another runtime is an error of its own
+        "containerRuntimeEndpoint": always,  # the same socket, perhaps in another spelling
     }),
     Rule("pods need these kernel settings, most of which the kubelet or kube-proxy would set", SYSCTLS, {
         "vm|kernel|fs.inotify|*.nf_conntrack_max": always,

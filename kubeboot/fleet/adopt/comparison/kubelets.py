@@ -9,6 +9,7 @@ from typing import Any
 from kubeboot.components import adopted_machine
 from kubeboot.components.adopted_machine import KeptKubelet
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config import containerd
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.fleet.adopt.comparison import intended, kubelet_config, kubelet_unit
@@ -67,6 +68,13 @@ def read(
         (*_check_command(before, after), *_check_config(edited, invalid)),
         after.flags,
     )
+
+
+def read_runtime_endpoint(host: HostView, version: str) -> str:
+    """The endpoint of the container runtime that the running kubelet uses."""
+    kubelet = kubelet_unit.read_running(host, version)
+    configured = kubelet_config.read(host, kubelet, version, {}).get("containerRuntimeEndpoint")
+    return str(kubelet.flags.get("--container-runtime-endpoint") or configured or containerd.ENDPOINT)
 
 
 def _files(steps: Iterable[Step]) -> dict[str, bytes]:

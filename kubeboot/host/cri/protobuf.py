@@ -1,0 +1,93 @@
+"""The wire format of Protocol Buffers, for messages whose fields are addressed by number."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
+
+Fields: TypeAlias = Mapping[int, "int | str | Fields | Sequence[str | Fields]"]
+
+_VARINT, _LENGTH_DELIMITED = 0, 2
+_FIXED_SIZES = {1: 8, 5: 4}
+"""The bytes of a value, by its wire type."""
+
+
+def encode(fields: Fields) -> bytes:
+    """A message. A mapping is an embedded message, and a sequence is a repeated field."""
+    data = b""
+    for number, value in fields.items():
+        for item in (value,) if isinstance(value, int | str | Mapping) else value:
+            if isinstance(item, int):
+                data += _varint(number << 3 | _VARINT) + _varint(item)
+            else:
+                body = item.encode() if isinstance(item, str) else encode(item)
+                data += _varint(number << 3 | _LENGTH_DELIMITED) + _varint(len(body)) + body
+    return data
+
+
+def map_entries(pairs: Mapping[str, str]) -> list[Fields]:
+    """The value of a field of the type map<string, string>."""
+    return [{1: key, 2: value} for key, value in pairs.items()]
+
+
+class Message:
+    """A decoded message, in which absent fields have their default value. ValueError if it is malformed."""
+
+    def __init__(self, data: bytes = b"") -> None:
+        self._integers: dict[int, int] = {}
+        self._bytes: dict[int, list[bytes]] = defaultdict(list)
+        position = 0
+        while position < len(data):
+            tag, position = _read_varint(data, position)
+            number, wire_type = divmod(tag, 8)
+            if wire_type == _VARINT:
+                self._integers[number], position = _read_varint(data, position)
+            elif wire_type == _LENGTH_DELIMITED:
+                size, start = _read_varint(data, position)
+                position = start + size
+                self._bytes[number].append(data[start:position])
+            elif wire_type in _FIXED_SIZES:
+                position += _FIXED_SIZES[wire_type]
+            else:
+                raise ValueError(f"the message has the unknown wire type {wire_type}")
+        if position > len(data):
+            raise ValueError("the message is truncated")
+
+    def integer(self, number: int) -> int:
+        """An unsigned integer, a boolean or an enum."""
+        return self._integers.get(number, 0)
+
+    def texts(self, number: int) -> list[str]:
+        """A repeated string."""
+        return [data.decode(errors="replace") for data in self._bytes[number]]
+
+    def text(self, number: int) -> str:
+        """A string."""
+        return "".join(self.texts(number)[-1:])
+
+    def messages(self, number: int) -> list[Message]:
+        """A repeated message."""
+        return [Message(data) for data in self._bytes[number]]
+
+    def message(self, number: int) -> Message:
+        """An embedded message."""
+        return Message(b"".join(self._bytes[number]))
+
+    def mapping(self, number: int) -> dict[str, str]:
+        """A map<string, string>."""
+        return {entry.text(1): entry.text(2) for entry in self.messages(number)}
+
+
+def _varint(value: int) -> bytes:
+    rest, low = divmod(value, 0x80)
+    return bytes([low | 0x80]) + _varint(rest) if rest else bytes([low])
+
+
+def _read_varint(data: bytes, position: int) -> tuple[int, int]:
+    value = 0
+    for index, byte in enumerate(data[position : position + 10]):
+        value |= (byte & 0x7F) << 7 * index
+        if byte < 0x80:
+            return value, position + index + 1
+    raise ValueError("the message is truncated")

@@ -1,0 +1,24 @@
+"""An adopted machine keeps the container runtime that its kubelet uses."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config import containerd, cri
+from kubeboot.host.model import RuntimeStatus
+from tests.fakes.kubeadm_site import KubeadmSite
+
+pytestmark = pytest.mark.sim
+
+
+def test_a_worker_keeps_docker_beside_a_control_plane_with_containerd() -> None:
+    site = KubeadmSite()
+    worker = site.hosts["w-1"]
+    worker.runtimes[cri.DOCKER_ENDPOINT] = RuntimeStatus("docker", "28.0", "systemd")
+    with site.editing_file("w-1", kubelet_service.CONFIG) as config:
+        config["containerRuntimeEndpoint"] = "unix:///var/run/cri-dockerd.sock"
+    site.adopt()
+    assert (worker.cri_socket(), site.hosts["cp-1"].cri_socket()) == (cri.DOCKER_ENDPOINT, "")
+    assert cri.DOCKER_ENDPOINT.encode() in worker.files[kubelet_service.NODE_CONFIG].data
+    assert containerd.KEPT not in worker.files and containerd.KEPT in site.hosts["cp-1"].files
