@@ -70,6 +70,8 @@ def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
     api = staged_run.require_cluster(run).api
     if record.started_at:
         use_recorded_spec(run)
+    else:
+        staged_run.use_spec(run, run.factory.spec)  # Some fixed settings can still be chosen.
     if not record.finished:
         keeping.keep_common_flags(run)
     foreign = _find_foreign(run)

@@ -91,6 +91,7 @@ _KUBELET: dict[Path, object] = {
     ("featureGates", "KubeletCrashLoopBackOffMax"): False,
 }
 _PROXY: dict[Path, object] = {
+    ("mode",): "ipvs",
     ("oomScoreAdj",): 0,
     ("bindAddress",): "192.0.2.1",
     ("metricsBindAddress",): "0.0.0.0:10249",

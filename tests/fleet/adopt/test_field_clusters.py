@@ -141,6 +141,7 @@ def refused() -> AdoptionPlan:
     site.write("w-1", SYSCONFIG, "KUBELET_EXTRA_ARGS=")
     flags = "--root-dir=/data --cloud-provider=external $KUBELET_EXTRA_ARGS"
     site.write("w-1", DROP_IN, site.text("w-1", DROP_IN).replace("$KUBELET_EXTRA_ARGS", flags))
+    site.write("w-1", DROP_IN, site.text("w-1", DROP_IN).replace("=/usr/bin/", "=/usr/bin/nice /usr/bin/"))
     site.write("w-1", "/etc/kubernetes/resolv.conf", "nameserver 192.0.2.53\n")
     command = f"ExecStart=\nExecStart=/opt/kubelet --config={kubelet_service.CONFIG}"
     site.write("cp-1", "/etc/systemd/system/kubelet.service.d/20-own.conf", f"[Service]\n{command}\n")
@@ -162,7 +163,11 @@ def refused() -> AdoptionPlan:
     )
     site.api.denied = frozenset({"kubeboot-local-lb"})
     return site.preview(
-        {"scheduler": {"extraArgs": [{"name": "v", "value": "2"}]}, "kubelet": {"maxPods": 99}}
+        {
+            "scheduler": {"extraArgs": [{"name": "v", "value": "2"}]},
+            "kubelet": {"maxPods": 99},
+            "loadBalancer": {"port": 9443},
+        }
     )
 
 
@@ -175,6 +180,7 @@ def refused() -> AdoptionPlan:
         ),
         ("KubeletPath", "--root-dir=/data"),
         ("KubeletCommand", "20-own.conf sets ExecStart"),
+        ("KubeletCommand", "through /usr/bin/nice"),
         ("KubeletSetting", "imageGC"),
         ("ControlPlaneImage", "v1.38.0 -> registry.k8s.io/kube-apiserver:v1.37.3"),
         ("Manifest-kube-apiserver", "--enable-bootstrap-token-auth: (not set) -> true"),

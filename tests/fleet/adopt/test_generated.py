@@ -15,11 +15,16 @@ pytestmark = pytest.mark.sim
 FIRST_SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 
 
-def try_edits(seed: int, count: int) -> None:
-    """Errors are ignored, so that the run shows what becomes of all other edits."""
+def edit_cluster(seed: int, count: int) -> tuple[KubeadmSite, list[edits.Edit]]:
     site, draw = KubeadmSite(), random.Random(seed)  # noqa: S311
     made = [draw.choice(edits.KINDS)(site, draw) for _ in range(count)]
     site.restart_kubelets()
+    return site, made
+
+
+def try_edits(seed: int, count: int) -> None:
+    """Errors are ignored, so that the run shows what becomes of all other edits."""
+    site, made = edit_cluster(seed, count)
     before, effects = site.state(), [edit.read() for edit in made]
 
     plan = site.preview()
@@ -51,3 +56,15 @@ def test_many_edits_at_once() -> None:
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 200))
 def test_many_clusters(seed: int) -> None:
     try_edits(seed, (3, 10, 25, 60)[seed % 4])
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 50))
+def test_the_printed_configuration_leads_to_itself(seed: int) -> None:
+    site, _ = edit_cluster(seed, 40)
+    first = site.preview()
+    second = site.preview(
+        {name: value for name, value in first.configuration.items() if name not in ("apiVersion", "kind")}
+    )
+    assert second.configuration == first.configuration
+    assert [each for each in second.findings if each.level == "error" and each not in first.findings] == []

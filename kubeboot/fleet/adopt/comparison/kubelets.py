@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -97,6 +98,13 @@ def _check_command(before: Kubelet, after: Kubelet) -> Iterator[Finding]:
                 f"remove these lines, and add their flags to {kubelet_service.EXTRA_FLAGS_VARIABLE}",
             )
             return
+    program = next(before.unit.command_words(), None)
+    if program and not posixpath.basename(program.value).startswith("kubelet"):
+        yield Finding(
+            "KubeletCommand",
+            f"{program.path} starts the kubelet through {program.value}, and kubeboot's unit does not",
+            "start the kubelet directly, and use directives such as ExecStartPre or CPUAffinity instead",
+        )
     for kubelet, paths in ((before, _DATA_PATHS), (after, _CONFIG_PATHS)):
         for flag, path in paths.items():
             value = kubelet.flags.get(flag, path if kubelet is before else "")
