@@ -158,6 +158,18 @@ def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
+def haproxy_open_files(context: PreflightContext) -> Iterator[Finding]:
+    """Containers inherit the limit of the owner's containerd, and haproxy does not start with a low one."""
+    limits = context.text(f"/proc/{context.host.unit(containerd.UNIT).pid}/limits")
+    hard, needed = re.search(r"^Max open files +\S+ +(\d+)", limits, re.M), 2 * haproxy.MAX_CONNECTIONS + 100
+    if context.node.runs_haproxy and hard and int(hard[1]) < needed:
+        yield Finding(
+            "OpenFiles",
+            f"containerd and its containers can open {hard[1]} files, and haproxy needs {needed}",
+            "raise LimitNOFILE with `systemctl edit containerd`, then: systemctl restart containerd",
+        )
+
+
 def address(context: PreflightContext) -> Iterator[Finding]:
     """A machine of kubeboot has one address: for its Node, its API server and its member of etcd."""
     announced = local_member.manifest_flags(context.host.read(API_SERVER)).get("advertise-address")
@@ -183,6 +195,7 @@ _CHECKS: tuple[Check, ...] = (
     runtime,
     image_collection,
     haproxy_place,
+    haproxy_open_files,
     address,
     packages,
     recognition.renewal_timer,

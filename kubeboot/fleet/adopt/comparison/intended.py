@@ -87,6 +87,9 @@ CHANGES = (
         "volumes.*ca-certificates|volumes.etc-pki-*|*Mounts./*/ca-certificates|*Mounts./etc/pki/*": ADDED,
         "metadata.annotations.kubeadm.kubernetes.io/*": always,
     }),
+    Rule("all API servers get the first one's client certificate for an external etcd", PODS, {
+        "*.--etcd-certfile|*.--etcd-keyfile": always,
+    }),
     Rule("etcd starts only with its own data, so the flags of its first start do not matter", ETCD, {
         "volumes.etcd-data-marker|*.volumeMounts./etc/kubernetes/etcd-data/marker": ADDED,
         "*.command.--initial-cluster*|*.command.--data-dir": always,  # `paths.--data-dir` must not change

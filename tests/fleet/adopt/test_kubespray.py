@@ -1,0 +1,104 @@
+"""kubespray's layout on machines in memory, with kube-proxy in ipvs mode."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from kubeboot import errors, render
+from kubeboot.components import control_plane
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.config import existing_cluster
+from kubeboot.config.node import NodeSettings
+from kubeboot.fleet.adopt.comparison import intended, static_pods
+from kubeboot.fleet.adopt.comparison.differences import find_rule
+from kubeboot.fleet.adopt.installers import certificate_directory
+from kubeboot.pki.profiles import PKI_DIRECTORY
+from tests.e2e.kubespray_cluster import ETCD_SSL, KUBELET, KUBELET_ENV, KUBELET_UNIT, MANIFESTS, SSL
+from tests.fakes import kubeadm_site
+from tests.fakes.host import FakeHost
+from tests.fakes.kubeadm_site import KubeadmSite
+from tests.fakes.site import ADDRESSES
+
+pytestmark = pytest.mark.sim
+
+
+def made_by_kubespray() -> KubeadmSite:
+    site = KubeadmSite()
+    for name, host in site.hosts.items():
+        for path in (f"{MANIFESTS}/{file}" for file in host.listdir(MANIFESTS)):
+            site.write(name, path, site.text(name, path).replace(PKI_DIRECTORY, SSL))
+        host.remove(kubeadm_site.DROP_IN)
+        site.write(name, kubelet_service.UNIT_FILE, KUBELET_UNIT.replace("\\\n", ""))
+        variables = KUBELET_ENV.format(name=name, address=ADDRESSES[name])
+        site.write(name, "/etc/kubernetes/kubelet.env", variables.replace("\\\n", ""))
+        site.write(name, "/etc/kubernetes/kubelet-config.yaml", render.dump(KUBELET))
+    with site.editing_file("cp-1", f"{MANIFESTS}/kube-controller-manager.yaml") as pod:
+        [manager] = pod["spec"]["containers"]
+        manager["command"] = [word.replace("=127.0.0.1", "=::") for word in manager["command"]]
+        del manager["livenessProbe"]["httpGet"]["host"], manager["startupProbe"]["httpGet"]["host"]
+        pod["spec"]["volumes"][-1]["hostPath"]["type"] = ""
+    with site.editing("ConfigMap", "kubeadm-config") as obj:
+        obj["data"]["ClusterConfiguration"] += f"certificatesDir: {SSL}\ndns: {{disabled: true}}\n"
+    with site.editing("ConfigMap", "kubelet-config") as obj:
+        obj["data"]["kubelet"] = obj["data"]["kubelet"].replace(PKI_DIRECTORY, SSL)
+    with site.editing("ConfigMap", "kube-proxy") as obj:
+        obj["data"]["config.conf"] = render.dump({**render.load(obj["data"]["config.conf"]), "mode": "ipvs"})
+    site.restart_kubelets()
+    return site
+
+
+def test_it_is_adopted_and_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The simulated servers read their files without following links, so these stay where they are."""
+    monkeypatch.setattr(certificate_directory, "find", lambda host: SSL)
+    site = made_by_kubespray()
+    before, owners = site.state(), (("Deployment", "coredns"), ("DaemonSet", "kube-proxy"))
+    objects = [site.find(*each) for each in owners]
+    site.adopt()
+    assert [site.find(*each) for each in owners] == objects
+    assert "--runtime-cgroups=/system.slice/containerd.service" in site.kubelet_command("cp-1")
+    [server] = render.load(site.text("cp-1", f"{MANIFESTS}/kube-apiserver.yaml"))["spec"]["containers"]
+    assert SSL not in str(server["command"]) and SSL in str(server["volumeMounts"])
+    site.undo()
+    assert site.state() == before
+
+
+def test_cluster_api_is_refused_whatever_is_ignored() -> None:
+    site = KubeadmSite()
+    with site.editing("Node", "cp-1") as node:
+        node["metadata"]["annotations"] = {"cluster.x-k8s.io/machine": "cp-1"}
+    with pytest.raises(errors.PreflightFailed) as raised:
+        site.adopt(ignore_preflight=frozenset({"all"}))
+    assert "Cluster API manages cp-1" in str(raised.value.output)
+
+
+def test_control_planes_may_have_different_client_certificates_for_etcd() -> None:
+    files = {"certFile": f"{ETCD_SSL}/node-cp-1.pem", "keyFile": f"{ETCD_SSL}/node-cp-1-key.pem"}
+    spec = existing_cluster.from_data({"etcd": {"external": {"endpoints": ["https://a:2379"], **files}}})
+    pod = control_plane.api_server_pod(spec, NodeSettings("cp-2", "192.0.2.12", "control_plane"), "image")
+    same = static_pods.PodChange(pod, pod.render("").encode())
+    other = dataclasses.replace(same, manifest=same.manifest.replace(b"node-cp-1", b"node-cp-2"))
+    assert static_pods.read_settings(other) == static_pods.read_settings(same)
+    rules = [find_rule(each, intended.CHANGES) for each in static_pods.compare(other, spec)]
+    assert rules and all(rules)
+
+
+def test_only_paths_below_the_directory_are_renamed() -> None:
+    others = f"{SSL}-old/a /host{SSL}/a {SSL}.conf"
+    renamed = certificate_directory.with_usual_paths(f"--a={SSL}/a,{SSL} {others}".encode(), SSL)
+    assert renamed.decode() == f"--a={PKI_DIRECTORY}/a,{PKI_DIRECTORY} {others}"
+
+
+@pytest.mark.parametrize("target", [SSL, "ssl/"])
+def test_the_directory_is_where_the_link_leads(target: str) -> None:
+    host = FakeHost()
+    assert certificate_directory.find(host) is None
+    host.symlink(PKI_DIRECTORY, target)
+    assert certificate_directory.find(host) == SSL
+
+
+def test_a_taint_that_the_inventory_lacks_is_not_removed() -> None:
+    plan = KubeadmSite().preview({"node": {"taints": [{"key": "own", "effect": "NoSchedule"}]}})
+    [found] = (each for each in plan.findings if each.level == "error")
+    assert (found.name, found.host) == ("NodeDiffers", "cp-1") and "control-plane:NoSchedule" in found.message
