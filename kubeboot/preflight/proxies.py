@@ -16,6 +16,7 @@ OUR_DROP_INS = (
     "10-kubeboot-standalone.conf",
     "10-kubeadm.conf",
     "00-adopted.conf",
+    "11-adopted.conf",
 )
 UNITS = (containerd.UNIT, "kubelet.service")
 PROXY_VARIABLES = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy")

@@ -17,6 +17,7 @@ from kubeboot.host.api import CommandFailed, HostView
 
 DEFAULT_SANDBOX = "registry.k8s.io/pause:3.10.2"
 """That of containerd 2.3."""
+_FORMER_PLUGIN, _RUNTIME_PLUGIN = "io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime"
 _RUNC = 'use runtime_type = "io.containerd.runc.v2"'
 _REMOVED_VALUES = {
     ("runtime_type", "io.containerd.runtime.v1.linux"): _RUNC,
@@ -41,6 +42,8 @@ def read_settings(host: HostView, path: str) -> Settings:
     pending, merged = [path], dict[str, Any]()
     for file in pending:
         document = tomllib.loads((host.read(file) or b"").decode("utf-8-sig"))
+        if document.get("version", 2) not in (1, 2):  # Only older files are migrated to the new plugins.
+            document.get("plugins", {}).pop(_FORMER_PLUGIN, None)
         merged = derived.deep_merge(merged, document)
         for pattern in document.get("imports") or ():
             directory, names = posixpath.split(posixpath.join(posixpath.dirname(file), str(pattern)))
@@ -100,7 +103,8 @@ class RequireReadableConfig(Step):
             dumped = tomllib.loads(view.host.runtime_config_of(self.executable, found.config))
         except (CommandFailed, ValueError) as error:
             return Blocked(f"the new containerd cannot read {found.config}: {error}", hint, "KB_UPGRADE")
-        lost = ", ".join(sorted(_runtimes(written) - _runtimes(dict(_flatten(dumped)))))
+        effective = dict(_flatten(dumped.get("plugins", {}).get(_RUNTIME_PLUGIN)))
+        lost = ", ".join(sorted(_runtimes(written) - _runtimes(effective)))
         if dumped and lost:
             return Blocked(
                 f"the new containerd ignores runtimes of {found.config}: {lost}", hint, "KB_UPGRADE"

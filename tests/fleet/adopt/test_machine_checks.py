@@ -65,6 +65,7 @@ def test_what_stays_is_no_finding() -> None:
             "ContainerRuntime",
             [put(kubelet_service.CONFIG, "containerRuntimeEndpoint: tcp://192.0.2.9:3735")],
         ),
+        ("OpenFiles", [put("/proc/0/limits", "Max open files  1024  4096  files")]),
         ("PortInUse", [listening(8443)]),
         ("StaticPod", [listening(8443), put(f"{MANIFESTS}/haproxy.yaml", POD % ("haproxy", "-f"))]),
         (

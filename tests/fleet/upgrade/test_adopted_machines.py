@@ -93,6 +93,7 @@ def test_a_proxy_of_the_configuration_wins_over_that_of_the_owners_unit() -> Non
         ({PACKAGED: f"{START}\nLimitNOFILE=infinity"}, "warning ContainerdUnit"),
         ({PACKAGED: "[Service]\nExecStart=/usr/bin/numactl containerd"}, "error ContainerdCommand"),
         ({f"{PACKAGED}.d/own.conf": f"[Service]\nExecStart=\n{START}"}, "error ContainerdCommand"),
+        ({CONFIG: f"version = 3\n{SANDBOX}"}, "error SandboxImage"),
         ({CONFIG: CRI}, "error SandboxImage"),
         ({CONFIG: 'imports = ["*.toml"]', "/etc/containerd/own.toml": SANDBOX}, ""),
         (
@@ -115,9 +116,9 @@ def test_the_plan_names_what_changes(files: dict[str, str], found: str) -> None:
 def test_a_runtime_that_the_new_containerd_ignores_stops_the_upgrade() -> None:
     text = f'{SANDBOX}containerd.runtimes.nvidia.runtime_type = "io.containerd.runc.v2"'
     host, [step] = machine({CONFIG: text}), kept_containerd.preparation_steps(plan())
-    host.containerd_config = text
+    host.containerd_config = text.replace("grpc.v1.cri", "cri.v1.runtime")
     assert step.check(Target(host, NoApi()).view, Values()) == Ok()
-    host.containerd_config = SANDBOX
+    host.containerd_config = text  # The dump repeats sections that no plugin reads.
     refused = step.check(Target(host, NoApi()).view, Values())
     assert isinstance(refused, Blocked) and refused.message.endswith(": nvidia")
 
