@@ -205,14 +205,16 @@ def plan_rights(plan: Plan) -> Plan:
 def plan_cluster_objects(plan: Plan) -> Plan:
     """Apply the addons and the cluster's settings, whose fields kubeboot then owns."""
     kept = upgrade.plan_cluster_objects(plan)
+    objects = {step.id: step.obj for step in _object_steps(kept)}
+    objects["cluster/info"] = configmaps.cluster_info(b"", "")  # Only the names of its fields matter.
     owned = tuple(
         OwnFields(
-            id=f"{PHASE}/own-{step.id.replace('/', '-')}",
-            title=f"Own the fields of {describe_object(step.obj)}",
+            id=f"{PHASE}/own-{step_id.replace('/', '-')}",
+            title=f"Own the fields of {describe_object(obj)}",
             on=CLUSTER,
-            obj=step.obj,
+            obj=obj,
         )
-        for step in _object_steps(kept)
+        for step_id, obj in objects.items()
     )
     first = frozenset(step.id for step in owned)
     steps = tuple(

@@ -57,6 +57,7 @@ def clone(site: KubeadmSite) -> None:
 
 @pytest.fixture(scope="module")
 def adopted() -> KubeadmSite:
+    """Its adoption is interrupted while the files of the first kubelet are replaced."""
     site = KubeadmSite()
     clone(site)
     with site.editing("Node", "cp-1") as node:
@@ -65,6 +66,9 @@ def adopted() -> KubeadmSite:
         config["data"]["kubelet"] += "serverTLSBootstrap: true\n"
     for name in site.hosts:
         site.write(name, kubelet_service.CONFIG, config["data"]["kubelet"])
+        site.write(
+            name, DROP_IN, site.text(name, DROP_IN).replace(" $KUBELET_EXTRA", " --v=3 $KUBELET_EXTRA")
+        )
         site.write(name, DEFAULT, "KUBELET_EXTRA_ARGS=--cloud-provider=external")
         site.write(name, kubelet_service.FLAGS, f'KUBELET_KUBEADM_ARGS="--provider-id=cloud://{name}"')
     with site.editing_file("w-1", kubelet_service.CONFIG) as config:
@@ -76,7 +80,12 @@ def adopted() -> KubeadmSite:
         service["spec"]["type"] = "LoadBalancer"
     site.hosts["cp-1"].write("/var/lib/etcd/member/snap/db", b"", 0o600, "etcd:etcd")
     site.restart_kubelets()
+    site.hosts["w-1"].fail_at(kubelet_service.FLAGS)
+    with pytest.raises(AssertionError, match="injected"):
+        site.adopt()
+    site.hosts["w-1"].faults.clear()
     site.adopt()
+    assert "edited outside of kubeboot" not in str(site.events)
     return site
 
 
@@ -106,9 +115,9 @@ def test_kubelets_in_a_cloud_go_on_asking_for_their_certificates(adopted: Kubead
 
 
 def test_flags_that_all_kubelets_have_are_stored_for_new_machines(adopted: KubeadmSite) -> None:
-    [stored] = record.read_node_options(adopted.api).kubelet_extra_args
-    assert (stored.name, stored.value) == ("cloud-provider", "external")
-    assert "--provider-id=cloud://w-1" in adopted.kubelet_command("w-1")
+    stored = record.read_node_options(adopted.api).kubelet_extra_args
+    assert {each.name: each.value for each in stored} == {"cloud-provider": "external", "v": "3"}
+    assert {"--provider-id=cloud://w-1", "--v=3"} <= {*adopted.kubelet_command("w-1")}
 
 
 def test_a_drop_in_removes_what_the_kubelet_would_merge_into_it(adopted: KubeadmSite) -> None:

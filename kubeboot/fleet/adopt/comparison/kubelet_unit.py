@@ -125,6 +125,7 @@ def keeping_drop_in(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> s
     """The drop-in that takes back the differences which no rule allows; empty if there are none."""
     lost = [each for each in compare(before, after) if each.before is not None and not find_rule(each, rules)]
     flags = {each.path[0] for each in lost if each.subject != _UNIT}
+    flags |= _from_replaced_files(before, after, rules)
     variables = {each.path[1] for each in lost if each.path[0] == "env"}
     sections = {
         "Service": [*_environment_lines(before.unit, variables), *_command_lines(before, after, flags)]
@@ -134,6 +135,17 @@ def keeping_drop_in(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> s
             section, name, *item = each.path
             sections.setdefault(section, []).append(f"{name}={item[0] if item else each.before}")
     return "".join("\n".join((f"[{name}]", *lines, "")) for name, lines in sections.items() if lines)
+
+
+def _from_replaced_files(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> set[str]:
+    """Flags that only the new kubeadm-flags.env would keep: a run may be interrupted before writing it."""
+    moved = {
+        flag: value
+        for flag, value in before.flags.items()
+        if origin(flag, after) == kubelet_service.FLAGS != origin(flag, before)
+    }
+    missing = between(Subject(intended.KUBELET_FLAGS, "", ""), moved, {})
+    return {each.path[0] for each in missing if not find_rule(each, rules)}
 
 
 def _environment_lines(unit: UnitSettings, variables: set[str]) -> Iterator[str]:
