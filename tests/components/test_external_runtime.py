@@ -17,7 +17,9 @@ from kubeboot.artifacts.api import Image
 from kubeboot.components import cleanup
 from kubeboot.components.external_runtime.images import EnsureExternalImage
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet.config import node_config
 from kubeboot.config import containerd, cri
+from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.engine.step import Blocked, Ok
 from kubeboot.engine.values import Values
@@ -118,6 +120,16 @@ def test_a_machine_keeps_its_runtime_in_any_spelling_and_refuses_another() -> No
     for recorded, wanted in ((SOCKET, containerd.ENDPOINT), (containerd.ENDPOINT, SOCKET)):
         with pytest.raises(errors.ConfigInvalid, match="cannot be changed"):
             derive(recorded, wanted)
+
+
+def test_only_kubelets_that_know_the_gate_and_use_docker_lose_websockets() -> None:
+    def gates(socket: str, version: str, **chosen: bool) -> object:
+        node = NodeSettings("w-1", "192.0.2.21", "worker", cri_socket=socket)
+        return node_config(node, {"featureGates": chosen}, version).get("featureGates")
+
+    assert gates(SOCKET, "v1.36.0") == {"ExtendWebSocketsToKubelet": False}
+    assert gates(SOCKET, "v1.35.0") is None and gates(cri.CRIO_ENDPOINT, "v1.36.0") is None
+    assert gates(SOCKET, "v1.36.0", ExtendWebSocketsToKubelet=True) is None
 
 
 def test_a_reset_needs_a_stopped_runtime_but_not_an_uninstalled_one() -> None:

@@ -143,8 +143,18 @@ def node_config(
         **({} if node.cgroup_v2 or "failCgroupV1" in fields else {"failCgroupV1": False}),
         **(_restart_settings(fields, node, version) if node.role == "control_plane" else {}),
         **(_serving_settings(node) if fields.get("serverTLSBootstrap") else {}),
+        **(_docker_settings(fields, version) if "docker" in node.cri_socket else {}),
         **({"registerWithTaints": taints} if taints else {}),
     }
+
+
+def _docker_settings(shared: Mapping[str, Any], version: str) -> dict[str, Any]:
+    """cri-dockerd's streaming URLs have no scheme, so `kubectl exec` fails while this gate is on."""
+    name = "ExtendWebSocketsToKubelet"
+    gate = component_schema.for_version(version).gates.get(name)
+    if gate is None or gate.locked or name in derived.kubelet_gates(shared):
+        return {}
+    return {"featureGates": {name: False}}
 
 
 def _serving_settings(node: NodeSettings) -> dict[str, Any]:

@@ -21,4 +21,5 @@ def test_a_worker_keeps_docker_beside_a_control_plane_with_containerd() -> None:
     site.adopt()
     assert (worker.cri_socket(), site.hosts["cp-1"].cri_socket()) == (cri.DOCKER_ENDPOINT, "")
     assert cri.DOCKER_ENDPOINT.encode() in worker.files[kubelet_service.NODE_CONFIG].data
+    assert kubelet_service.ADOPTED_CONFIG not in worker.files
     assert containerd.KEPT not in worker.files and containerd.KEPT in site.hosts["cp-1"].files

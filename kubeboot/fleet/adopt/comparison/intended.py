@@ -145,6 +145,9 @@ CHANGES = (
         "Unit.After|Unit.Wants|Service.Type|Service.Restart*|Service.StartLimitInterval|Install": ADDED,
         "env.KUBEBOOT_INPUTS": always,
     }),
+    Rule("`kubectl exec` works with cri-dockerd", KUBELET_CONFIG, {
+        "featureGates.ExtendWebSocketsToKubelet": ADDED,
+    }),
     Rule("a registry that hangs does not block other pulls", KUBELET_CONFIG, {
         "serializeImagePulls|maxParallelImagePulls": ADDED,
     }),
