@@ -35,6 +35,7 @@ def load_config(
     `inventory`: settings of an inventory, which take precedence over the file in /etc alone.
     """
     from kubeboot.config import loader
+    from kubeboot.config.kubeadm import combine
 
     runtime = current_runtime(ctx)
     flags, environment = _settings(ctx)
@@ -48,6 +49,8 @@ def load_config(
     loaded = loader.load(sources, purpose)
     for warning in loaded.warnings:
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {warning}")
+    if loaded.implies_flannel and purpose.cluster_may_exist:
+        runtime.say(f"note: {combine.FLANNEL_NOTE}")
     if loaded.spec.artifacts.is_offline or loaded.spec.artifacts.locked:
         from kubeboot.artifacts import sources as artifact_sources
 

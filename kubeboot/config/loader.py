@@ -10,7 +10,8 @@ from typing import Any, BinaryIO
 
 from kubeboot import user_files
 from kubeboot.config import derived, included_files, layers, removals, syntax, versions, yaml_document
-from kubeboot.config.kubeadm import convert, kubeadm_documents
+from kubeboot.config.kubeadm import combine, kubeadm_documents
+from kubeboot.config.kubeadm.kubeadm_documents import Translation
 from kubeboot.config.layers import INSPECT, Layer, Purpose, RunSettings, Setting
 from kubeboot.config.problems import (
     ConfigProblems,
@@ -59,6 +60,8 @@ class LoadedConfig:
     warnings: tuple[str, ...] = ()
     sources: tuple[str, ...] = ()
     default_conflicts: tuple[Problem, ...] = ()
+    implies_flannel: bool = False
+    """kubeadm's documents configure the network, and nothing says which pod network it is."""
 
 
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
@@ -68,10 +71,11 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     named = _read_all(sources.files, sources.stdin, purpose.ignored_kinds, sources.texts)
     environment, flags = layers.from_settings(sources.environment), layers.from_settings(sources.flags)
     merged, removed = removals.extract(layers.merge(base.layer, environment, named.layer, flags))
-    merged, ignored = _ignore_kubeadm_mode(merged)
-    spec, invalid = validate(_canonical(merged.data), merged.origins)
     joins = purpose.joins_cluster or named.run.endpoint is not None
     may_exist = joins or purpose.cluster_may_exist
+    if not may_exist:  # an existing cluster keeps its parts, and only skips their phases
+        merged = layers.merge(combine.disabled_parts(named.run.skip_phases), merged)
+    spec, invalid = validate(_canonical(merged.data), merged.origins)
     certain, _ = _split_doubts(invalid, merged.origins)
     problems = [*base.problems, *named.problems, *(certain if may_exist else invalid)]
     if problems or spec is None:
@@ -90,7 +94,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
             raise ConfigProblems(problems)
     if versions.is_minor(str(merged.data.get("kubernetesVersion"))):
         spec = spec.naming_minor_only()
-    warnings = (*base.warnings, *named.warnings, *ignored, *notes)
+    warnings = (*base.warnings, *named.warnings, *notes)
     names = (*base.sources, *named.sources)
     return LoadedConfig(
         spec.removing(removed),
@@ -98,19 +102,14 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         warnings,
         names,
         () if joins else tuple(doubts),
+        not joins and _implies_flannel(merged, named),
     )
 
 
-def _ignore_kubeadm_mode(layer: Layer) -> tuple[Layer, tuple[str, ...]]:
-    """Drop the mode of a KubeProxyConfiguration, with a warning, unless the pod network may need it."""
-    origin = layer.origins.get(convert.PROXY_MODE)
-    is_foreign = derived.value_at(layer.data, "networking.podNetwork") == "none"
-    if origin is None or origin.field is None or is_foreign:
-        return layer, ()
-    settings = {field: value for field, value in layer.data["kubeProxy"].items() if field != "mode"}
-    origins = {path: each for path, each in layer.origins.items() if path != convert.PROXY_MODE}
-    warning = f"{origin}: {origin.field} has no effect: {convert.PROXY_MODE_IGNORED}"
-    return Layer({**layer.data, "kubeProxy": settings}, origins), (warning,)
+def _implies_flannel(merged: Layer, files: _Content) -> bool:
+    converted = {path[0] for path, origin in files.layer.origins.items() if path and origin.field}
+    has_network = "networking" in (*converted, *combine.disabled_parts(files.run.skip_phases).data)
+    return has_network and derived.value_at(merged.data, "networking.podNetwork") is None
 
 
 def _split_doubts(
@@ -132,10 +131,13 @@ def _conflicts_with_default(problem: Problem, origins: Mapping[FieldPath, Origin
 
 
 def _canonical(data: Any) -> dict[str, Any]:  # noqa: ANN401 - not validated yet
-    version = data.get("kubernetesVersion")
-    return (
-        {**data, "kubernetesVersion": versions.normalize(version)} if isinstance(version, str) else dict(data)
-    )
+    canonical = dict(data)
+    if isinstance(version := data.get("kubernetesVersion"), str):
+        canonical["kubernetesVersion"] = versions.normalize(version)
+    for name in ("podSubnet", "serviceSubnet"):
+        if isinstance(text := derived.value_at(data, f"networking.{name}"), str):
+            canonical["networking"] = {**canonical["networking"], name: syntax.normalize_ranges(text)}
+    return canonical
 
 
 # Reading documents from files and standard input, by their apiVersion and kind.
@@ -226,12 +228,14 @@ def _parse(source: str, text: bytes, unwanted: frozenset[str]) -> _Content:
     documents, problems = yaml_document.parse(text, source)
     if not documents and not problems:
         problems = [Problem((), "is empty", _HEAD, Origin(source))]
-    return _merge(
-        [_Content(problems=tuple(problems)), *(_interpret(document, unwanted) for document in documents)]
-    )
+    parts = [_interpret(document, unwanted) for document in documents]
+    translations = combine.reconcile([part for part in parts if isinstance(part, Translation)])
+    reconciled = (next(translations) if isinstance(part, Translation) else part for part in parts)
+    contents = (_Content(part.layer, part.run, part.warnings, part.problems) for part in reconciled)
+    return _merge([_Content(problems=tuple(problems)), *contents])
 
 
-def _interpret(doc: Document, unwanted: frozenset[str]) -> _Content:
+def _interpret(doc: Document, unwanted: frozenset[str]) -> _Content | Translation:
     """Read one document as its apiVersion and kind say."""
     if not isinstance(doc.data, dict):
         return _Content(
@@ -244,9 +248,9 @@ def _interpret(doc: Document, unwanted: frozenset[str]) -> _Content:
     if isinstance(version, str) and isinstance(kind, str) and (version, kind) in kubeadm_documents.KINDS:
         if kind in unwanted:
             return _Content(warnings=(f"{_origin(doc)}: {kind} has no effect on this command",))
-        translated = kubeadm_documents.translate(doc, kind)
-        problems = (*doc.problems, *translated.problems)
-        return _Content(translated.layer, translated.run, translated.warnings, problems)
+        return kubeadm_documents.translate(doc, kind)
+    if (version, kind) in kubeadm_documents.OTHER_COMMANDS:
+        return _Content(warnings=(f"{_origin(doc)}: {kind} has no effect: `reset` and `upgrade` take flags",))
     return _Content(problems=(*doc.problems, *_explain_unknown(doc, version, kind)))
 
 
@@ -260,7 +264,7 @@ def _explain_unknown(doc: Document, version: object, kind: object) -> list[Probl
     if (
         isinstance(version, str)
         and version.startswith("kubeadm.k8s.io/")
-        and version != kubeadm_documents.API_VERSION
+        and all(version != known for known, _ in kubeadm_documents.KINDS)
     ):
         fix = f"write it as {kubeadm_documents.API_VERSION}"
         if last := kubeadm_documents.MIGRATED_BY.get(version):

@@ -65,6 +65,7 @@ _KUBEADM: Mapping[str, tuple[str, ...]] = {
     "kubeconfig/super-admin": ("kubeconfig/super-admin",),
     "kubelet-finalize": (),
     "kubelet-finalize/enable-client-cert-rotation": (),
+    "kubelet-finalize/experimental-cert-rotation": (),
     "kubelet-start": ("kubelet",),
     "kubelet-wait-bootstrap": (),
     "mark-control-plane": ("node/mark",),

@@ -35,9 +35,7 @@ output of `kubeboot config schema`, editors complete and check the file. Unknown
 machine gets its configuration from the cluster, and sets only `node`, `artifacts`, `patches` and `containerd`
 itself.
 
-kubeadm's documents (`kubeadm.k8s.io/v1beta4`, KubeletConfiguration, KubeProxyConfiguration) are accepted too.
-A field that has no effect here gives a warning, and one that cannot be converted an error.
-`kubeboot config migrate FILE` converts them to a Cluster document.
+kubeadm's documents are accepted too: see [kubeadm-files.md](kubeadm-files.md).
 
 ## An example
 """

@@ -86,7 +86,7 @@ def is_reachable(address: Address) -> bool:
 
 def parse_cidr(text: str) -> tuple[Network | None, str | None, str | None]:
     """Parse one CIDR range: the network, what is wrong, and the fix."""
-    address, slash, _ = text.partition("/")
+    address, slash, length = text.partition("/")
     if not slash:
         fix = f"write it as {text}/16" if parse_ip(address) else "write it like 10.244.0.0/16"
         return None, "is not an address range", fix
@@ -94,9 +94,20 @@ def parse_cidr(text: str) -> tuple[Network | None, str | None, str | None]:
         network = ipaddress.ip_network(text, strict=False)
     except ValueError:
         return None, "is not an address range", "write it like 10.244.0.0/16"
-    if str(network) != text:
+    if parse_ip(address) != network.network_address or length != str(network.prefixlen):
         return network, "is not written as its first address and prefix length", f"write it as {network}"
     return network, None, None
+
+
+def normalize_ranges(text: str, *, lenient: bool = False) -> str:
+    """Ranges as Kubernetes prints them; what is not valid is returned unchanged.
+
+    `lenient`: as in kubeadm, a range may have spaces around it, and be named by any of its addresses.
+    """
+    parsed = ((part, *parse_cidr(part.strip() if lenient else part)) for part in text.split(","))
+    return ",".join(
+        str(network) if network and (lenient or not wrong) else part for part, network, wrong, _ in parsed
+    )
 
 
 def parse_ranges(text: str) -> tuple[Network, ...]:

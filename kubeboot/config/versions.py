@@ -32,7 +32,7 @@ MAX_CONTROL_PLANE_SKEW = 1
 OLDEST_CONTAINERD = (2, 0)
 """The oldest containerd for new Nodes."""
 
-_VERSION = re.compile(r"^v?([0-9]{1,3})\.([0-9]{1,3})(?:\.([0-9]{1,4}))?\Z")
+_VERSION = re.compile(r"^(?:v|stable-)?([0-9]{1,3})\.([0-9]{1,3})(?:\.([0-9]{1,4}))?\Z")
 
 
 @dataclasses.dataclass(frozen=True, order=True)
@@ -48,7 +48,7 @@ class Version:
 
 
 def parse(text: str) -> Version | None:
-    """Parse `v1.37.3` or `1.37.3`; a minor alone means its newest patch. None for anything else."""
+    """Parse `v1.37.3` or `1.37.3`; `1.37` and `stable-1.37` mean the newest patch. Otherwise None."""
     match = _VERSION.match(text)
     if match is None:
         return None

@@ -1,11 +1,12 @@
 """Reads YAML into plain data with the line of every value, and reports what is ambiguous or unsupported.
 
 Lists become tuples, because the models are strict and frozen. What YAML 1.1 reads as a date or as bytes
-becomes Misread, which no field accepts.
+becomes Misread, which no field accepts. kubeadm's documents are read with the types that kubeadm gives them.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import re
 import types
@@ -15,13 +16,16 @@ from typing import Any
 import yaml
 
 from kubeboot import render
-from kubeboot.config import characters
+from kubeboot.config import characters, kubernetes_yaml
 from kubeboot.config.problems import FieldPath, Origin, Problem
 
 MAX_BYTES, MAX_NODES = render.MAX_BYTES, render.MAX_NODES
 
 _TAG = "tag:yaml.org,2002:"
 _SCALARS = ("str", "int", "float", "bool", "null")
+_OF_KUBEADM = ("kubeadm.k8s.io/", "kubelet.config.k8s.io/", "kubeproxy.config.k8s.io/")
+_ALWAYS_STRINGS = ("name", "value", "clusterName")
+"""In these fields earlier versions accepted `n` and `1e3` without quotes, which kubeadm refuses."""
 _AMBIGUOUS_NUMBER = re.compile(r"[-+]?(0[0-7_]+|[0-9_]+:[0-9:_]+)")
 """YAML 1.1 reads 06443 as octal, and 1:30 as 90."""
 
@@ -129,8 +133,12 @@ class _Reader:
         self._problems: list[Problem] = []
         self._ancestors: list[int] = []
         self._count = 0
+        self._is_kubeadm = False
 
     def read(self, node: yaml.Node) -> Document:
+        pairs = node.value if isinstance(node, yaml.MappingNode) else ()
+        versions = (value.value for key, value in pairs if key.value == "apiVersion")
+        self._is_kubeadm = any(isinstance(each, str) and each.startswith(_OF_KUBEADM) for each in versions)
         data = self._value(node, ())
         line = node.start_mark.line + 1
         return Document(self._source, line, data, self._origins, tuple(self._problems))
@@ -167,11 +175,14 @@ class _Reader:
         mapping: dict[str, Any] = {}
         lines: dict[str, int] = {}
         for key, value in node.value:
+            if self._is_kubeadm and key.tag == f"{_TAG}merge":
+                mapping |= self._merged(value, path)
+                continue
             name = self._key(key, path)
             if name is None:
                 continue
             line = key.start_mark.line + 1
-            if name in mapping:
+            if name in lines:
                 self._problem(
                     key, (*path, name), f"given twice, first in line {lines[name]}", "keep one of them"
                 )
@@ -180,6 +191,15 @@ class _Reader:
             mapping[name] = self._value(value, (*path, name))
             self._origins[(*path, name)] = dataclasses.replace(self._origins[(*path, name)], line=line)
         return mapping
+
+    def _merged(self, node: yaml.Node, path: FieldPath) -> dict[str, Any]:
+        merged: dict[str, Any] = {}
+        for source in reversed(node.value) if isinstance(node, yaml.SequenceNode) else (node,):
+            if isinstance(fields := self._value(source, path), dict):
+                merged |= fields
+            else:
+                self._problem(source, path, "`<<` needs a mapping or a list of mappings")
+        return merged
 
     def _key(self, key: yaml.Node, path: FieldPath) -> str | None:
         if not isinstance(key, yaml.ScalarNode):
@@ -197,6 +217,15 @@ class _Reader:
     def _scalar(self, node: yaml.ScalarNode, path: FieldPath) -> Any:  # noqa: ANN401
         kind = node.tag.removeprefix(_TAG)
         self._check_characters(node, path, characters.check_value)
+        is_bare = node.end_mark.column - node.start_mark.column == len(node.value)  # no quotes and no tag
+        if (
+            self._is_kubeadm
+            and is_bare
+            and not node.style
+            and not (kind == "str" and path[-1] in _ALWAYS_STRINGS)
+        ):
+            with contextlib.suppress(ValueError):
+                return kubernetes_yaml.to_json(kubernetes_yaml.resolve(node.value))
         if kind == "int" and _AMBIGUOUS_NUMBER.fullmatch(node.value):
             return Misread("a base-60 number" if ":" in node.value else "an octal number")
         if kind in _SCALARS:

@@ -37,8 +37,7 @@ def test_what_belongs_to_one_run_is_said_with_its_flag() -> None:
     assert ran.code == 0
     for words in (
         "the bootstrap token is not part of a Cluster document: use --token-file",
-        "use --token-ttl 24h",
-        "use --skip-phases preflight,dns,proxy",
+        "use --skip-phases preflight\n",
         "use --ignore-preflight-errors IsPrivilegedUser",
         "certificateKey is not part of a Cluster document: use --certificate-key-file",
         "etcd.local.imageTag has no effect: ",

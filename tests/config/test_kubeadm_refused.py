@@ -87,11 +87,10 @@ NOTED: list[tuple[str, Mapping[str, Any], str]] = [
         "controlPlane.localAPIEndpoint.bindPort",
     ),
     (INIT, {"timeouts": {"kubernetesAPICall": "40s"}}, "timeouts.kubernetesAPICall"),
-    (INIT, {"nodeRegistration": {"criSocket": "unix:///run/crio/crio.sock"}}, "nodeRegistration.criSocket"),
     (INIT, {"nodeRegistration": {"imagePullSerial": False}}, "nodeRegistration.imagePullSerial"),
     (INIT, {"bootstrapTokens": [{"description": "x"}]}, "bootstrapTokens[0].description"),
     (INIT, {"bootstrapTokens": [{}, {"ttl": "1h"}]}, "bootstrapTokens[1]"),
-    (JOIN, {"discovery": {"timeout": "5m"}}, "discovery.timeout"),
+    (JOIN, {"discovery": {"timeout": "6m"}}, "discovery.timeout"),
 ]  # fmt: skip
 
 

@@ -47,15 +47,12 @@ def test_a_phase_of_kubeadm_that_is_skipped_at_first_is_recorded() -> None:
     assert new_cluster.with_defaults(said, {"proxy"}).networking.kube_proxy
 
 
-def test_the_mode_of_kube_proxy_in_kubeadm_s_document_counts_beside_another_network() -> None:
+def test_the_mode_of_kube_proxy_in_kubeadm_s_document_counts() -> None:
     document = kubeadm_document("KubeProxyConfiguration", mode="iptables")
     loaded = load(f"{OWN}---\n{document}")
     assert (loaded.spec.kube_proxy, loaded.warnings) == ({"mode": "iptables"}, ())
     loaded = load(document)
-    assert loaded.spec.kube_proxy == {}
-    assert [warning.partition(": ")[2] for warning in loaded.warnings] == [
-        "mode has no effect: kube-proxy runs in nftables mode, unless networking.podNetwork is none"
-    ]
+    assert (loaded.spec.kube_proxy, loaded.warnings) == ({"mode": "iptables"}, ())
     assert load(HEAD + "kubeProxy: {mode: iptables}").spec.kube_proxy == {"mode": "iptables"}
     assert "kubeProxy.mode: cannot be changed" in problem(HEAD + "kubeProxy: {mode: ipvs}")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 from typing import Any
 
@@ -74,14 +75,22 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
     """Print the document, and on stderr the flags for settings that it cannot hold."""
     from kubeboot.config import removals
     from kubeboot.config import schema as config_schema
+    from kubeboot.config.kubeadm import combine, convert
 
     runtime = current_runtime(ctx)
     files = (*config, *files)
     if not files:
         raise click.MissingParameter(ctx=ctx, param_type="argument", param_hint="'FILE...'")
     loaded = config_flags.load_config(ctx, files, layers.PRINT, default_file=False)
-    for line in config_schema.suggest_flags(loaded.run):
+    run = combine.without_disabled_parts(loaded.run)
+    ttl = None if run.token_ttl == convert.DEFAULT_TOKEN_TTL else run.token_ttl
+    for line in config_schema.suggest_flags(dataclasses.replace(run, token=None, token_ttl=ttl)):
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {line}")
+    # kubeadm writes a random token into every file that it converts, so this is no warning.
+    for line in config_schema.suggest_flags(layers.RunSettings(token=run.token)):
+        runtime.say(f"note: {line}")
+    if loaded.implies_flannel:
+        runtime.say(f"note: {combine.FLANNEL_NOTE}")
     _print_document(runtime, removals.insert(config_schema.to_document(loaded.spec), loaded.spec.removed))
     return 0
 

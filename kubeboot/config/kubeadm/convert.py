@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Mapping
+import pathlib
+import re
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.config import layers, phases, syntax
+from kubeboot.config import cri, derived, layers, phases, syntax
 from kubeboot.config.layers import ConfiguredSecret, Layer, RunSettings
 from kubeboot.config.problems import (
     FieldPath,
@@ -18,6 +20,7 @@ from kubeboot.config.problems import (
     did_you_mean,
     format_path,
     nearest_origin,
+    quote_value,
 )
 from kubeboot.config.yaml_document import Document
 from kubeboot.pki import sealed, tokens
@@ -28,6 +31,7 @@ class Conversion:
 
     def __init__(self, doc: Document) -> None:
         self._doc = doc
+        self.data: Mapping[str, Any] = doc.data
         self.layer = Layer()
         self.run = RunSettings()
         self.warnings: list[str] = []
@@ -35,15 +39,32 @@ class Conversion:
 
     def move(self, path: FieldPath, to: FieldPath, value: object) -> None:
         """Copy a value to `to`; problems with it still name its original field."""
+        before, other = derived.value_at(self.layer.data, format_path(to)), self.layer.origins.get(to)
+        if isinstance(before, str) and before != value and other:
+            reason = f"kubeboot has one {format_path(to)}, which is {quote_value(value)}"
+            self.warnings.append(f"{other}: {other.field} has no effect: {reason}")
         data: Any = value
         for part in reversed(to):
             data = {part: data}
-        moved = {
-            (*to, *old[len(path) :]): dataclasses.replace(origin, field=format_path(old))
+        self.layer = layers.merge(self.layer, Layer(data, self._moved_origins(path, to)))
+
+    def move_items(self, path: FieldPath, to: FieldPath, items: Mapping[int, object]) -> None:
+        """Copy some items of a list, which are given by their positions in it."""
+        self.move(path, to, tuple(items.values()))
+        positions = {old: new for new, old in enumerate(items)}
+        origins = {
+            (*to, positions[rest[0]], *rest[1:]): origin
+            for rest, origin in self._moved_origins(path, ()).items()
+            if rest and rest[0] in positions
+        }
+        self.layer = layers.merge(self.layer, Layer({}, origins))
+
+    def _moved_origins(self, path: FieldPath, to: FieldPath) -> dict[FieldPath, Origin]:
+        return {
+            (*to, *old[len(path) :]): dataclasses.replace(origin, field=origin.field or format_path(old))
             for old, origin in self._doc.origins.items()
             if old[: len(path)] == path
         }
-        self.layer = layers.merge(self.layer, Layer(data, moved))
 
     def set_run(self, **settings: Any) -> None:  # noqa: ANN401
         """Change settings of the run."""
@@ -80,6 +101,110 @@ class Conversion:
         return dataclasses.replace(origin, field=format_path(path))
 
 
+Converter = Callable[[Conversion, FieldPath, object], None]
+DEFAULT_TOKEN_TTL = datetime.timedelta(hours=24)
+_TOKEN_DEFAULTS = {
+    "usages": {"signing", "authentication"},
+    "groups": {"system:bootstrappers:kubeadm:default-node-token"},
+}
+_DEFAULT_GATES = {
+    "ControlPlaneKubeletLocalMode": True,
+    "EtcdLearnerMode": True,
+    "NodeLocalCRISocket": True,
+    "RootlessControlPlane": False,
+    "WaitForAllControlPlaneComponents": True,
+}
+_DEFAULT_CONNTRACK = {
+    "maxPerCore": 32768,
+    "min": 131072,
+    "tcpEstablishedTimeout": 86400,
+    "tcpCloseWaitTimeout": 3600,
+}
+"""kube-proxy's defaults, in seconds where they are durations. kubeboot sets them as sysctls."""
+
+
+def with_value(item: Any) -> Any:  # noqa: ANN401 - not validated yet
+    """A flag or variable, whose value is empty by default."""
+    return {**item, "value": item.get("value", "")} if isinstance(item, dict) else item
+
+
+def version(work: Conversion, path: FieldPath, value: object) -> None:
+    """kubernetesVersion: a label of upstream's releases stands for the newest one that kubeboot knows."""
+    if isinstance(value, str):
+        value = re.sub("^latest", "stable", value.removeprefix("release/"))
+    if value not in ("stable", "stable-1"):
+        work.move(path, path, value)
+
+
+def ranges(work: Conversion, path: FieldPath, value: object) -> None:
+    """podSubnet, serviceSubnet, and clusterCIDR of kube-proxy."""
+    to = ("networking", "podSubnet") if path == ("clusterCIDR",) else path
+    work.move(path, to, syntax.normalize_ranges(value, lenient=True) if isinstance(value, str) else value)
+
+
+def endpoint(work: Conversion, path: FieldPath, value: object) -> None:
+    """controlPlaneEndpoint: an IPv6 address without a port has no brackets."""
+    is_ipv6 = isinstance(value, str) and ":" in value and syntax.parse_ip(value)
+    work.move(path, path, f"[{value}]" if is_ipv6 else value)
+
+
+def address(work: Conversion, path: FieldPath, value: object) -> None:
+    """advertiseAddress: an unspecified one means that of the default route."""
+    parsed = syntax.parse_ip(str(value))
+    if parsed is None or not parsed.is_unspecified:
+        work.move(path, ("node", "advertiseAddress"), value)
+
+
+def bind_port(work: Conversion, path: FieldPath, value: object) -> None:
+    """bindPort: zero means the default."""
+    if value != 0:
+        work.move(path, ("apiServer", "bindPort"), value)
+
+
+def cri_socket(work: Conversion, path: FieldPath, value: object) -> None:
+    """criSocket: containerd's usual socket means the containerd that kubeboot installs."""
+    if not isinstance(value, str) or cri.external_endpoint(value):
+        work.move(path, ("node", "criSocket"), value)
+
+
+def runtime_endpoint(work: Conversion, path: FieldPath, value: object) -> None:
+    """containerRuntimeEndpoint of the kubelet, which belongs to one machine if the runtime is external."""
+    is_external = isinstance(value, str) and cri.external_endpoint(value)
+    work.move(path, ("node", "criSocket") if is_external else ("kubelet", *path), value)
+
+
+def patch_directory(work: Conversion, path: FieldPath, value: object) -> None:
+    """patches.directory may be relative to the working directory."""
+    text = work.text(path, value)
+    if text and text.isprintable() and syntax.check_absolute_path(text):
+        text = str(pathlib.Path(text).resolve())
+    if text:
+        work.move(path, path, text)
+
+
+def feature_gates(work: Conversion, path: FieldPath, value: object) -> None:
+    """featureGates of kubeadm itself. PublicKeysECDSA overrides encryptionAlgorithm."""
+    gates = dict(value) if isinstance(value, dict) else {"": value}
+    if isinstance(is_ecdsa := gates.pop("PublicKeysECDSA", None), bool):
+        work.move(path, ("certificates", "algorithm"), "ECDSA-P256" if is_ecdsa else "RSA-2048")
+    if any(_DEFAULT_GATES.get(name) != is_on for name, is_on in gates.items()):
+        work.warn_no_effect(path, "these are feature gates of kubeadm itself")
+
+
+def algorithm(work: Conversion, path: FieldPath, value: object) -> None:
+    """encryptionAlgorithm."""
+    if derived.value_at(work.data, "featureGates.PublicKeysECDSA") is None:
+        work.move(path, ("certificates", "algorithm"), value)
+
+
+def conntrack(work: Conversion, path: FieldPath, value: object) -> None:
+    """conntrack of kube-proxy, without its defaults."""
+    if isinstance(value, dict):
+        numbers = {name: syntax.parse_go_duration(str(each)) or each for name, each in value.items()}
+        value = {name: each for name, each in value.items() if numbers[name] != _DEFAULT_CONNTRACK.get(name)}
+    work.move(path, ("kubeProxy", *path), value)
+
+
 def volumes(work: Conversion, path: FieldPath, value: object) -> None:
     """extraVolumes: read-write by default in kubeadm, read-only in kubeboot."""
     if isinstance(value, tuple):
@@ -93,30 +218,9 @@ def variables(work: Conversion, path: FieldPath, value: object) -> None:
         if isinstance(item, dict) and "valueFrom" in item:
             work.add_problem((*path, n, "valueFrom"), "is not supported", "use `value`")
             return
-    work.move(path, (path[0], "extraEnvs"), value)
-
-
-def kubelet_arguments(work: Conversion, path: FieldPath, value: object) -> None:
-    """kubeletExtraArgs: the name, address and labels have separate fields here; others stay flags."""
-    others: list[Any] = []
-    for n, item in enumerate(value if isinstance(value, tuple) else ()):
-        name = item.get("name") if isinstance(item, dict) else None
-        text = item.get("value") if isinstance(item, dict) else None
-        at: FieldPath = (*path, n)
-        if name == "node-ip" and isinstance(text, str):
-            first, _, second = text.partition(",")
-            work.move((*at, "value"), ("node", "advertiseAddress"), first.strip())
-            if second:
-                work.move((*at, "value"), ("node", "ipv6Address"), second.strip())
-        elif name == "hostname-override" and isinstance(text, str):
-            work.move((*at, "value"), ("node", "name"), text)
-        elif name == "node-labels" and isinstance(text, str):
-            pairs = dict(part.partition("=")[::2] for part in text.split(",") if part)
-            work.move((*at, "value"), ("node", "labels"), pairs)
-        else:
-            others.append(item)
-    if others or not isinstance(value, tuple):
-        work.move(path, ("node", "kubeletExtraArgs"), tuple(others) if others else value)
+    work.move(
+        path, (path[0], "extraEnvs"), tuple(map(with_value, value)) if isinstance(value, tuple) else value
+    )
 
 
 def ignored_findings(work: Conversion, path: FieldPath, value: object) -> None:
@@ -166,14 +270,10 @@ def proxy_disabled(work: Conversion, path: FieldPath, value: object) -> None:
     _skip_if(work, path, value, "proxy")
 
 
-PROXY_MODE: FieldPath = ("kubeProxy", "mode")
-PROXY_MODE_IGNORED = "kube-proxy runs in nftables mode, unless networking.podNetwork is none"
-
-
 def proxy_mode(work: Conversion, path: FieldPath, value: object) -> None:
-    """mode: iptables counts beside another pod network; `loader` knows whether there is one."""
+    """mode: nftables is the default, and replaces ipvs."""
     if value == "iptables":
-        work.move(path, PROXY_MODE, value)
+        work.move(path, ("kubeProxy", "mode"), value)
     elif value != "nftables":
         work.warn_no_effect(path, "kube-proxy runs in nftables mode")
 
@@ -224,6 +324,10 @@ def _convert_token(work: Conversion, at: FieldPath, entry: Mapping[str, Any]) ->
     known = ("token", "ttl", "description", "usages", "groups", "expires")
     for name, value in entry.items():
         path: FieldPath = (*at, name)
+        if value in ("", ()) or (
+            isinstance(value, tuple) and set(map(str, value)) == _TOKEN_DEFAULTS.get(name)
+        ):
+            continue
         if name == "token":
             _set_token(work, path, value)
         elif name == "ttl":

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
-from kubeboot.config import containerd
-from kubeboot.config.kubeadm import convert
-from kubeboot.config.kubeadm.convert import Conversion
+from kubeboot.config import syntax
+from kubeboot.config.kubeadm import arguments, convert
+from kubeboot.config.kubeadm.convert import Conversion, Converter
 from kubeboot.config.problems import FieldPath
-
-Converter = Callable[[Conversion, FieldPath, object], None]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,12 +53,12 @@ Table = Mapping[str, Action]
 
 _IMAGES = "kubeboot uses the image of its lock file or bundle"
 _TIME_LIMITS = "kubeboot has its own time limits; --timeout-scale extends them"
-_RUNTIME = "kubeboot installs containerd and pulls images itself"
+_RUNTIME = "kubeboot pulls missing images, several at a time"
 
 
-def _component(source: str, target: str) -> dict[str, Action]:
+def _component(source: str) -> dict[str, Action]:
     return {
-        f"{source}.extraArgs": CopyTo((target, "extraArgs")),
+        f"{source}.extraArgs": ConvertField(arguments.of_component),
         f"{source}.extraVolumes": ConvertField(convert.volumes),
         f"{source}.extraEnvs": ConvertField(convert.variables),
     }
@@ -70,47 +68,58 @@ def _node(prefix: str = "nodeRegistration") -> dict[str, Action]:
     return {
         f"{prefix}.name": CopyTo(("node", "name")),
         f"{prefix}.taints": CopyTo(("node", "taints")),
-        f"{prefix}.criSocket": Ignore("kubeboot installs containerd", harmless=containerd.ENDPOINTS),
-        f"{prefix}.kubeletExtraArgs": ConvertField(convert.kubelet_arguments),
+        f"{prefix}.criSocket": ConvertField(convert.cri_socket),
+        f"{prefix}.kubeletExtraArgs": ConvertField(arguments.of_kubelet),
         f"{prefix}.ignorePreflightErrors": ConvertField(convert.ignored_findings),
         f"{prefix}.imagePullPolicy": Ignore(_RUNTIME, harmless=("IfNotPresent",)),
-        f"{prefix}.imagePullSerial": Ignore(_RUNTIME),
+        f"{prefix}.imagePullSerial": Ignore(_RUNTIME, harmless=(True,)),
     }
 
 
+def _timeout(default_minutes: int) -> Action:
+    def warn_unless_default(work: Conversion, path: FieldPath, value: object) -> None:
+        if syntax.parse_go_duration(str(value)) != default_minutes * 60:
+            work.warn_no_effect(path, _TIME_LIMITS)
+
+    return ConvertField(warn_unless_default)
+
+
 _TIMEOUTS = {
-    f"timeouts.{name}": Ignore(_TIME_LIMITS)
-    for name in (
-        "controlPlaneComponentHealthCheck", "kubeletHealthCheck", "kubernetesAPICall", "etcdAPICall",
-        "tlsBootstrap", "discovery", "upgradeManifests",
-    )
-}  # fmt: skip
+    "timeouts.controlPlaneComponentHealthCheck": _timeout(4),
+    "timeouts.discovery": _timeout(5),
+    "timeouts.etcdAPICall": _timeout(2),
+    "timeouts.kubeletHealthCheck": _timeout(4),
+    "timeouts.kubernetesAPICall": _timeout(1),
+    "timeouts.tlsBootstrap": _timeout(5),
+    "timeouts.upgradeManifests": _timeout(5),
+}
 
 INIT: Table = {
     "bootstrapTokens": ConvertField(convert.bootstrap_tokens),
     "dryRun": ConvertField(convert.dry_run),
-    "localAPIEndpoint.advertiseAddress": CopyTo(("node", "advertiseAddress")),
-    "localAPIEndpoint.bindPort": CopyTo(("apiServer", "bindPort")),
+    "localAPIEndpoint.advertiseAddress": ConvertField(convert.address),
+    "localAPIEndpoint.bindPort": ConvertField(convert.bind_port),
     "certificateKey": ConvertField(convert.certificate_key),
     "skipPhases": ConvertField(convert.skipped_phases),
-    "patches.directory": CopyTo(("patches", "directory")),
+    "patches.directory": ConvertField(convert.patch_directory),
     **_node(),
     **_TIMEOUTS,
 }
 
 CLUSTER: Table = {
-    "networking.serviceSubnet": CopyTo(("networking", "serviceSubnet")),
-    "networking.podSubnet": CopyTo(("networking", "podSubnet")),
+    "networking.serviceSubnet": ConvertField(convert.ranges),
+    "networking.podSubnet": ConvertField(convert.ranges),
     "networking.dnsDomain": CopyTo(("networking", "dnsDomain")),
-    "kubernetesVersion": CopyTo(("kubernetesVersion",)),
-    "controlPlaneEndpoint": CopyTo(("controlPlaneEndpoint",)),
+    "kubernetesVersion": ConvertField(convert.version),
+    "controlPlaneEndpoint": ConvertField(convert.endpoint),
     "clusterName": CopyTo(("clusterName",)),
     "imageRepository": CopyTo(("artifacts", "imageRepository")),
     "certificatesDir": Refuse(
-        "kubeboot keeps certificates in /etc/kubernetes/pki", harmless=("/etc/kubernetes/pki",)
+        "kubeboot keeps certificates in /etc/kubernetes/pki",
+        harmless=("/etc/kubernetes/pki", "/etc/kubernetes/pki/"),
     ),
-    "featureGates": Ignore("these are feature gates of kubeadm itself"),
-    "encryptionAlgorithm": CopyTo(("certificates", "algorithm")),
+    "featureGates": ConvertField(convert.feature_gates),
+    "encryptionAlgorithm": ConvertField(convert.algorithm),
     "certificateValidityPeriod": ConvertField(convert.validity),
     "caCertificateValidityPeriod": ConvertField(convert.ca_validity),
     "apiServer.certSANs": CopyTo(("apiServer", "certSANs")),
@@ -123,16 +132,18 @@ CLUSTER: Table = {
     "etcd.local.imageTag": Ignore(_IMAGES),
     "etcd.local.serverCertSANs": CopyTo(("etcd", "serverCertSANs")),
     "etcd.local.peerCertSANs": CopyTo(("etcd", "peerCertSANs")),
-    "etcd.local.extraArgs": CopyTo(("etcd", "extraArgs")),
+    "etcd.local.extraArgs": ConvertField(arguments.of_component),
     "etcd.local.extraEnvs": ConvertField(convert.variables),
     **{
         f"etcd.external.{field}": CopyTo(("etcd", "external", field))
         for field in ("endpoints", "httpEndpoints", "caFile", "certFile", "keyFile")
     },
-    **_component("apiServer", "apiServer"),
-    **_component("controllerManager", "controllerManager"),
-    **_component("scheduler", "scheduler"),
+    **_component("apiServer"),
+    **_component("controllerManager"),
+    **_component("scheduler"),
 }
+
+CLUSTER_V1BETA3: Table = {**CLUSTER, "apiServer.timeoutForControlPlane": _timeout(4)}
 
 JOIN: Table = {
     "dryRun": ConvertField(convert.dry_run),
@@ -147,23 +158,27 @@ JOIN: Table = {
     ),
     "discovery.file": Refuse("discovery by file is not supported; use bootstrapToken"),
     "discovery.tlsBootstrapToken": ConvertField(convert.join_token),
-    "discovery.timeout": Ignore(_TIME_LIMITS),
+    "discovery.timeout": _timeout(5),
     "controlPlane": ConvertSection(convert.control_plane),
-    "controlPlane.localAPIEndpoint.advertiseAddress": CopyTo(("node", "advertiseAddress")),
+    "controlPlane.localAPIEndpoint.advertiseAddress": ConvertField(convert.address),
     "controlPlane.localAPIEndpoint.bindPort": Ignore(
-        "all API servers of a cluster have the same port", (6443,)
+        "all API servers of a cluster have the same port", (0, 6443)
     ),
     "controlPlane.certificateKey": ConvertField(convert.certificate_key),
     "skipPhases": ConvertField(convert.skipped_phases),
-    "patches.directory": CopyTo(("patches", "directory")),
+    "patches.directory": ConvertField(convert.patch_directory),
     **_node(),
     **_TIMEOUTS,
 }
 
-KUBELET: Table = {"clusterDomain": CopyTo(("networking", "dnsDomain"))}
+KUBELET: Table = {
+    "clusterDomain": CopyTo(("networking", "dnsDomain")),
+    "containerRuntimeEndpoint": ConvertField(convert.runtime_endpoint),
+}
 PROXY: Table = {
+    "conntrack": ConvertField(convert.conntrack),
     "mode": ConvertField(convert.proxy_mode),
-    "clusterCIDR": CopyTo(("networking", "podSubnet")),
+    "clusterCIDR": ConvertField(convert.ranges),
 }
 COPIED_TO_SECTION: Mapping[str, str] = {
     "KubeletConfiguration": "kubelet",

@@ -1,20 +1,20 @@
-"""Converts kubeadm's documents (v1beta4); a field that cannot be converted gives a warning or a problem."""
+"""Converts kubeadm's documents; a field that cannot be converted gives a warning or a problem."""
 
 from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping
+from typing import Any
 
-from kubeboot.config.kubeadm import fields
+from kubeboot.config.kubeadm import fields, v1beta3
 from kubeboot.config.kubeadm.convert import Conversion
 from kubeboot.config.kubeadm.fields import Action, ConvertField, ConvertSection, CopyTo, Ignore, Refuse, Table
 from kubeboot.config.layers import Layer, RunSettings
-from kubeboot.config.problems import FieldPath, Problem, Suggestion, format_path
+from kubeboot.config.problems import FieldPath, Origin, Problem, Suggestion, format_path
 from kubeboot.config.yaml_document import Document
 
 API_VERSION = "kubeadm.k8s.io/v1beta4"
 MIGRATED_BY: Mapping[str, str] = {
-    "kubeadm.k8s.io/v1beta3": "v1.36",
     "kubeadm.k8s.io/v1beta2": "v1.22",
     "kubeadm.k8s.io/v1beta1": "v1.15",
 }
@@ -26,15 +26,22 @@ KINDS: Mapping[tuple[str, str], Table] = {
     (API_VERSION, "InitConfiguration"): fields.INIT,
     (API_VERSION, "ClusterConfiguration"): fields.CLUSTER,
     (API_VERSION, "JoinConfiguration"): fields.JOIN,
+    (v1beta3.API_VERSION, "InitConfiguration"): fields.INIT,
+    (v1beta3.API_VERSION, "ClusterConfiguration"): fields.CLUSTER_V1BETA3,
+    (v1beta3.API_VERSION, "JoinConfiguration"): fields.JOIN,
     (_KUBELET, "KubeletConfiguration"): fields.KUBELET,
     (_PROXY, "KubeProxyConfiguration"): fields.PROXY,
 }
+OTHER_COMMANDS = ((API_VERSION, "ResetConfiguration"), (API_VERSION, "UpgradeConfiguration"))
+"""kubeadm ignores these in a file for `init` or `join`."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Translation:
     """The content of one kubeadm document, in kubeboot's fields."""
 
+    kind: str
+    origin: Origin
     layer: Layer
     run: RunSettings
     warnings: tuple[str, ...]
@@ -43,12 +50,21 @@ class Translation:
 
 def translate(doc: Document, kind: str) -> Translation:
     """Convert a document. No field is dropped silently."""
+    if doc.data["apiVersion"] == v1beta3.API_VERSION:
+        doc = v1beta3.with_argument_lists(doc)
     work = Conversion(doc)
     converter = _Converter(work, kind, KINDS[(doc.data["apiVersion"], kind)])
-    for field, value in doc.data.items():
+    for field, value in _without_null(doc.data).items():
         if field not in ("apiVersion", "kind"):
             converter.convert((field,), value)
-    return Translation(work.layer, work.run, tuple(work.warnings), tuple(work.problems))
+    return Translation(
+        kind,
+        Origin(doc.source, doc.line),
+        work.layer,
+        work.run,
+        tuple(work.warnings),
+        (*doc.problems, *work.problems),
+    )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -63,7 +79,7 @@ class _Converter:
         """Convert a field or the fields in it; an unknown one is a problem."""
         field = format_path(path)
         action = self.table.get(field)
-        if value is None or (value == "" and self.kind in fields.COPIED_TO_SECTION):
+        if value == "":
             return
         if action is not None:
             self._apply(action, path, value)
@@ -78,8 +94,8 @@ class _Converter:
         if not isinstance(value, dict):
             self.work.add_problem(path, "must be a mapping of fields")
             return
-        for name, inner in value.items():
-            self.convert((*path, name), inner)
+        for name in sorted(value, key=lambda name: name == "kubeletExtraArgs"):  # flags override fields
+            self.convert((*path, name), value[name])
 
     def _suggest_field(self, path: FieldPath) -> Suggestion:
         depth = len(path) - 1
@@ -107,8 +123,15 @@ class _Converter:
                 self._convert_section(path, value)
 
 
-def _without_empty(value: object) -> object:
-    """Remove null and empty strings, which mean "not set" in the defaults that kubeadm prints."""
+def _without_null(value: Any) -> Any:  # noqa: ANN401 - not validated yet
+    """To kubeadm a field that is null is not set."""
     if isinstance(value, dict):
-        return {key: _without_empty(inner) for key, inner in value.items() if inner not in (None, "")}
+        return {key: _without_null(inner) for key, inner in value.items() if inner is not None}
+    return tuple(map(_without_null, value)) if isinstance(value, tuple) else value
+
+
+def _without_empty(value: object) -> object:
+    """Remove empty strings, which mean "not set" in the defaults that kubeadm prints."""
+    if isinstance(value, dict):
+        return {key: _without_empty(inner) for key, inner in value.items() if inner != ""}
     return tuple(_without_empty(inner) for inner in value) if isinstance(value, tuple) else value
