@@ -85,6 +85,8 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
             inventory, catalogs = stored.inventory, stored.catalogs
             loaded = _load_over_inventory(ctx, params, inventory)
     _use_inventory(ctx, prompter, inventory, loaded.spec.cluster_name)
+    if ctx.command.name in ("up", "plan", "adopt"):
+        _report_kubespray(current_runtime(ctx), inventory, loaded)
     run_options = FleetOptions(
         spec=loaded.spec,
         doubts=loaded.default_conflicts,
@@ -99,6 +101,19 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         timeout_scale=params.get("timeout_scale", 1.0),
     )
     return run_options, prompter
+
+
+def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:
+    from kubeboot.fleet import kubespray_settings
+
+    warning = runtime.stderr.paint("warn", "warning:")
+    translated = tuple(kubespray_settings.describe(inventory, loaded.spec))
+    for headline, lines in (
+        ("note: these variables of kubespray count when the cluster is created:", translated),
+        (f"{warning} these variables are ignored; fields belong in kubeboot_cluster:", inventory.ignored),
+    ):
+        for line in (headline, *(f"  {each}" for each in lines)) if lines else ():
+            runtime.say(line)
 
 
 def build_cluster_options(

@@ -26,7 +26,7 @@ from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.fleet import login
 from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost
-from kubeboot.inventory import ansible, ansible_values
+from kubeboot.inventory import ansible, ansible_programs, ansible_values
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.steps.playbooks import ClusterHook, MachineHook, hook_mark
 
@@ -207,6 +207,7 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
             passwords=ansible_login.passwords,
             envvars={
                 "PATH": ansible.search_path(),
+                **ansible_programs.LOCALE,
                 **ansible_values.config_variables(playbook_run.playbook.parent),
             },
             timeout=int(TIMEOUT * playbook_run.timeout_scale),

@@ -20,6 +20,7 @@ from kubeboot.fleet import (
     etcd,
     execute,
     hooks,
+    kubespray_settings,
     machine_state,
     moves,
     owners_etcd,
@@ -97,14 +98,17 @@ def discover_cluster(
     if found.cluster is not None:
         unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
     remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
-    spec = _resolve_settings(request, found, adds_ipv6=purpose.changes_settings)
+    spec = _resolve_settings(request, found, runner.emit, adds_ipv6=purpose.changes_settings)
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
         options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
     artifacts = ArtifactSources(options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs)
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
-        factory, signs_kubelets=_signs_kubelets(options, found.cluster), timeout_scale=options.timeout_scale
+        factory,
+        is_new_cluster=found.cluster is None,
+        signs_kubelets=_signs_kubelets(options, found.cluster),
+        timeout_scale=options.timeout_scale,
     )
     return FleetRun(
         options,
@@ -133,7 +137,7 @@ def _decide_etcd_roles(request: Request, connector: Connector, emit: Emit) -> Re
     return check_request(given, emit)
 
 
-def _resolve_settings(request: Request, found: Discovery, *, adds_ipv6: bool) -> ClusterSpec:
+def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ipv6: bool) -> ClusterSpec:
     """The request over the existing cluster's settings; ConfigInvalid for a change of a fixed field.
 
     `adds_ipv6`: IPv6 ranges beside those of IPv4 are no such change.
@@ -149,9 +153,11 @@ def _resolve_settings(request: Request, found: Discovery, *, adds_ipv6: bool) ->
     )
     stored = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(host, ())
     if stored is None:
+        wanted = kubespray_settings.for_new_cluster(wanted, options.inventory, emit)
         return settings.resolve_cluster(wanted, settings.NoCluster(existing_settings.has_authority(host)))
     if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
         stored = existing_cluster.with_adoption_choices(stored, options.spec)
+    kubespray_settings.report_differences(options.spec, stored, options.inventory, emit)
     existing = settings.ExistingCluster(
         stored,
         nodes=cluster.surroundings.peers if cluster else (),

@@ -15,6 +15,7 @@ from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
+from kubeboot.fleet import kubespray_settings
 from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.fleet.delivery import ArtifactSources
 from kubeboot.fleet.discover import Cluster
@@ -88,6 +89,7 @@ class TaskFactory:
     signs_kubelets: bool = True
     """Control planes approve kubelets' serving certificates, or will after this run."""
     timeout_scale: float = 1.0
+    is_new_cluster: bool = False
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
@@ -210,7 +212,7 @@ class TaskFactory:
         if node.role == "etcd":
             surroundings = surroundings or ClusterToJoin()
             surroundings = dataclasses.replace(surroundings, control_planes=task.etcd_peers)
-        spec = up.machine_spec(self.spec, machine.entry)
+        spec = self._machine_spec(machine)
         places = cluster_access.shared_file_paths(spec.etcd.external)
         files = {places[name]: data for name, data in task.shared_files.items() if name in places}
         # the workstation's environment is not the machine's
@@ -243,7 +245,7 @@ class TaskFactory:
 
         `peer`: an address that the machine must reach; by default that of a control plane.
         """
-        spec = up.machine_spec(self.spec, machine.entry)
+        spec = self._machine_spec(machine)
         if peer is None and cluster is not None and cluster.facts.control_planes:
             peer = cluster.facts.control_planes[0][0]
         source = machine.host.route_source(peer) if peer and not machine.entry.address else None
@@ -253,6 +255,10 @@ class TaskFactory:
         )
         stored = cluster.facts.spec if cluster else None
         return settings.resolve_machine(spec, found, stored=stored, timeout_scale=self.timeout_scale)
+
+    def _machine_spec(self, machine: ConnectedMachine) -> ClusterSpec:
+        entry = kubespray_settings.with_runtime(machine, self.spec, is_new_cluster=self.is_new_cluster)
+        return up.machine_spec(self.spec, entry)
 
     def _own_api(self, machine: ConnectedMachine, node: NodeSettings) -> Api:
         server = addresses.url(node.address, self.spec.api_server.bind_port)

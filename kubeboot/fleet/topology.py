@@ -11,6 +11,8 @@ from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.inventory.model import Inventory
 from kubeboot.pki import addresses
 
+_FIX_GROUPS = "fix the inventory's groups, or the configuration"
+
 
 def with_inventory_roles(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec:
     """The spec, completed by the inventory's roles; ConfigInvalid (KB_FLEET_ROLE) if they contradict it."""
@@ -23,7 +25,11 @@ def require_etcd_roles(spec: ClusterSpec, inventory: Inventory) -> None:
     _require_single_role(inventory, "etcd")
     stacked = [m.name for m in inventory.with_role("control_plane") if "etcd" in m.roles]
     if stacked and inventory.with_role("etcd"):
-        raise _invalid(f"etcd is on {', '.join(stacked)} and on dedicated machines: it can be on either")
+        names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
+        hint = f"put {names} into kube_control_plane too, or take {', '.join(stacked)} out of etcd"
+        raise _invalid(
+            f"etcd is on {', '.join(stacked)} and on dedicated machines: it can be on either", hint
+        )
     if inventory.with_role("etcd") and spec.etcd.external is not None:
         raise _invalid("the inventory has machines for etcd, and the configuration has etcd.external")
 
@@ -47,7 +53,12 @@ def _require_single_role(inventory: Inventory, role: Role) -> None:
     others = [m for m in inventory.machines if m.name not in planes]
     mixed = [m.name for m in others if len(m.roles) > 1 and role in m.roles]
     if mixed:
-        raise _invalid(f"{', '.join(mixed)}: a machine for etcd or a load balancer can have no other role")
+        hint = _FIX_GROUPS
+        if role == "etcd":
+            hint = f"put {', '.join(mixed)} into kube_control_plane too; in kube_node it still runs pods"
+        raise _invalid(
+            f"{', '.join(mixed)}: a machine for etcd or a load balancer can have no other role", hint
+        )
 
 
 def _with_load_balancers(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec:
@@ -70,7 +81,5 @@ def _with_load_balancers(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec
     return spec.model_copy(update={"control_plane_endpoint": address})
 
 
-def _invalid(message: str) -> errors.ConfigInvalid:
-    return errors.ConfigInvalid(
-        message, hint="fix the inventory's groups, or the configuration", reason="KB_FLEET_ROLE"
-    )
+def _invalid(message: str, hint: str = _FIX_GROUPS) -> errors.ConfigInvalid:
+    return errors.ConfigInvalid(message, hint=hint, reason="KB_FLEET_ROLE")

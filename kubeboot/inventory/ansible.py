@@ -17,7 +17,14 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.config import syntax
 from kubeboot.config.node import Role
-from kubeboot.inventory import ansible_messages, ansible_programs, ansible_values, model
+from kubeboot.inventory import (
+    ansible_messages,
+    ansible_programs,
+    ansible_values,
+    kubespray,
+    kubespray_report,
+    model,
+)
 from kubeboot.inventory.ansible_programs import require_ansible as require_ansible
 from kubeboot.inventory.ansible_programs import search_path as search_path
 from kubeboot.inventory.ansible_values import is_template
@@ -70,6 +77,7 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
         raise inventory_error(str(path), "cannot be used", "fix what is listed above", "\n".join(problems))
     groups, variables = _groups(listed), _host_variables(listed)
     folder = path if path.is_dir() else path.parent
+    problems += _groups_as_hosts(groups, variables)
     machines: list[Machine] = []
     for name in _cluster_hosts(groups):
         roles = {role for group, role in GROUPS.items() if name in groups.get(group, ())}
@@ -84,7 +92,39 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
         problems.append(str(error))
     if problems:
         raise inventory_error(str(path), "cannot be used", "fix what is listed above", "\n".join(problems))
-    return Inventory(str(path), tuple(machines), groups, cluster, str(path.absolute()))
+    inventory = Inventory(str(path), tuple(machines), groups, cluster, str(path.absolute()))
+    return _with_kubespray(inventory, variables) if machines else inventory
+
+
+def _groups_as_hosts(groups: Mapping[str, tuple[str, ...]], variables: HostVariables) -> Iterator[str]:
+    """Without `:children`, Ansible takes the name of a group for a host. A real host may have one too."""
+    for group in GROUPS:
+        for name in groups.get(group, ()):
+            has_address = not variables.get(name, {}).keys().isdisjoint((*_HOST, *_ADDRESS))
+            if groups.get(name) and name not in groups[name] and not has_address:
+                yield (
+                    f"{name}: is a group, but {group} has it as a host;"
+                    f" write [{group}:children] above it, or `children:` in YAML"
+                )
+
+
+def _with_kubespray(inventory: Inventory, variables: HostVariables) -> Inventory:
+    hosts = {machine.name: variables.get(machine.name, {}) for machine in inventory.machines}
+    first = inventory.machines[0].name
+    machines, ignored = [], dict.fromkeys(kubespray_report.describe(hosts, first, USED))
+    for machine in inventory.machines:
+        socket = ""
+        try:
+            socket = kubespray.cri_socket(hosts[machine.name])
+        except ValueError as error:
+            ignored[f"{error}: use node.criSocket"] = None
+        machines.append(dataclasses.replace(machine, kubespray_cri_socket=socket))
+    if inventory.groups.get("calico_rr"):
+        ignored["the group calico_rr: configure route reflectors in Calico"] = None
+    translated = kubespray.translate(hosts[first])
+    return dataclasses.replace(
+        inventory, machines=tuple(machines), kubespray=translated, ignored=tuple(ignored)
+    )
 
 
 def _groups(listed: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
@@ -204,12 +244,14 @@ def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, 
     """The same with the values of all variables that kubeboot uses."""
     groups, variables = _groups(listed), _host_variables(listed)
     hosts = dict.fromkeys((*_cluster_hosts(groups), *filter(None, (_bastion(groups),))))
-    used = {host: {k: v for k, v in variables.get(host, {}).items() if k in USED} for host in hosts}
+    optional = kubespray.OF_CLUSTER | kubespray.OF_MACHINE
+    names = USED | optional
+    used = {host: {k: v for k, v in variables.get(host, {}).items() if k in names} for host in hosts}
     first = next((host for host, values in variables.items() if CLUSTER_VARIABLE in values), None)
     if first is not None:
         used.setdefault(first, {})[CLUSTER_VARIABLE] = variables[first][CLUSTER_VARIABLE]
     try:
-        values = ansible_values.evaluate(tool, path, used)
+        values = ansible_values.evaluate(tool, path, used, optional)
     except ValueError as error:
         hint = f"`ansible HOST -i {path} -c local -m debug -a var=NAME` tries one"
         hint += "; text with braces of its own is `!unsafe` in YAML"
@@ -222,9 +264,13 @@ def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, 
 
 def _unreadable(path: Path, messages: str) -> errors.ConfigInvalid:
     hint = f"`ansible-inventory -i {path} --list` shows the same"
-    if "vault" in messages:
+    places = tuple(ansible_messages.find_yaml_errors(path)) if "YAML" in messages else ()
+    if places:
+        hint = "correct these lines; a value that begins with a special character needs quotes"
+    elif "vault" in messages:
         hint = "set ANSIBLE_VAULT_PASSWORD_FILE to the path of a file with the vault's password"
-    return inventory_error(str(path), "cannot be read", hint, ansible_messages.without_source(messages))
+    output = "\n".join((ansible_messages.without_source(messages), *places))
+    return inventory_error(str(path), "cannot be read", hint, output)
 
 
 # Ansible's connection variables, and kubespray's for a node, as a Machine. Where several names mean the same,

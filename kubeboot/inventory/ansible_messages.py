@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import Any
 
 _SKIPPED = re.compile(
     r"Skipping (?:unexpected )?(?:key )?[('\"](?P<key>[^)'\"]*)[)'\"](?: in group \((?P<group>[^)]*)\))?"
@@ -44,6 +45,51 @@ def without_source(messages: str) -> str:
     messages = _WRAPPED_WARNING.sub(lambda match: " ".join(match[0].split()), _EXCERPT.sub("", messages))
     lines = (line for line in messages.splitlines() if line.strip() and "usage:" not in line)
     return "\n".join(_QUOTED_SOURCE.sub(r"\1…", line) for line in lines if not _SOURCE_LINE.match(line))
+
+
+def find_yaml_errors(path: Path) -> Iterator[str]:
+    """`FILE:LINE` and the problem of each variable file that is not YAML: Ansible may name neither."""
+    import yaml  # only after an error, so that Ansible starts without waiting for it
+
+    home = path if path.is_dir() else path.parent
+    for file in (*_files(home / "group_vars"), *_files(home / "host_vars")):
+        if (
+            file.suffix not in ("", ".yml", ".yaml")
+            or file.name.startswith(".")
+            or not os.access(file, os.R_OK)
+        ):
+            continue
+        try:
+            root = yaml.compose(_read(file), yaml.SafeLoader)
+            for key in _keys(root):
+                if isinstance(key, yaml.MappingNode):
+                    yield f"{file}:{key.start_mark.line + 1}: a value that begins with `{{{{` needs quotes"
+        except yaml.MarkedYAMLError as error:
+            # An unclosed quote or bracket is noticed only where the file ends.
+            mark = error.context_mark if "stream" in str(error.problem) else None
+            mark = mark or error.problem_mark
+            problem = (
+                re.sub(r" '[^']*'", "", str(error.problem))
+                if "found" in str(error.problem)[:5]
+                else error.problem
+            )
+            yield f"{file}:{mark.line + 1 if mark else 1}: not YAML: {problem}"
+        except yaml.YAMLError:
+            yield f"{file}: not YAML: it has characters that are not printable UTF-8"
+        except RecursionError:
+            yield f"{file}: it is nested too deeply"
+
+
+def _keys(root: Any) -> Iterator[Any]:  # noqa: ANN401 - a node of PyYAML
+    waiting, seen = [root] if root else [], set()
+    while waiting:
+        node = waiting.pop()
+        if node not in seen and isinstance(node.value, list):
+            seen.add(node)
+            for item in node.value:
+                if isinstance(item, tuple):
+                    yield item[0]
+                waiting.append(item[1] if isinstance(item, tuple) else item)
 
 
 def _files(path: Path) -> Iterator[Path]:

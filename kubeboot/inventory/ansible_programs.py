@@ -11,6 +11,8 @@ from pathlib import Path
 from kubeboot import errors
 
 INVENTORY = "ansible-inventory"
+LOCALE = {"LC_ALL": "C.UTF-8" if sys.platform == "linux" else "en_US.UTF-8"}
+"""Ansible does not start with a locale that is not UTF-8, or not installed."""
 _PACKAGE_MANAGERS = ("apt-get", "dnf", "zypper")
 
 
@@ -45,7 +47,11 @@ def require_working(program: str) -> None:
     """After a failure: ConfigInvalid (KB_ANSIBLE) if the program also fails without any inventory."""
     try:
         result = subprocess.run(
-            (program, "--version"), stdin=subprocess.DEVNULL, capture_output=True, check=False
+            (program, "--version"),
+            env={**os.environ, **LOCALE},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,
         )
     except OSError as error:
         gone = isinstance(error, FileNotFoundError)

@@ -13,7 +13,7 @@ import re
 import stat
 import subprocess
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from importlib import resources
 from pathlib import Path
 from typing import Any
@@ -57,6 +57,7 @@ _EVALUATOR_VARIABLES = {
 }
 """They hide variables of the group `all`, which may be wrong."""
 QUIET_ENVIRONMENT = {
+    **ansible_programs.LOCALE,
     "ANSIBLE_VERBOSITY": "0",
     "ANSIBLE_DEBUG": "0",
     "ANSIBLE_LOG_PATH": os.devnull,
@@ -102,11 +103,11 @@ def config_variables(directory: Path) -> dict[str, str]:
 
 
 def evaluate(
-    tool: str, path: Path, variables_by_host: Mapping[str, Mapping[str, Any]]
+    tool: str, path: Path, variables_by_host: Mapping[str, Mapping[str, Any]], optional: Collection[str] = ()
 ) -> dict[str, dict[str, Any]]:
     """The same variables with their values; ValueError names those that have none.
 
-    `tool` is the path of `ansible-inventory`.
+    `tool` is the path of `ansible-inventory`. `optional` variables without a value stay as they are written.
     """
     raw = {
         host: [name for name, value in values.items() if is_template(value)]
@@ -121,6 +122,8 @@ def evaluate(
         value = reply["values"].get(host, {}).get(name)
         if _has_template_left(variables_by_host[host][name], value):
             failures[host][name] = ""
+        if name in optional and failures[host].pop(name, None) is not None:
+            reply["values"].get(host, {}).pop(name, None)
     if lines := tuple(_describe(failures, path)):
         raise ValueError("\n".join(lines))
     settings = {name: value for name, value in reply["settings"].items() if value not in (None, "")}

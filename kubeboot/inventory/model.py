@@ -11,6 +11,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.config.node import ROLES, Role
 from kubeboot.config.spec import ClusterSpec, HostEntry
+from kubeboot.inventory.kubespray import Translated
 
 GROUPS: Mapping[Role, str] = {
     "control_plane": "control_plane",
@@ -66,6 +67,8 @@ class Machine:
     """A name for its Node, if that differs from its own."""
     cri_socket: str | None = None
     """The socket of its external container runtime."""
+    kubespray_cri_socket: str = ""
+    """The same from kubespray's variables, which a Node that exists may not match."""
 
     @property
     def role(self) -> Role:
@@ -86,6 +89,10 @@ class Inventory:
     """Fields of the Cluster file."""
     ansible_path: str = ""
     """The path for Ansible, if it is an Ansible inventory."""
+    kubespray: tuple[Translated, ...] = ()
+    """What kubespray's variables say about a new cluster."""
+    ignored: tuple[str, ...] = ()
+    """Lines about kubespray's other variables."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
         """The machines with this main role."""

@@ -90,7 +90,7 @@ def test_kubeadm_documents_set_the_run_too(acts: Actions, tmp_path: pathlib.Path
     path.write_text(
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: JoinConfiguration\ndiscovery:\n  bootstrapToken:\n"
         f"    apiServerEndpoint: 10.0.0.11:6443\n    token: {TOKEN}\n    caCertHashes: ['{PIN}']\n"
-        "nodeRegistration:\n  name: w-9\n  imagePullSerial: true\n  ignorePreflightErrors: [Swap]\n"
+        "nodeRegistration:\n  name: w-9\n  imagePullSerial: false\n  ignorePreflightErrors: [Swap]\n"
     )
     ran = run("join", "--config", str(path))
     (found,) = acts.asked

@@ -92,7 +92,7 @@ KUBEADM = (
     ("InitConfiguration", "nodeRegistration: {kubeletExtraArgs: {v: '4'}}"),
     ("InitConfiguration", "nodeRegistration: {ignorePreflightErrors: Swap}"),
     ("InitConfiguration", "skipPhases: addon/kube-proxy"),
-    ("InitConfiguration", "patches: {directory: patches}"),
+    ("InitConfiguration", "patches: {directory: [patches]}"),
     ("JoinConfiguration", "discovery: {bootstrapToken: {token: abc, apiServerEndpoint: a}}"),
     ("JoinConfiguration", "discovery: {file: {kubeConfigPath: /a.conf}}"),
     ("JoinConfiguration", "discovery: []"),
