@@ -63,6 +63,11 @@ class Connection:
         return self._transport.address
 
     @property
+    def user(self) -> str:
+        """The user who logs in."""
+        return self._transport.user
+
+    @property
     def login(self) -> Login:
         """The settings for the login."""
         return self._login
@@ -127,6 +132,21 @@ class Connection:
             process = self._process(session, _writer(stdout), _writer(stderr))
             chunks = exec.from_file(stdin, session) if stdin is not None else ()
             return self._finish(process, argv, chunks, None, root=root)
+
+    @contextlib.contextmanager
+    def session(self, argv: tuple[str, ...] = (), *, root: bool = False) -> Iterator[paramiko.Channel]:
+        """A session for the caller's own protocol, on which this command has started, if there is one."""
+        with self._channels.session() as session:
+            if argv:
+                self._starter.start(session, argv, root=root)
+            try:
+                yield session
+            except CONNECTION_ERRORS as err:
+                raise self._transport.lost(err) from err
+
+    def check_alive(self, session: paramiko.Channel) -> None:
+        """Raise ConnectionLost unless the machine answers in time."""
+        self._transport.check_alive(session)
 
     def _process(
         self,

@@ -1,0 +1,198 @@
+"""Files and directories to and from a machine, over SFTP."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import io
+import os
+import posixpath
+import secrets
+import stat
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import paramiko
+
+from kubeboot import errors
+from kubeboot.host.ssh import exec
+from kubeboot.host.ssh.connection import Connection
+from kubeboot.host.ssh.interactive.adapter import SessionAdapter
+
+REASON = "KB_COPY"
+_FIND_SERVER = (
+    "sh",
+    "-c",
+    "PATH=/usr/lib/openssh:/usr/libexec/openssh:/usr/libexec/ssh:/usr/lib/ssh:/usr/libexec:$PATH;"
+    " command -v sftp-server",
+)
+_PERMISSIONS = 0o777
+"""Without setuid and setgid: the copy may belong to another user."""
+
+
+@dataclasses.dataclass(frozen=True)
+class CopyRequest:
+    """`uploads`: the sources are on this computer, and the destination is on the machine."""
+
+    sources: tuple[str, ...]
+    destination: str
+    uploads: bool
+    recursive: bool = False
+    root: bool = False
+
+
+def copy(connection: Connection, request: CopyRequest, warn: Callable[[str], None]) -> int:
+    """Copy as cp does, and return the number of files. Each file appears whole or not at all."""
+    with _sftp_session(connection, root=request.root) as session:
+        return _Copier(session, connection.name, request, warn).copy_all()
+
+
+@contextlib.contextmanager
+def _sftp_session(connection: Connection, *, root: bool) -> Iterator[paramiko.Channel]:
+    """The server runs as a command if possible: that works with sudo, and after a login shell's greeting."""
+    found = io.BytesIO()
+    connection.stream(_FIND_SERVER, None, found, io.BytesIO())
+    server = os.fsdecode(found.getvalue().strip())
+    missing = errors.KubebootError(
+        f"{connection.name} has no program sftp-server",
+        hint="install OpenSSH's SFTP server there; on Debian it is the package openssh-sftp-server",
+        reason=REASON,
+    )
+    if not server and root and connection.user != exec.ROOT:
+        raise missing
+    with connection.session((server,) if server else (), root=root) as session:
+        if not server:
+            try:
+                session.invoke_subsystem("sftp")
+            except paramiko.SSHException:
+                raise missing from None
+        session.settimeout(connection.login.deadlines.absence)
+        yield session
+
+
+@dataclasses.dataclass(frozen=True)
+class _Side:
+    """One of the two computers."""
+
+    prefix: str
+    """What messages write before its paths."""
+    files: Any
+    """The module `os` or an SFTP client, which has the same functions."""
+    resolve: Callable[[str], str]
+    replace: Callable[[str, str], None]
+
+    def mode(self, path: str) -> int:
+        """Type and permissions of what the path leads to; 0 if there is nothing."""
+        try:
+            return int(self.files.stat(path).st_mode)
+        except FileNotFoundError:
+            return 0
+
+
+class _Copier:
+    def __init__(
+        self, session: paramiko.Channel, machine: str, request: CopyRequest, warn: Callable[[str], None]
+    ) -> None:
+        self._session, self._fabric = session, SessionAdapter(session)
+        self._request, self._warn = request, warn
+        sftp = self._fabric.sftp()
+        local = _Side("", os, os.path.realpath, os.replace)
+        remote = _Side(f"{machine}:", sftp, sftp.normalize, sftp.posix_rename)
+        self._from, self._to = (local, remote) if request.uploads else (remote, local)
+
+    def copy_all(self) -> int:
+        """Every source is checked before the first one is copied."""
+        targets = {source: self._find_target(source) for source in self._request.sources}
+        return sum(self._copy(source, target) for source, target in targets.items())
+
+    def _find_target(self, source: str) -> str:
+        destination, shown = self._request.destination, self._from.prefix + source
+        with self._explained(source, destination):
+            mode = self._from.mode(source)
+            if not mode:
+                raise _error(
+                    f"{shown} does not exist", "check the path; patterns are not expanded on a machine"
+                )
+            if stat.S_ISDIR(mode) and not self._request.recursive:
+                raise _error(f"{shown} is a directory", "give --recursive to copy it with its content")
+            if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
+                raise _error(f"{shown} is not a regular file", "use a pipe with `kubeboot ssh` instead")
+            if stat.S_ISDIR(self._to.mode(destination)):
+                name = posixpath.basename(source.rstrip("/"))
+                return destination if name == ".." else posixpath.join(destination, name)
+            is_single = len(self._request.sources) == 1 and (stat.S_ISDIR(mode) or destination[-1] != "/")
+            directory = (posixpath.dirname(destination.rstrip("/")) or ".") if is_single else destination
+            if not stat.S_ISDIR(self._to.mode(directory)):
+                raise _error(f"there is no directory {self._to.prefix}{directory}", "create it first")
+            return destination
+
+    def _copy(self, source: str, target: str) -> int:
+        with self._explained(source, target):
+            mode, existing = self._from.mode(source), self._to.mode(target)
+            is_directory = stat.S_ISDIR(mode) and (
+                source in self._request.sources or stat.S_ISDIR(self._from.files.lstat(source).st_mode)
+            )
+            if not (is_directory or stat.S_ISREG(mode)):
+                self._warn(f"{self._from.prefix}{source} is left out: it is neither a file nor a directory")
+                return 0
+            if existing and stat.S_IFMT(existing) != stat.S_IFMT(mode):
+                kind = "directory" if is_directory else "regular file"
+                raise _error(f"{self._to.prefix}{target} is not a {kind}", "choose another destination")
+            if not is_directory:
+                self._copy_file(source, target, existing or mode & _PERMISSIONS, exists=bool(existing))
+                return 1
+            if not existing:
+                self._to.files.mkdir(target, mode & _PERMISSIONS | stat.S_IRWXU)
+            # A name with a slash could lead out of the destination; only a malicious server sends one.
+            names = sorted(name for name in self._from.files.listdir(source) if name and "/" not in name)
+        return sum(self._copy(posixpath.join(source, name), posixpath.join(target, name)) for name in names)
+
+    def _copy_file(self, source: str, target: str, mode: int, *, exists: bool) -> None:
+        """The partial file begins with a dot, so that a kubelet does not take it for a manifest."""
+        files, target = self._to.files, self._to.resolve(target) if exists else target
+        partial = posixpath.join(posixpath.dirname(target), f".kubeboot-copy-{secrets.token_hex(6)}")
+        try:
+            self._transfer(source, partial)
+            if exists:
+                old = files.stat(target)
+                with contextlib.suppress(PermissionError):  # only root can give a file away
+                    files.chown(partial, old.st_uid, old.st_gid)
+            files.chmod(partial, mode & _PERMISSIONS)
+            self._to.replace(partial, target)
+        except BaseException:
+            self._session.settimeout(5.0)
+            with contextlib.suppress(OSError, EOFError, paramiko.SSHException, paramiko.SFTPError):
+                files.remove(partial)
+            raise
+
+    def _transfer(self, source: str, partial: str) -> None:
+        """Nobody else can read the partial file: it may be a key."""
+        if self._request.uploads:
+            with self._fabric.sftp().open(partial, "wx") as created:
+                created.chmod(0o600)
+            self._fabric.put(os.path.realpath(source), partial, preserve_mode=False)
+        else:
+            Path(partial).touch(0o600, exist_ok=False)
+            with Path(partial).open("wb") as file:
+                self._fabric.get(source, file)
+
+    @contextlib.contextmanager
+    def _explained(self, source: str, target: str) -> Iterator[None]:
+        what = f"cannot copy {self._from.prefix}{source} to {self._to.prefix}{target}"
+        try:
+            yield
+        except UnicodeError as error:
+            raise _error(f"{what}: a file name is not UTF-8", "use tar with `kubeboot ssh`") from error
+        except OSError as error:
+            if self._session.closed or isinstance(error, TimeoutError):
+                raise
+            is_remote = error.filename is None
+            hint = "check the paths, their permissions and the free space"
+            if isinstance(error, PermissionError) and is_remote and not self._request.root:
+                hint = "give --sudo to read and write as root on the machine"
+            raise _error(f"{what}: {error.strerror or error}", hint) from error
+
+
+def _error(message: str, hint: str) -> errors.KubebootError:
+    return errors.KubebootError(message, hint=hint, reason=REASON)
