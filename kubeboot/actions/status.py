@@ -18,7 +18,7 @@ from kubeboot.components.etcd import data
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.config import versions
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.kube import configmaps, serving_requests, unfinished_changes
+from kubeboot.kube import configmaps, maintenance_record, serving_requests, unfinished_changes
 from kubeboot.kube.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
 from kubeboot.kube.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
@@ -51,6 +51,8 @@ class NodeStatus:
     runtime: str
     cordoned: bool = False
     behind: str = ""
+    reboot: tuple[str, ...] = ()
+    """Why its machine needs a reboot."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -124,6 +126,8 @@ class Status:
     is_by_kubeadm: bool = False
     """kubeadm made the cluster, not kubeboot."""
     missing: tuple[missing_parts.MissingPart, ...] = ()
+    reboot: tuple[str, ...] = ()
+    """Why this machine needs a reboot."""
 
     @property
     def healthy(self) -> bool:
@@ -158,7 +162,9 @@ def read_status(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
 
     An API that is down is a `problem`.
     """
-    return dataclasses.replace(_read_cluster(host, api, at), missing_data=_find_missing_data(host))
+    return dataclasses.replace(
+        _read_cluster(host, api, at), missing_data=_find_missing_data(host), reboot=host.reboot_reasons()
+    )
 
 
 def _find_missing_data(host: HostView) -> MissingData | None:
@@ -193,7 +199,7 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
         pods,
         certificates,
         snapshot=scheduled.read_status(host, at, _read_uid(api)),
-        change=change,
+        change=change or _read_maintenance(settings),
         requests=serving_requests.read(api, {node.name for node in nodes}),
         is_by_kubeadm=is_by_kubeadm,
         missing=() if change or is_by_kubeadm else missing_parts.find(api, {pod.name for pod in pods}, at),
@@ -245,6 +251,11 @@ def _read_change(settings: Object | None) -> UnfinishedChange | None:
     return UnfinishedChange(records[0].progress, records[0].hint) if records else None
 
 
+def _read_maintenance(settings: Object | None) -> UnfinishedChange | None:
+    record = maintenance_record.Maintenance.decode(settings)
+    return UnfinishedChange(record.progress, record.hint) if record and not record.finished else None
+
+
 def read_requests(api: ApiView) -> tuple[ServingRequest, ...]:
     """Kubelets that have no serving certificate yet; none if the API does not answer this machine."""
     try:
@@ -265,6 +276,7 @@ def _node(node: Object) -> NodeStatus:
         address=addresses.get("InternalIP", ""),
         runtime=info.get("containerRuntimeVersion", ""),
         cordoned=bool(node.get("spec", {}).get("unschedulable")),
+        reboot=maintenance_record.reboot_reasons(node),
     )
 
 

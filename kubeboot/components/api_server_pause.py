@@ -106,13 +106,13 @@ class EndApiServer(Step):
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
-        if view.host.stat(MANIFEST) is not None or not _pids(view.host, {NAME}):
+        if view.host.stat(MANIFEST) is not None or not static_pod_pids(view.host, {NAME}):
             return Ok()
         return Drift("end the API server's watches", "change")
 
     def apply(self, target: Target, values: Values) -> None:
         started, silent_since = self.clock(), 0.0
-        while pids := _pids(target.host, {NAME}):
+        while pids := static_pod_pids(target.host, {NAME}):
             now = self.clock()
             silent_since = (silent_since or now) if self._is_silent(target.host) else 0.0
             if silent_since and now - silent_since >= _REQUESTS:
@@ -151,7 +151,7 @@ class EndStaticPods(Step):
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
-        if self.replaced.is_current(view.host) or not _pids(view.host, self.names):
+        if self.replaced.is_current(view.host) or not static_pod_pids(view.host, self.names):
             return Ok()
         return Drift(f"end {', '.join(sorted(self.names))}", "change")
 
@@ -167,10 +167,10 @@ class EndStaticPods(Step):
 
     def _end(self, host: HostTarget, names: frozenset[str]) -> None:
         host.stop(restarts.KUBELET_UNIT)
-        for pid in _pids(host, names):
+        for pid in static_pod_pids(host, names):
             host.kill(pid, signal.SIGTERM)
         for _ in range(int(_LONGEST / _INTERVAL)):
-            if not _pids(host, names):
+            if not static_pod_pids(host, names):
                 return
             self.pause(_INTERVAL)
 
@@ -190,7 +190,7 @@ class StartKubelet(Step):
         target.host.start(restarts.KUBELET_UNIT)
 
 
-def _pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
+def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
     """Processes of these programs in static pods: other pods may have API servers and etcds of their own."""
     names = {program[:_COMM_LENGTH] for program in programs}
     return tuple(

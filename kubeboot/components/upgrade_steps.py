@@ -249,12 +249,12 @@ class NodeUpgraded(waits.NodeReady):
             return error.message
 
     def _waiting_pod(self, view: View) -> str | None:
-        pods = (pod for pod, owner in _daemon_pods(view.api, self.name) if owner in addons.daemon_sets())
+        pods = (pod for pod, owner in daemon_pods(view.api, self.name) if owner in addons.daemon_sets())
         waiting = next((pod for pod in pods if not waits.is_ready(pod)), None)
         return f"{full_name(waiting)} is not Ready" if waiting else None
 
 
-def _daemon_pods(api: ApiView, node: str) -> Iterator[tuple[Object, tuple[str, str]]]:
+def daemon_pods(api: ApiView, node: str) -> Iterator[tuple[Object, tuple[str, str]]]:
     """The pods of DaemonSets on a Node that are not ending, with namespace and name of their DaemonSets."""
     for pod in drain.pods_on_node(api, node):
         meta = pod["metadata"]
@@ -309,5 +309,5 @@ def describe_other_daemon_sets(api: ApiView) -> str:
 
 def describe_other_pods(api: ApiView, node: str) -> str:
     """The pods of such DaemonSets on a Node that are not Ready; empty if there is none."""
-    others = (pod for pod, owner in _daemon_pods(api, node) if owner not in addons.daemon_sets())
+    others = (pod for pod, owner in daemon_pods(api, node) if owner not in addons.daemon_sets())
     return shortened([full_name(pod) for pod in others if not waits.is_ready(pod)])

@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.run_plan import ClusterAccess, interruptible
@@ -276,8 +276,8 @@ class StagedRun:
         except errors.KubebootError:
             return False
 
-    def _require_healthy(self) -> None:
-        problem = health.wait_until_healthy(self._run, self._cluster)
+    def _require_healthy(self, except_for: Container[str] = ()) -> None:
+        problem = health.wait_until_healthy(self._run, self._cluster, health.NOBODY, except_for)
         if self._run.runner.stop.is_set():
             raise RunStopped("the run was interrupted")
         if problem is not None:

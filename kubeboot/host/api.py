@@ -28,6 +28,7 @@ from kubeboot.host.model import (
     Listener,
     Mount,
     PackagedFile,
+    PackageUpdates,
     Process,
     Rule,
     RuntimeStatus,
@@ -107,6 +108,18 @@ class HostView(Protocol):
     def active_units(self) -> frozenset[str]: ...
     def installed_versions(self) -> Mapping[str, str]:
         """The versions of containerd, runc and iptables, of those that are installed."""
+        ...
+
+    def package_updates(self, manager: PackageManager, proxy: Mapping[str, str]) -> PackageUpdates:
+        """The available updates. At most the package manager's cache changes."""
+        ...
+
+    def reboot_reasons(self) -> tuple[str, ...]:
+        """Why the machine needs a reboot."""
+        ...
+
+    def is_shutting_down(self) -> bool:
+        """Whether systemd is stopping the machine."""
         ...
 
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
@@ -202,6 +215,16 @@ class HostTarget(HostView, Protocol):
         self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
     ) -> None:
         """Install packages without questions, and start none of their services."""
+        ...
+
+    def upgrade_packages(
+        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+    ) -> None:
+        """Install the available updates without questions, and restart no service."""
+        ...
+
+    def reboot(self) -> None:
+        """Begin a reboot, if one was requested since the machine booted."""
         ...
 
     def daemon_reload(self) -> None: ...

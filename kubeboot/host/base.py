@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 from kubeboot.config import cri
-from kubeboot.host import commands, containerd, iptables, packages, scripts, selinux
+from kubeboot.host import commands, containerd, iptables, os_updates, packages, scripts, selinux
 from kubeboot.host.command import Command, Query, Result, Runner
 from kubeboot.host.cri import commands as cri_commands
 from kubeboot.host.cri import logs
@@ -25,6 +25,7 @@ from kubeboot.host.model import (
     IptablesTable,
     Link,
     PackagedFile,
+    PackageUpdates,
     Process,
     Rule,
     RuntimeStatus,
@@ -148,6 +149,18 @@ class CommandView(abc.ABC):
         """The versions of containerd, runc and iptables, of those that are installed."""
         return self._query(commands.installed_versions())
 
+    def package_updates(self, manager: PackageManager, proxy: Mapping[str, str]) -> PackageUpdates:
+        """The available updates. At most the package manager's cache changes."""
+        return self._query(os_updates.list_updates(manager, proxy))
+
+    def reboot_reasons(self) -> tuple[str, ...]:
+        """Why the machine needs a reboot."""
+        return self._query(os_updates.reboot_reasons())
+
+    def is_shutting_down(self) -> bool:
+        """Whether systemd is stopping the machine."""
+        return self._query(os_updates.is_shutting_down())
+
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
         """What dpkg or rpm has installed at or below these paths."""
         return self._query(packages.list_files(paths))
@@ -200,6 +213,16 @@ class CommandTarget(CommandView):
     ) -> None:
         """Refresh the package lists and install packages; waits for another program's lock."""
         self._execute(packages.install(manager, names), (packages.proxy_input(proxy),))
+
+    def upgrade_packages(
+        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+    ) -> None:
+        """Install the available updates without questions, and restart no service."""
+        self._execute(os_updates.upgrade(manager, names), (packages.proxy_input(proxy),))
+
+    def reboot(self) -> None:
+        """Begin a reboot, if one was requested since the machine booted."""
+        self._execute(os_updates.reboot())
 
     def daemon_reload(self) -> None:
         """Make systemd read its unit files again."""

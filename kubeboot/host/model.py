@@ -227,6 +227,14 @@ class Process:
 
 
 @dataclasses.dataclass(frozen=True)
+class PackageUpdates:
+    """The packages that an upgrade would install. `problem`: why some repository could not be read."""
+
+    names: tuple[str, ...] = ()
+    problem: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
 class PackagedFile:
     """A file or directory of a package. `is_modified`: it is missing, or its content is not the package's."""
 

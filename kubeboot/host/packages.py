@@ -13,9 +13,7 @@ from kubeboot.host.model import PackagedFile
 LOCK_SECONDS = 600
 """How long to wait for another program's lock, such as that of unattended-upgrades after the first boot."""
 
-_INSTALL = """\
-end=$(($(date +%s) + $1)) count=$2
-shift 2
+PREAMBLE = """\
 export http_proxy="${http_proxy:-$HTTP_PROXY}" https_proxy="${https_proxy:-$HTTPS_PROXY}"
 export no_proxy="${no_proxy:-$NO_PROXY}"
 if [ "$http_proxy$https_proxy" ]; then cat >/dev/null; fi
@@ -27,13 +25,21 @@ unlocked() { # COMMAND...: run it, and again while another program holds the loc
         output=$("$@" 2>&1 </dev/null) && return
         status=$?
         case $output in
-            *"Could not get lock"* | *"management is locked"* | *"transaction lock"*) ;;
+            *"Could not get lock"* | *"management is locked"* | *"transaction lock"* | *"lock was locked"*) ;;
             *) return "$status" ;;
         esac
         [ "$(date +%s)" -lt "$end" ] || return "$status"
         sleep 1
     done
 }
+"""
+"""The environment of a package manager, and a function that waits for its lock until the time `$end`."""
+
+_INSTALL = (
+    PREAMBLE
+    + """\
+end=$(($(date +%s) + $1)) count=$2
+shift 2
 refresh= at=1
 while [ "$at" -le "$count" ]; do refresh="$refresh \\"\\${$at}\\"" at=$((at + 1)); done
 eval "unlocked $refresh"
@@ -44,6 +50,7 @@ printf '%s\\n' "$refreshed" | tail -n 5 >&2
 printf '%s\\n' "$output" | tail -n 15 >&2
 exit "$status"
 """
+)
 """SECONDS COUNT REFRESH... INSTALL...: refresh the package lists with COUNT words, then install.
 
 * A failed refresh is no error yet: one broken repository must not hide the others.

@@ -24,6 +24,8 @@ _ANY: tuple[ChangeKind, ...] = get_args(ChangeKind)
 ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "init": (),
     "join --control-plane": (),
+    "os upgrade": (),
+    "os reboot": (),
     # During a rollback the cluster's settings still name the newer version, which no kubelet may keep.
     "join": ("upgrade", "key rotation"),
     "up": ("IPv6",),
@@ -52,6 +54,8 @@ ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "etcd join": _ANY,
     "etcd remove": _ANY,
     "exec": _ANY,
+    "ssh": _ANY,
+    "cp": _ANY,
 }
 """For each command, the unfinished changes during which it may run."""
 

@@ -25,7 +25,8 @@ CONTAINER_POLICY_FILES = (
     "/usr/share/selinux/packages/targeted/container.pp.bz2",
 )
 _PROBLEM = re.compile(
-    r"^(E: |W: Failed to fetch|Error|Failed to|No match for|No provider of|Problem|.*management is locked).*",
+    r"^(E: |W: Failed to fetch|dpkg: error|"
+    r"Error|Failed to|No match for|No provider of|Problem|.*management is locked).*",
     re.MULTILINE,
 )
 """The lines in which apt, dnf and zypper say what went wrong."""
@@ -107,7 +108,7 @@ class InstallPackages(Step):
                 target.host.install_packages(self.manager, names, self.proxy)
         except CommandFailed as error:
             raise errors.KubebootError(
-                f"{self.manager.program} could not install {' '.join(names)}: {_summary(error)}",
+                f"{self.manager.program} could not install {' '.join(names)}: {summarize_failure(error)}",
                 hint="check the machine's package repositories and its proxy, or install the packages by "
                 "hand; then run the same command again",
                 reason=REASON,
@@ -122,7 +123,7 @@ class InstallPackages(Step):
         return tuple(sorted({self.packages[requirement] for requirement in requirements}))
 
 
-def _summary(error: CommandFailed) -> str:
+def summarize_failure(error: CommandFailed) -> str:
     """The first problem, which is usually the cause, and the last one: a fleet's result has no output."""
     output = error.output or error.message
     problems = [match[0].strip() for match in _PROBLEM.finditer(output)] or output.splitlines()[-1:]

@@ -28,6 +28,7 @@ from kubeboot.host.model import (
     Process,
     StandaloneContainer,
 )
+from kubeboot.host.os_updates import REBOOT_REQUEST
 from tests.fakes.entries import MODULE_SYSCTLS, Change, Dir, Fault, File, below, digests_of
 from tests.fakes.systemd import full_name
 from tests.fakes.view import FakeView
@@ -187,6 +188,18 @@ class FakeHost(FakeView):
     def restore_labels(self, paths: tuple[str, ...]) -> None:
         with self._change("restore_labels", " ".join(paths)):
             self.wrong_labels -= set(paths)
+
+    def upgrade_packages(
+        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+    ) -> None:
+        with self._change("upgrade_packages", manager.program):
+            if "kernel" in self.outdated:
+                self.files[self._parents(REBOOT_REQUEST)] = File(b"the kernel was updated\n", 0o644)
+            self.outdated = ()
+
+    def reboot(self) -> None:
+        with self._change("reboot", "machine"):
+            self.files.pop(REBOOT_REQUEST, None)
 
     def install_packages(
         self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]

@@ -7,12 +7,13 @@ import hashlib
 import posixpath
 import re
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from kubeboot import errors
 from kubeboot.config import cri
 from kubeboot.host.api import CommandFailed
+from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     Chain,
     Container,
@@ -25,12 +26,14 @@ from kubeboot.host.model import (
     Listener,
     Mount,
     PackagedFile,
+    PackageUpdates,
     Process,
     Rule,
     RuntimeStatus,
     Stat,
     Unit,
 )
+from kubeboot.host.os_updates import REBOOT_REQUEST
 from kubeboot.pki.addresses import is_ip
 from tests.fakes.entries import DIRS, SYSCTLS, Dir, File, below, ids
 from tests.fakes.systemd import FakeSystemd, full_name
@@ -73,6 +76,7 @@ class FakeView:
         self.size = 200 << 30
         self.free_inodes = 1_000_000
         self.tool_versions: dict[str, str] = {}
+        self.outdated: tuple[str, ...] = ()
         self.packaged: dict[str, tuple[str, bytes | None]] = {}
         """The package of each path, and the content that it ships; None for a directory."""
         self.namespaces: tuple[str, ...] = ()
@@ -264,6 +268,17 @@ class FakeView:
     def installed_versions(self) -> dict[str, str]:
         self._reach()
         return dict(self.tool_versions)
+
+    def reboot_reasons(self) -> tuple[str, ...]:
+        return tuple((self.read(REBOOT_REQUEST) or b"").decode().splitlines())
+
+    def is_shutting_down(self) -> bool:
+        self._reach()
+        return False
+
+    def package_updates(self, manager: PackageManager, proxy: Mapping[str, str]) -> PackageUpdates:
+        self._reach()
+        return PackageUpdates(self.outdated)
 
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
         self._reach()

@@ -18,6 +18,8 @@ from kubeboot.actions import upgrade_node
 from kubeboot.cli import app
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet import plan, up
+from kubeboot.fleet.maintenance import apply as maintenance
+from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.upgrade import preview
 from kubeboot.kube import cluster, unfinished_changes
@@ -129,6 +131,10 @@ COMMANDS: dict[str, Callable[[Scenario], object]] = {
     "up": lambda s: s.call(up.up, s.options()),
     "plan": lambda s: s.call(plan.plan, s.options()),
     "upgrade plan": lambda s: s.call(preview.plan, UpgradeOptions(s.options()), NEW),
+    "os upgrade": lambda s: s.call(maintenance.apply, MaintenanceOptions(s.options()), bool),
+    "os reboot": lambda s: s.call(
+        maintenance.preview, MaintenanceOptions(s.options(), updates_packages=False)
+    ),
     "upgrade apply": Scenario.upgrade,
     "upgrade abort": Scenario.abort,
     "upgrade node": _upgrade_worker,

@@ -52,6 +52,7 @@ def _data(cluster: Status) -> dict[str, Any]:
         "missingEtcdData": _missing_data(cluster.missing_data) if cluster.missing_data else None,
         "change": dataclasses.asdict(cluster.change) if cluster.change else None,
         "missing": [dataclasses.asdict(part) for part in cluster.missing],
+        "reboot": cluster.reboot,
         "madeByKubeadm": cluster.is_by_kubeadm,
     }
 
@@ -101,7 +102,14 @@ def _text(cluster: Status) -> str:
         if node.behind
     ]
     blocks += filter(None, [results.format_requests(cluster.requests), _missing_parts(cluster)])
+    blocks += filter(None, [_reboots(cluster)] if blocks else [])
     return "\n\n".join(blocks) or "there is no cluster on this machine"
+
+
+def _reboots(cluster: Status) -> str:
+    machines = (("this machine", cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
+    lines = [f"{name} needs a reboot: {'; '.join(reasons)}" for name, reasons in machines if reasons]
+    return "\n".join((*lines, "hint: `kubeboot os reboot --if-needed -i HOSTS` does it")) if lines else ""
 
 
 def _missing_parts(cluster: Status) -> str:

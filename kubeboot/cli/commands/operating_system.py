@@ -1,0 +1,173 @@
+"""kubeboot os."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from kubeboot.cli import fleet_options, options, prompt
+from kubeboot.cli.command import Group
+from kubeboot.cli.commands.upgrade import Share
+from kubeboot.cli.output import command_output
+from kubeboot.cli.runtime import Runtime, current_runtime
+
+if TYPE_CHECKING:
+    from kubeboot.fleet.maintenance.apply import MaintenancePlan
+    from kubeboot.fleet.maintenance.survey import Needs
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def _shared_options(command: F) -> F:
+    shared = (
+        fleet_options.inventory_option,
+        fleet_options.from_option,
+        options.config_option,
+        fleet_options.limit_option,
+        options.dry_run_option,
+        click.option("-y", "--yes", is_flag=True, help="do not ask"),
+        click.option(
+            "--max-unavailable",
+            type=Share(),
+            default="10%",
+            show_default=True,
+            metavar="NUMBER|PERCENT",
+            help="workers to change at once, after the first one",
+        ),
+        click.option(
+            "--no-drain", is_flag=True, help="leave the pods on their Nodes, where a reboot ends them"
+        ),
+        options.drain_timeout_option,
+        click.option(
+            "--reboot-timeout",
+            type=options.Duration(),
+            default="10m",
+            show_default=True,
+            metavar="DURATION",
+            help="how long a machine may take to answer again",
+        ),
+        options.ignore_preflight_errors_option,
+        options.timeout_scale_option,
+    )
+    command = fleet_options.login_options(command)
+    for option in reversed(shared):
+        command = option(command)
+    return command
+
+
+@click.group(
+    cls=Group,
+    name="os",
+    help="update and reboot the machines' operating systems, a few at a time",
+    examples=("kubeboot os upgrade -i hosts.ini", "kubeboot os reboot -i hosts.ini --limit worker-1"),
+)
+def operating_system() -> None:
+    """The group; its commands do the work."""
+
+
+@operating_system.command(
+    help="update packages, and reboot where that is needed; after an interruption the same command continues",
+    outputs=("text", "json"),
+    examples=(
+        "kubeboot os upgrade -i hosts.ini --dry-run    # updates, reboots and problems; changes nothing",
+        "kubeboot os upgrade -i hosts.ini --max-unavailable 3",
+    ),
+)
+@click.option(
+    "--reboot",
+    type=click.Choice(["if-needed", "always", "never"]),
+    default="if-needed",
+    show_default=True,
+    help="when a machine is rebooted",
+)
+@_shared_options
+@click.pass_context
+def upgrade(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Run; exit code 1 when a machine is not finished."""
+    return _run(ctx, params, updates_packages=True)
+
+
+@operating_system.command(
+    help="reboot machines; after an interruption the same command continues",
+    outputs=("text", "json"),
+    examples=(
+        "kubeboot os reboot -i hosts.ini --limit kube_node",
+        "kubeboot os reboot -i hosts.ini --if-needed --dry-run    # which machines need one, and why",
+    ),
+)
+@click.option("--if-needed", is_flag=True, help="only the machines that need a reboot")
+@_shared_options
+@click.pass_context
+def reboot(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Run; exit code 1 when a machine is not finished."""
+    return _run(
+        ctx, {**params, "reboot": "if-needed" if params["if_needed"] else "always"}, updates_packages=False
+    )
+
+
+def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) -> int:
+    fleet, prompter = fleet_options.build_options(ctx, {**params, "skip_phases": ()})
+    from kubeboot.fleet.maintenance import apply
+    from kubeboot.fleet.maintenance.options import MaintenanceOptions
+
+    runtime = current_runtime(ctx)
+    chosen = MaintenanceOptions(
+        fleet,
+        drain_seconds=params["drain_timeout"].total_seconds(),
+        drains=not params["no_drain"],
+        max_unavailable=params["max_unavailable"],
+        updates_packages=updates_packages,
+        reboot=params["reboot"],
+        reboot_seconds=params["reboot_timeout"].total_seconds(),
+    )
+    if params["dry_run"]:
+        with command_output.open_output(ctx, dry_run=True) as emit:
+            plan = apply.preview(chosen, emit, prompter)
+        _print_plan(runtime, plan, with_findings=True)
+        return 1 if plan.failures else 0
+
+    def confirm(plan: MaintenancePlan) -> bool:
+        with runtime.pause_output():
+            _print_plan(runtime, plan, with_findings=False)
+        asks = plan.has_changes and not params["yes"] and prompt.is_interactive(runtime)
+        return not asks or prompt.confirm(runtime, "carry out this plan?")
+
+    with command_output.open_output(ctx) as emit:
+        result = apply.apply(chosen, confirm, emit, prompter)
+    return fleet_options.print_result(runtime, "OsResult", result)
+
+
+def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool) -> None:
+    from kubeboot.cli.output import results
+
+    stages = [stage for stage in plan.stages if stage.machines]
+    data = {
+        "changes": plan.has_changes,
+        "machines": [
+            {"name": name, "updates": each.updates.names, "rebootReasons": each.reboot_reasons}
+            for name, each in plan.needs.items()
+        ],
+        "stages": [{"title": stage.title, "machines": stage.machines} for stage in stages],
+        "findings": [results.finding_data(finding) for finding in plan.findings],
+        "failures": [dataclasses.asdict(failure) for failure in plan.failures],
+    }
+    rows = [(name, *_describe(each)) for name, each in plan.needs.items()]
+    blocks = [results.format_table(("MACHINE", "UPDATES", "NEEDS A REBOOT"), rows)] if rows else []
+    if stages:
+        lines = (f"  {n}. {stage.title}: {', '.join(stage.machines)}" for n, stage in enumerate(stages, 1))
+        blocks.append("\n".join(("stages:", *lines)))
+    elif not plan.failures:
+        blocks.append("nothing to do")
+    blocks += [f"{finding}\n    fix: {finding.hint}" for finding in plan.findings if with_findings]
+    command_output.print_output(runtime, "OsPlan", data, lambda: "\n\n".join(blocks))
+
+
+def _describe(needs: Needs) -> tuple[str, str]:
+    from kubeboot.kube.names import shortened
+
+    names = needs.updates.names
+    updates = shortened(names) or ("none" if needs.manager else "not checked")
+    return updates, "; ".join(needs.reboot_reasons) or ("known after the updates" if names else "no")

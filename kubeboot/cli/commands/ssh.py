@@ -1,0 +1,124 @@
+"""kubeboot ssh and kubeboot cp."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import sys
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, TextIO
+
+import click
+
+from kubeboot import errors
+from kubeboot.cli import fleet_options, options
+from kubeboot.cli.command import Command
+from kubeboot.cli.output import command_output
+from kubeboot.cli.runtime import current_runtime
+
+if TYPE_CHECKING:
+    from kubeboot.host.ssh.connection import Connection
+
+_REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL)
+"""As with scp, a slash before the first colon makes it a local path, and an IPv6 address has brackets."""
+
+
+@click.command(
+    cls=Command,
+    help="open a shell on a machine of a fleet, or run a command there",
+    examples=(
+        "kubeboot ssh -i hosts.ini cp-1",
+        "kubeboot ssh -i hosts.ini --sudo worker-1 -- journalctl -fu kubelet",
+    ),
+)
+@fleet_options.inventory_option
+@fleet_options.from_option
+@options.config_option
+@fleet_options.login_options
+@click.option("--sudo", is_flag=True, help="run the shell or the command as root")
+@click.option(
+    "-t/-T",
+    "--tty/--no-tty",
+    default=None,
+    help="use a terminal on the machine; default: if input and output are terminals here",
+)
+@click.option("-y", "--yes", is_flag=True, help="has no effect: there is nothing to confirm")
+@click.argument("machine")
+@click.argument("argv", metavar="[-- COMMAND [ARGUMENT]...]", nargs=-1, type=click.UNPROCESSED)
+@click.pass_context
+def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """The exit code is that of the shell or the command."""
+    from kubeboot.fleet import one_machine
+
+    if isinstance(sys.stdin, io.TextIOWrapper):
+        # A password is read from the first line. What follows belongs to the command, and must stay unread.
+        sys.stdin._CHUNK_SIZE = 1  # type: ignore[attr-defined]
+    streams = (_binary(ctx, sys.stdin), _binary(ctx, sys.stdout), _binary(ctx, sys.stderr))
+    has_terminal = streams[0].isatty() and streams[1].isatty() if params["tty"] is None else params["tty"]
+    with _connect(ctx, params, params["machine"], root=params["sudo"] and not has_terminal) as connection:
+        return one_machine.run(
+            connection, params["argv"], streams, root=params["sudo"], has_terminal=has_terminal
+        )
+
+
+@click.command(
+    cls=Command,
+    help="copy files to or from a machine of a fleet",
+    examples=(
+        "kubeboot cp -i hosts.ini site.bundle worker-1:/var/tmp/",
+        "kubeboot cp -i hosts.ini --sudo -r cp-1:/etc/kubernetes/manifests .",
+    ),
+)
+@fleet_options.inventory_option
+@fleet_options.from_option
+@options.config_option
+@fleet_options.login_options
+@click.option("--sudo", is_flag=True, help="read and write as root on the machine")
+@click.option("-r", "--recursive", is_flag=True, help="copy directories with their content")
+@click.option("-y", "--yes", is_flag=True, help="has no effect: files are replaced without a question")
+@click.argument("sources", metavar="[MACHINE:]SOURCE...", nargs=-1, required=True)
+@click.argument("destination", metavar="[MACHINE:]DESTINATION")
+@click.pass_context
+def cp(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Either all sources or the destination are on the machine."""
+    origins, sources = zip(*map(_split, params["sources"]), strict=True)
+    machine, destination = _split(params["destination"])
+    if len(set(origins)) > 1 or bool(origins[0]) == bool(machine):
+        raise errors.UsageProblem(
+            "files are copied between this computer and one machine",
+            hint="write MACHINE: before every source or before the destination, and ./ before a local name"
+            " that has a colon",
+        )
+    from kubeboot.host.ssh.interactive import copy
+
+    runtime = current_runtime(ctx)
+    request = copy.CopyRequest(sources, destination, bool(machine), params["recursive"], params["sudo"])
+    with _connect(ctx, params, machine or origins[0], root=params["sudo"]) as connection:
+        count = copy.copy(connection, request, lambda message: runtime.say(f"warning: {message}"))
+    runtime.say(f"copied {count} file{'' if count == 1 else 's'} to {params['destination']}")
+    return 0
+
+
+def _split(argument: str) -> tuple[str, str]:
+    """The machine, which is empty for this computer, and the path."""
+    if not argument:
+        raise errors.UsageProblem("a path is empty", hint="write `.` for the current directory")
+    remote = _REMOTE_PATH.fullmatch(argument)
+    return (remote[1].strip("[]"), remote[2] or ".") if remote else ("", argument)
+
+
+def _binary(ctx: click.Context, stream: TextIO | None) -> BinaryIO:
+    """A standard stream is None if the caller has closed it."""
+    return ctx.with_resource(Path(os.devnull).open("r+b", buffering=0)) if stream is None else stream.buffer
+
+
+def _connect(
+    ctx: click.Context, params: dict[str, Any], name: str, *, root: bool
+) -> AbstractContextManager[Connection]:
+    from kubeboot.fleet import one_machine
+
+    fleet, prompter = fleet_options.build_options(ctx, {**params, "limit": (), "skip_phases": ()})
+    command_output.open_log(ctx)
+    return one_machine.connect(one_machine.find(fleet.inventory, name), prompter, root=root)

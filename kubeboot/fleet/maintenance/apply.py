@@ -1,0 +1,73 @@
+"""`kubeboot os upgrade` and `os reboot`: the plan, and the run that follows it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping
+
+from kubeboot.actions import preflight
+from kubeboot.engine.events import Emit, HostFinished
+from kubeboot.fleet import login, staged_run
+from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.maintenance import reboots, survey
+from kubeboot.fleet.maintenance.options import MaintenanceOptions
+from kubeboot.fleet.maintenance.stages import ClusterMaintenance
+from kubeboot.fleet.options import FleetResult
+from kubeboot.fleet.run import FleetRun
+from kubeboot.preflight.model import Finding
+
+
+@dataclasses.dataclass(frozen=True)
+class MaintenancePlan:
+    """What a run would do. `failures`: the machines that could not be read."""
+
+    needs: Mapping[str, survey.Needs]
+    stages: tuple[staged_run.Stage, ...]
+    findings: tuple[Finding, ...]
+    failures: tuple[HostFinished, ...]
+
+    @property
+    def has_changes(self) -> bool:
+        return any(each.has_work for each in self.needs.values())
+
+
+def preview(
+    options: MaintenanceOptions, emit: Emit, opener: login.OpenHost = login.open_host
+) -> MaintenancePlan:
+    """The plan alone."""
+    with staged_run.preview_cluster(options.purpose, options.fleet, emit, opener) as run:
+        return _plan(run, options)[1]
+
+
+def apply(
+    options: MaintenanceOptions,
+    confirm: Callable[[MaintenancePlan], bool],
+    emit: Emit,
+    opener: login.OpenHost = login.open_host,
+) -> FleetResult:
+    """Carry out the plan if `confirm` agrees. Nothing changes unless every machine could be read."""
+
+    def change(run: FleetRun, locks: Locks) -> None:
+        # All control planes: while the first one reboots, another run would take the next one's lock.
+        run.results.fail(locks.lock_all(run.discovered.machines))
+        maintenance, plan = _plan(run, options)
+        if plan.failures:
+            names = ", ".join(failure.host for failure in plan.failures)
+            run.results.skip(plan.needs, f"nothing was changed, because {names} could not be checked")
+            return
+        preflight.raise_for_findings(plan.findings, emit)
+        if not confirm(plan):
+            run.results.skip(plan.needs, "nothing was changed, because the plan was not confirmed")
+        elif maintenance.run(plan.stages, locks):
+            maintenance.report_finished()
+
+    reboots.wait_for_interrupted(options, emit, opener)
+    return staged_run.change_cluster(options.purpose, options.fleet, emit, opener, change)
+
+
+def _plan(run: FleetRun, options: MaintenanceOptions) -> tuple[ClusterMaintenance, MaintenancePlan]:
+    record = survey.read_record(run)
+    needs = survey.read_needs(run, options, record)
+    maintenance = ClusterMaintenance(run, needs, record, options)
+    findings = survey.find_problems(run, options, needs)
+    return maintenance, MaintenancePlan(needs, maintenance.stages(), findings, run.final_results())

@@ -1,0 +1,134 @@
+"""The order in which machines are updated and rebooted, and what happens on each of them."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from collections.abc import Iterator, Mapping, Sequence
+
+from kubeboot.config.node import Role
+from kubeboot.engine.plan import Plan
+from kubeboot.fleet import connect
+from kubeboot.fleet.maintenance import reboots, survey
+from kubeboot.fleet.maintenance.options import MaintenanceOptions
+from kubeboot.fleet.maintenance.survey import Needs
+from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.tasks import Task
+from kubeboot.kube.maintenance_record import Maintenance
+from kubeboot.plans import maintenance as plans
+
+
+class ClusterMaintenance(StagedRun):
+    """One run of `os upgrade` or `os reboot`. A machine that fails keeps its cordon, and ends the run."""
+
+    def __init__(
+        self, run: FleetRun, needs: Mapping[str, Needs], record: Maintenance, options: MaintenanceOptions
+    ) -> None:
+        super().__init__(run, {name: each.task for name, each in needs.items()}, options.purpose.name)
+        self._needs, self._record, self._options = needs, record, options
+
+    def stages(self) -> tuple[Stage, ...]:
+        """In their order; none if no machine needs anything, and no earlier run is unfinished."""
+        interrupted = [each.task for each in self._needs.values() if each.is_interrupted]
+        workers = self._waiting("worker")
+        size = self._options.batch_size(len(self._run.options.inventory.with_role("worker")))
+        in_batches = functools.partial(self._change_in_batches, size=size)
+        table = (
+            ("finish the machines of the interrupted run", self._change_in_turn, interrupted),
+            ("one worker as a canary", self._change_together, workers[:1]),
+            (f"the other workers, {size} at a time", in_batches, workers[1:]),
+            ("load balancers, one at a time", self._change_in_turn, self._waiting("load_balancer")),
+            ("control planes and etcd, one at a time, the leader last", self._change_in_turn,
+             sorted(self._waiting("control_plane", "etcd"), key=self._is_leader)),
+        )  # fmt: skip
+        work = [
+            Stage(functools.partial(change, tasks), title, tuple(task.name for task in tasks), title)
+            for title, change, tasks in table
+            if tasks
+        ]
+        return (Stage(self.begin), *work, Stage(self.finish)) if work or not self._record.finished else ()
+
+    def begin(self) -> None:
+        """Request the unconditional reboots before the record says so: a later run then repeats none."""
+        record, stored = self._record, survey.read_record(self._run)
+        if (stored.machines, stored.current) != (record.machines, record.current):
+            raise RunStopped("another run has changed machines since the plan was made")
+        requested = {*record.requested}
+        if self._options.reboot == "always":
+            new = (task for task in self._tasks.values() if task.name not in requested)
+            self._run_all(new, "requesting a reboot", lambda task: plans.plan_request(node_of(task)))
+            requested |= self._tasks.keys()
+        self._save(
+            dataclasses.replace(
+                record,
+                command=self._options.command_line
+                if self._tasks.keys() >= {*record.machines}
+                else record.command,
+                machines=sorted({*record.machines, *self._tasks}),
+                requested=sorted(requested),
+                finished=False,
+            )
+        )
+
+    def finish(self) -> None:
+        """The record stays unfinished for machines of an interrupted run that --limit has left out."""
+        self._save(self._record.only({*self._record.machines} - self._tasks.keys()))
+
+    def _save(self, record: Maintenance) -> None:
+        self._run_on_lead(plans.plan_record(self._lead, record), "recording")
+        self._record = record
+
+    def _waiting(self, *roles: Role) -> list[Task]:
+        needs = (self._needs[task.name] for task in self._with_role(*roles))
+        return [each.task for each in needs if each.has_work and not each.is_interrupted]
+
+    def _is_leader(self, task: Task) -> bool:
+        return plans.runs_etcd(self._cluster.facts.spec, node_of(task)) and self._leads_etcd(task)
+
+    def _change_in_batches(self, tasks: Sequence[Task], size: int) -> None:
+        for start in range(0, len(tasks), size):
+            self._change_together(tasks[start : start + size])
+
+    def _change_in_turn(self, tasks: Sequence[Task]) -> None:
+        """etcd may elect another leader meanwhile, so the next machine is chosen each time."""
+        left = {task.name: task for task in tasks}
+        while left:
+            self._change_together([left.pop(min(left.values(), key=self._is_leader).name)])
+
+    def _change_together(self, batch: Sequence[Task]) -> None:
+        """An interrupted machine need not be healthy itself: finishing it is the repair."""
+        self._require_healthy(except_for={task.on for task in batch if self._needs[task.name].is_interrupted})
+        needs = {task.name: self._needs[task.name] for task in batch}
+        self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
+        _, failed = connect.map_parallel(needs, self._change)
+        self._run.results.fail(failed)
+        self._stop_at_failure()
+        self._save(dataclasses.replace(self._record, current=sorted({*self._record.current} - needs.keys())))
+
+    def _change(self, needs: Needs) -> None:
+        for stage, plan in self._list_work(needs):
+            self._run_plan(needs.task, plan, stage)
+            if not self._run.results.is_good(needs.task.name) or self._run.runner.stop.is_set():
+                return
+
+    def _list_work(self, needs: Needs) -> Iterator[tuple[str, Plan]]:
+        """Each plan is chosen after the previous one: only the updates show whether a reboot is due."""
+        machine, node, spec = needs.task.machine, node_of(needs.task), self._cluster.facts.spec
+        run, options, updates = self._run, self._options, needs.updates.names
+        drain = [("draining", plans.plan_drain(node, options.drain_seconds))] if needs.drains else []
+        if updates:
+            yield from drain
+        if needs.manager and (updates or needs.is_interrupted):
+            yield "updating packages", plans.plan_packages(node, needs.manager, updates, survey.proxy_of(run))
+        if options.reboot != "never" and machine.host.reboot_reasons():
+            if not updates:
+                yield from drain
+            if node.role != "worker":  # the drain and the updates may have taken a long time
+                self._require_healthy(except_for={node.name})
+            has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
+            yield "rebooting", plans.plan_reboot(spec, node, shares_virtual_ip=has_peers)
+            reboots.disconnect(machine.host)
+            seconds = options.reboot_seconds * run.options.timeout_scale
+            reboots.wait_for_return(machine.entry, run.connector.opener, seconds, run.runner.stop)
+        yield "returning to service", plans.plan_return(spec, node)

@@ -1,0 +1,121 @@
+"""The plans of `os upgrade` and `os reboot` for one machine, in the order in which they run."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from kubeboot.components import control_plane, drain, haproxy, maintenance_steps
+from kubeboot.components.etcd import etcd_version
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Condition, Step
+from kubeboot.host.distributions import PackageManager
+from kubeboot.kube.maintenance_record import CORDONED, Maintenance
+from kubeboot.pki import addresses
+from kubeboot.plans.pause import Pause
+from kubeboot.steps import waits
+from kubeboot.steps.change_record import RecordChange
+
+PHASE = "os"
+NODE_ROLES = ("control_plane", "worker")
+
+
+def plan_record(host: str, record: Maintenance) -> Plan:
+    """Store the record in the cluster."""
+    step = RecordChange(id="os/record", title="Record the maintenance", on=CLUSTER, record=record)
+    return Plan(PHASE, record.sentence, (step,), {host: "control_plane"})
+
+
+def plan_request(node: NodeSettings) -> Plan:
+    """Note on the machine that it needs a reboot."""
+    step = maintenance_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
+    return _in_order(node, "request a reboot", step)
+
+
+def plan_drain(node: NodeSettings, seconds: float) -> Plan:
+    """Cordon the Node, and move its pods."""
+    name, bypass = node.name, "use --no-drain to update and reboot machines under running pods"
+    cordon = drain.Cordon(id="os/cordon", title=f"Cordon {name}", on=CLUSTER, node=name, mark=CORDONED)
+    move = drain.Drain(
+        id="os/drain",
+        title=f"Drain {name}",
+        on=CLUSTER,
+        node=name,
+        within=seconds,
+        mark=CORDONED,
+        bypass=bypass,
+    )
+    return _in_order(node, "move its pods", cordon, move)
+
+
+def plan_packages(
+    node: NodeSettings, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
+) -> Plan:
+    """Install the updates."""
+    step = maintenance_steps.UpgradePackages(
+        id="os/packages", title="Install the updates", on=node.name, manager=manager, names=names, proxy=proxy
+    )
+    return _in_order(node, "update its packages", step)
+
+
+def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: bool) -> Plan:
+    """Hand over what the machine serves, and begin its reboot.
+
+    The API server ends before its etcd does. It gets its manifest back at the last moment, so that it starts
+    with the machine even if this run is killed.
+    """
+    reboot = maintenance_steps.Reboot(id="os/reboot", title=f"Reboot {node.name}", on=node.name)
+    pause, steps = Pause(PHASE, node, spec.api_server.bind_port), list(plan_request(node).steps)
+    if shares_virtual_ip and spec.load_balancer.virtual_ip:
+        released = maintenance_steps.AddressReleased(spec.load_balancer.virtual_ip.address)
+        steps.append(
+            maintenance_steps.ReleaseVirtualIp(
+                id="os/virtual-ip", title="Release the virtual IP", on=node.name, condition=released
+            )
+        )
+    if runs_etcd(spec, node):
+        steps.append(pause.move_leader(reboot))
+    if node.role == "control_plane":
+        steps += (*pause.stop(reboot, after=(), kubelet_stays=False), pause.resume())
+    return _in_order(node, "reboot", *steps, reboot)
+
+
+def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
+    """Wait until everything on the machine works; then its Node takes pods again."""
+    name, is_node = node.name, node.role in NODE_ROLES
+    balancer = haproxy.ApiServerAnswers(addresses.loopback(node.address), spec.load_balancer.port)
+    table: tuple[tuple[bool, str, str, Condition], ...] = (
+        (runs_etcd(spec, node), "etcd", "etcd", etcd_version.MemberRuns(name)),
+        (
+            node.role == "control_plane",
+            "api-server",
+            "the API server",
+            control_plane.ApiServerReady(name, was_stopped=True),
+        ),
+        (is_node, "node", name, maintenance_steps.NodeWorks(name)),
+        (node.role == "load_balancer", "haproxy", "haproxy", balancer),
+    )
+    steps: list[Step] = [
+        waits.Await(id=f"os/{step}", title=f"Wait for {what}", on=name, condition=condition)
+        for applies, step, what, condition in table
+        if applies
+    ]
+    if is_node:
+        title = f"Return {name} to service"
+        steps.append(maintenance_steps.ReturnToService(id="os/uncordon", title=title, on=name, node=name))
+    return _in_order(node, "return to service", *steps)
+
+
+def runs_etcd(spec: ClusterSpec, node: NodeSettings) -> bool:
+    """Whether the machine has a member of etcd."""
+    return node.role == "etcd" or (node.role == "control_plane" and spec.etcd.external is None)
+
+
+def _in_order(node: NodeSettings, title: str, first: Step, *others: Step) -> Plan:
+    """Each step requires the one before it."""
+    steps = [first]
+    for step in others:
+        steps.append(dataclasses.replace(step, requires=frozenset({steps[-1].id})))
+    return Plan(PHASE, f"{node.name}: {title}", tuple(steps), {node.name: node.role})
