@@ -103,7 +103,12 @@ def record_task(
         **catalogs,
         MACHINES_KEY: encode(machines),
         HOST_KEYS_KEY: to_field({name: lines for name, lines in keys.items() if lines}),
-        NODE_KEY: to_field(factory.spec.node.model_dump(mode="json", by_alias=True, exclude_unset=True)),
+        # Each machine records its own runtime, and one that joins later may have another.
+        NODE_KEY: to_field(
+            factory.spec.node.model_dump(
+                mode="json", by_alias=True, exclude_unset=True, exclude={"cri_socket"}
+            )
+        ),
     }
     secret = {
         "apiVersion": "v1",

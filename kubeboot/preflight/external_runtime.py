@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 
-from kubeboot.artifacts import releases
+from kubeboot import errors
+from kubeboot.artifacts import releases, sources
 from kubeboot.components.external_runtime import advice
 from kubeboot.config import cri, node_cidrs
 from kubeboot.host.model import RuntimeStatus
@@ -47,10 +49,10 @@ def _cgroup_driver(context: PreflightContext, status: RuntimeStatus) -> Iterable
 def _sandbox_image(context: PreflightContext, status: RuntimeStatus) -> Iterable[Finding]:
     """Any version of the pause image works, if the runtime has it or can pull it."""
     spec = context.spec
-    release = releases.find_release(spec.kubernetes_version, "amd64", spec.artifacts.image_repository)
-    wanted = next(image.name for image in release.images if image.component == "pause")
     present = (image.name for image in context.host.images(context.node.cri_socket))
-    if status.sandbox_image not in ("", wanted, *present):
+    if status.sandbox_image not in ("", *present) and status.sandbox_image != (
+        wanted := _pause_image(context)
+    ):
         yield Finding(
             "SandboxImage",
             f"{status} starts no pod until it has pulled its sandbox image {status.sandbox_image}; "
@@ -58,6 +60,15 @@ def _sandbox_image(context: PreflightContext, status: RuntimeStatus) -> Iterable
             advice.for_runtime(status.name).sandbox_image.format(image=wanted),
             "error" if spec.artifacts.is_offline and status.is_docker else "warning",
         )
+
+
+def _pause_image(context: PreflightContext) -> str:
+    """A bundle may have another version than this release of kubeboot pins."""
+    spec = context.spec
+    with contextlib.suppress(errors.KubebootError):  # the command itself reports a source that it cannot use
+        return sources.select_source(spec, context.facts.arch, offline=True).catalog().image("pause").name
+    release = releases.find_release(spec.kubernetes_version, "amd64", spec.artifacts.image_repository)
+    return next(image.name for image in release.images if image.component == "pause")
 
 
 def _image_source(context: PreflightContext, status: RuntimeStatus) -> Iterable[Finding]:

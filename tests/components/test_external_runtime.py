@@ -12,21 +12,27 @@ from collections.abc import Iterator
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions.doctor import drift
+from kubeboot.actions.run_plan import ClusterAccess
 from kubeboot.artifacts import docker_archive, oci
 from kubeboot.artifacts.api import Image
 from kubeboot.components import cleanup
 from kubeboot.components.external_runtime.images import EnsureExternalImage
+from kubeboot.components.external_runtime.service import UseRuntime
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import node_config
 from kubeboot.config import containerd, cri
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NodeOptions
+from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Blocked, Ok
 from kubeboot.engine.values import Values
+from kubeboot.fleet import record
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import RuntimeStatus
 from kubeboot.plans import node_settings
 from tests.every import every
+from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 from tests.fakes.site import Site
 from tests.fakes.site_roles import DedicatedMachines, TwoControlPlanes
@@ -132,6 +138,19 @@ def test_only_kubelets_that_know_the_gate_and_use_docker_lose_websockets() -> No
     assert gates(SOCKET, "v1.36.0", ExtendWebSocketsToKubelet=True) is None
 
 
+def test_doctor_leaves_a_stopped_runtime_to_its_preflight_check() -> None:
+    use = UseRuntime(id="runtime/service", title="use", on="cp-1", endpoint=SOCKET)
+    image = dataclasses.replace(image_step(is_offline=False), requires=frozenset({use.id}))
+    plan = Plan("join", "join", (use, image), {"cp-1": "worker"})
+
+    def find(host: FakeHost) -> list[str]:
+        found = drift.by_plan(lambda: (plan, ClusterAccess()), "cp-1", host, FakeApi(), "again")
+        return sorted(finding.name for finding in found)
+
+    assert find(FakeHost()) == []
+    assert find(machine("docker")) == ["Drift-images/a", "Drift-runtime/service"]
+
+
 def test_a_reset_needs_a_stopped_runtime_but_not_an_uninstalled_one() -> None:
     host, steps = FakeHost(), {step.id: step for step in cleanup.steps("cp-1", cri_socket=SOCKET)}
     assert steps.keys().isdisjoint({"sweep/containerd", "sweep/images", "sweep/shims"})
@@ -154,4 +173,5 @@ def test_no_role_gets_anything_of_containerd_and_each_remembers_its_socket(kind:
         assert SOCKET.encode() in (
             host.read(kubelet_service.NODE_CONFIG) or host.files[kubelet_service.CONFIG].data
         )
+    assert record.read_node_options(site.api).cri_socket is None
     assert site.plan({}).failed == () and site.differences() == {}

@@ -9,6 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.run_plan import ClusterAccess, dry_run
 from kubeboot.components import containerd, pod_addresses
 from kubeboot.components.etcd import data
+from kubeboot.components.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.events import Event, StepFinished
@@ -51,7 +52,7 @@ def by_plan(
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):
         if step.reason == ApiAccessDenied.reason:
             refused = step
-        else:
+        elif step.reason != "KB_RUNTIME" and step.summary != f"after {RUNTIME}":  # preflight reports it once
             hint = step.hint or f"{rerun}: it changes only what is reported as Drift here"
             yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
     if refused is not None:

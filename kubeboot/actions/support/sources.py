@@ -18,7 +18,7 @@ from kubeboot import log, render
 from kubeboot.actions import status
 from kubeboot.actions.support import redact
 from kubeboot.components.etcd import defragmentation, snapshots
-from kubeboot.config import containerd, versions
+from kubeboot.config import containerd, cri, versions
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.api import ApiView, Object
@@ -170,7 +170,7 @@ def _facts(context: SupportContext) -> Iterator[Part]:
 
 def _units(context: SupportContext) -> Iterator[Part]:
     """States and journals. Only the names of environment variables: a proxy's URL may have a password."""
-    for name in UNITS:
+    for name in dict.fromkeys((*UNITS, *(cri.UNITS if context.host.cri_socket() else ()))):
         unit = dataclasses.asdict(context.host.unit(name))
         yield f"units/{name}.json", _json({**unit, "environment": sorted(unit["environment"])})
         if unit["loaded"]:

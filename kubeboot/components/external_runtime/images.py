@@ -13,6 +13,9 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.steps.artifacts import EnsureImage
 
+RUNTIME = "the container runtime"
+"""What an image's step waits for while the runtime does not answer."""
+
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureExternalImage(EnsureImage):
@@ -34,7 +37,7 @@ class EnsureExternalImage(EnsureImage):
             if not view.host.runtime_status(self.endpoint).problem:
                 raise
         if view.host.runtime_status(self.endpoint).problem:
-            return Later("the container runtime")
+            return Later(RUNTIME)
         if self.is_offline and self._can_load(view.host):
             return Drift(f"load {self.image.name} into Docker", "create")
         return Ok() if self.is_optional else Drift(f"pull {self.image.name}", "create")
