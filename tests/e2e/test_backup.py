@@ -51,7 +51,7 @@ def test_a_new_control_plane_takes_over_under_running_pods(lab: Lab, place: Path
     preview = kubeboot(lab, "restore", f"{place}/prod.backup", "--dry-run", inventory=inventory, **PASSPHRASE)
     assert "Delete Node cp-1" in preview.out + preview.err
     lab["cp-2"].run("test", "!", "-e", "/var/lib/kubeboot")
-    print(kubeboot(lab, "restore", f"{place}/prod.backup", "-v", inventory=inventory, **PASSPHRASE).err)
+    print(kubeboot(lab, "restore", f"{place}/prod.backup", inventory=inventory, **PASSPHRASE).err)
     kubeboot(lab, "plan", inventory=inventory)
     restoring.check_cluster(lab["cp-2"], "cp-2", "worker-1")
     await_health(lab["cp-2"], lab["worker-1"])

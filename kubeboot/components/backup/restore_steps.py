@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
+import re
+import signal
 from collections.abc import Mapping, Sequence
 from typing import IO
 
@@ -107,6 +109,17 @@ class RestoreFile(files.EnsureFile):
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceServers(haproxy.EnsureServers):
     """haproxy forwards to the new API servers only, so that a former one cannot come back with old data."""
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The updater would reload haproxy too, but then wait for an API server that does not run yet."""
+        host = target.host
+        host.write(self.path, self._wanted(host, host.read(self.path)))
+        pids = {each.pid for each in host.processes() if each.name == "haproxy" and self.path in each.cmdline}
+        for pid in pids:
+            parent = re.search(rb"^PPid:\s*(\d+)", host.read(f"/proc/{pid}/status") or b"", re.MULTILINE)
+            is_master = parent is not None and int(parent[1]) not in pids
+            if is_master:
+                host.kill(pid, signal.SIGUSR2)
 
     def _wanted(self, host: HostView, current: bytes | None) -> bytes:
         known = {addresses.join(address, port) for _, address, port in self.backends}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import random
+import signal
 import threading
 from collections.abc import Iterator
 from typing import Any
@@ -36,6 +37,7 @@ from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.fleet import role_of
 from tests.fakes.host import FakeHost
 from tests.fakes.site import _ENDPOINTS, ADDRESSES, Site, _Machine
+from tests.fakes.world import HAPROXY_PIDS
 
 pytestmark = pytest.mark.sim
 
@@ -105,7 +107,11 @@ def unchanged() -> Iterator[Disaster]:
 def test_the_cluster_returns_and_nothing_restarts_on_the_worker() -> None:
     site = Disaster()
     processes = [site.worker.host.unit(f"{name}.service").pid for name in ("kubelet", "containerd")]
-    result = site.run()
+    for pid, parent in zip(HAPROXY_PIDS, (1, HAPROXY_PIDS[0]), strict=True):
+        site.worker.host.write(f"/proc/{pid}/status", f"Name:\thaproxy\nPPid:\t{parent}\n".encode())
+    with mock.patch.object(site.worker.host, "kill") as kill:
+        result = site.run()
+    kill.assert_called_once_with(HAPROXY_PIDS[0], signal.SIGUSR2)
     assert (result.fleet.failed, result.absent_workers) == ((), ())
     site.check_restored()
     assert [site.worker.host.unit(f"{name}.service").pid for name in ("kubelet", "containerd")] == processes
