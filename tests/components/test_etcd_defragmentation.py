@@ -24,10 +24,11 @@ shift 7
 member=${1#https://member-}
 [ "$member" != "$1" ] || member=1
 case "$*" in
-  *--cluster*status*) printf '"Endpoint" : "https://member-%s"\\n' 1 2 3 ;;
+  *"endpoint status --cluster"*) printf '"Endpoint" : "https://member-%s"\\n' 1 2 3 ;;
   *status*) cat "status-$member"; echo "\\"Leader\\" : $(cat leader)" ;;
-  *--cluster*health) [ ! -e unhealthy ] ;;
+  *"endpoint health --cluster") [ ! -e unhealthy ] ;;
   *defrag) printf "$member" >>order; . ./afterwards ;;
+  *) exit 1 ;;
 esac
 """
 FRAGMENTED, SMALL_SHARE, SMALL_AMOUNT = (200, 10), (1000, 800), (100, 10)

@@ -37,6 +37,7 @@ from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.fleet import role_of
 from tests.fakes.host import FakeHost
 from tests.fakes.site import _ENDPOINTS, ADDRESSES, Site, _Machine
+from tests.fakes.site_roles import DedicatedMachines, _Standalone
 from tests.fakes.world import HAPROXY_PIDS
 
 pytestmark = pytest.mark.sim
@@ -227,3 +228,30 @@ def test_a_lease_from_the_snapshot_does_not_count_as_reconnected() -> None:
     assert condition.unmet_reason(View(FakeHost(), api), Values())
     api.put({**lease(), "spec": {"renewTime": "now"}})
     assert condition.unmet_reason(View(FakeHost(), api), Values()) is None
+
+
+class DedicatedDisaster(Disaster, DedicatedMachines):
+    """cp-1 is lost, and the load balancer survives."""
+
+    def __init__(self, *, etcd_is_lost: bool) -> None:
+        DedicatedMachines.__init__(self)
+        assert not self.up({}).failed
+        self.backup = contents.examine(backups.archive_of(self))
+        self.first = NewMachine("cp-2", address=ADDRESSES["cp-2"])
+        self.first.api = self.api
+        self.first.etcd_machine = _Standalone("e-1", self.first) if etcd_is_lost else self.worlds["e-1"]
+        self.worlds = {"cp-2": self.first, "e-1": self.first.etcd_machine, "lb-1": self.worlds["lb-1"]}
+        self.api.put({**_ENDPOINTS, "endpoints": [{"addresses": [ADDRESSES["cp-2"]]}]})
+        self.turn()
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize("etcd_is_lost", [True, False])
+def test_a_dedicated_etcd_machine_gets_the_data_only_if_it_is_empty(etcd_is_lost: bool) -> None:
+    site = DedicatedDisaster(etcd_is_lost=etcd_is_lost)
+    assert site.run().fleet.failed == ()
+    etcd, authority = site.worlds["e-1"].host, "/etc/kubernetes/pki/etcd/ca.crt"
+    assert (b"/registry/" in (etcd.read("/var/lib/etcd/member/snap/db") or b"")) == etcd_is_lost
+    assert site.first.host.read(authority) == etcd.read(authority)
+    assert haproxy.read_api_servers(site.worlds["lb-1"].host) == ((ADDRESSES["cp-2"], 6443),)
+    assert site.call(plan.plan, site.options()).clean, site.differences()
