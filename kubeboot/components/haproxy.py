@@ -147,7 +147,7 @@ _UNITS = "/etc/systemd/system"
 def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, str], ...]:
     """The script's variables: the mark of other machines' servers and its Node, or its own credentials."""
     if node.role != "load_balancer":
-        return (("OTHERS", "backup" if node.role == "control_plane" else ""),)
+        return (("OTHERS", "backup" if node.role == "control_plane" else ""), ("NODE", node.name))
     return (
         ("KUBECONFIG", haproxy_machine.KUBECONFIG),
         ("TOKEN", haproxy_machine.TOKEN),

@@ -21,13 +21,14 @@ from cryptography.x509.oid import AttributeOID, ExtendedKeyUsageOID, NameOID, Ob
 
 from kubeboot import render
 from kubeboot.pki import build
+from tests.fakes import tls
 
 pytestmark = pytest.mark.sim
 
 KUBECTL = """#!/bin/sh
 cd {place}
 case "$*" in
-  *--watch*) cat pending ;;
+  *--watch* | *" get certificatesigningrequests -o "*) echo "$*" >listed; cat pending ;;
   *" get certificatesigningrequests "*) cat request ;;
   *" get pods "*) [ ! -e pods ] || cat pods ;;
   *" get nodes -l "*) cat readiness ;;
@@ -114,6 +115,7 @@ class Cluster:
         self.nodes = dict(NODES)
         self.records = {"worker-2": "10.0.0.22"}
         self.path = "/usr/bin:/bin"
+        self.settings: dict[str, str] = {}
         (place / "kubectl").write_text(KUBECTL.format(place=place))
         (place / "kubectl").chmod(0o755)
 
@@ -139,7 +141,7 @@ class Cluster:
         }
         done = subprocess.run(
             ["/bin/sh", "-c", self.script],
-            env=settings,
+            env=settings | self.settings,
             capture_output=True,
             text=True,
             check=True,
@@ -450,6 +452,29 @@ def test_what_is_refused_is_soon_seen_again(cluster: Cluster) -> None:
     assert cluster.review(Request()) == "approved"
     cluster.review(Request(decided=True))
     assert seen.read_text().split() == ["300", "15", "300"]
+
+
+@pytest.mark.parametrize("is_allowed", [True, False])
+def test_kubectl_waits_only_where_openssl_cannot(cluster: Cluster, is_allowed: bool) -> None:
+    """The watch stays open after its event: the script must end it."""
+
+    def answer(request: tls.Request) -> tls.Reply:
+        if "watch" in request.path:
+            return tls.Reply(body=b'{"type":"ADDED"}\n')
+        listed = b'{"metadata":{"resourceVersion":"90"},"items":[{"metadata":{"resourceVersion":"7"}}]}'
+        return tls.Reply(body=listed, close=True) if is_allowed else tls.Reply(403, close=True)
+
+    authority = tls.authority()
+    kubelet = tls.issued(authority, "system:node:cp-1")
+    for name, data in (("IDENTITY", kubelet.certificate + kubelet.key), ("AUTHORITY", authority.certificate)):
+        (cluster.place / name).write_bytes(data)
+        cluster.settings[f"KUBEBOOT_APPROVER_{name}"] = str(cluster.place / name)
+    with tls.serving(answer, clients=authority.certificate) as server:
+        cluster.settings["KUBEBOOT_APPROVER_SERVER"] = server.url
+        assert cluster.review(Request()) == "approved"
+    queries = [request.path.partition("?")[2] for request in server.requests]
+    assert queries == ["limit=1", *["watch=true&resourceVersion=90"] * is_allowed]
+    assert ("--watch" in (cluster.place / "listed").read_text()) is not is_allowed
 
 
 def test_a_control_plane_without_openssl_says_so(cluster: Cluster) -> None:
