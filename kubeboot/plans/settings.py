@@ -179,7 +179,7 @@ def resolve_machine(
     return spec, dataclasses.replace(
         node,
         keeps_taints=keeps_taints,
-        was_single=(stored or spec).single and not spec.single,
+        was_single=any(each.single for each in (stored, applied) if each) and not spec.single,
         former_taints=former_taints,
         former_labels=tuple(sorted(labels)),
         former_sans=_removed_sans(applied, spec) if applied else (),
