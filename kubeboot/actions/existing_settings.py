@@ -15,7 +15,7 @@ from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.haproxy import BASE_CONFIG, read_api_servers
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kubeadm_flags
-from kubeboot.config import existing_cluster
+from kubeboot.config import existing_cluster, memory
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -98,6 +98,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
     data: dict[str, Any] = {
         "clusterName": controller_manager.get("cluster-name"),
         "profile": _profile(api_server),
+        "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b"") or None,
         "networking": {
             "podNetwork": None if has_ranges else "none",
             "podSubnet": controller_manager.get("cluster-cidr"),

@@ -60,7 +60,7 @@ def unit(node: NodeSettings, catalog: Catalog) -> str:
     return render.template(
         "systemd/containerd.service.j2",
         containerd=catalog.binary("containerd").path,
-        variables=node.proxy_variables,
+        variables=(*node.proxy_variables, *node.memory_variables),
         may_lower_oom_score=node.can_lower_oom_score,
     )
 

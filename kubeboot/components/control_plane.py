@@ -11,7 +11,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components import default_rbac, static_pod
 from kubeboot.components.etcd import external_etcd, stacked_etcd
 from kubeboot.components.static_pod import PKI, RUNS, EnsureStaticPod, PodReader, StaticPod, Volume
-from kubeboot.config import derived, security
+from kubeboot.config import derived, memory, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Impact, Part, Step, StepRef, View
@@ -129,6 +129,7 @@ def api_server_pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticP
         probes=static_pod.build_probes("/livez", "/readyz", "/livez"),
         volumes=(*_ca_volumes(), _PKI_VOLUME, *external_etcd.volumes(spec)),
         requests=(("cpu", "250m"),),
+        variables=memory.variables(spec, name),
         inputs=(
             external_etcd.api_server_etcd(spec, node).ca_file,
             f"{PKI}/sa.key",
@@ -153,6 +154,7 @@ def controller_manager_pod(spec: ClusterSpec, image: str) -> StaticPod:
         probes=static_pod.build_probes("/healthz", None, "/healthz"),
         volumes=(*_ca_volumes(), _PKI_VOLUME, _kubeconfig_volume("controller-manager")),
         requests=(("cpu", "200m"),),
+        variables=memory.variables(spec, name),
         inputs=(profiles.component_kubeconfig("controller-manager"), f"{PKI}/ca.crt", f"{PKI}/sa.key"),
     )
     return static_pod.with_user_settings(pod, component)
@@ -169,6 +171,7 @@ def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
         probes=static_pod.build_probes("/livez", "/readyz", "/livez"),
         volumes=(_kubeconfig_volume("scheduler"), _SCHEDULER_CERTIFICATE),
         requests=(("cpu", "100m"),),
+        variables=memory.variables(spec, name),
         inputs=(profiles.component_kubeconfig("scheduler"),),
     )
     return static_pod.with_user_settings(pod, component)

@@ -158,17 +158,19 @@ def build_command(
 
 
 def with_user_settings(pod: StaticPod, component: Component) -> StaticPod:
-    """The pod with the user's volumes, which replace those of the same name, and variables.
+    """The pod with the user's volumes and variables, which replace those of the same name.
 
     Volumes that are files count as inputs.
     """
     user_volumes = tuple(map(_volume, component.extra_volumes))
+    user_variables = {variable.name: variable.value for variable in component.extra_envs}
+    defaults = ((name, value) for name, value in pod.variables if name not in user_variables)
     by_name = {volume.name: volume for volume in (*pod.volumes, *user_volumes)}
     return dataclasses.replace(
         pod,
         volumes=tuple(by_name[name] for name in sorted(by_name)),
         inputs=(*pod.inputs, *(v.path for v in user_volumes if v.kind.startswith("File"))),
-        variables=tuple((v.name, v.value) for v in component.extra_envs),
+        variables=(*defaults, *user_variables.items()),
     )
 
 

@@ -16,6 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 
 DEFAULTS: Mapping[str, object] = {
     "ClusterSpec.profile": NEW_CLUSTER_PROFILE,
+    "ClusterSpec.saveMemory": True,
     "ApiServer.encryptSecrets": True,
     "ApiServer.verifyKubelets": True,
 }
@@ -45,6 +46,8 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
         "networking": networking,
         "network_policies": policies,
     }
+    if spec.save_memory is None and profile != "kubeadm":
+        spec = spec.model_copy(update={"save_memory": True})
     return spec.model_copy(update=updates)
 
 

@@ -75,6 +75,8 @@ class NodeSettings:
     """containerd, its shim and runc are those that the machine had before it was adopted."""
     keeps_containerd_config: bool = False
     """The same for containerd's config.toml."""
+    memory_variables: tuple[tuple[str, str], ...] = dataclasses.field(default=(), kw_only=True)
+    """For the kubelet and containerd, whose shims inherit them."""
     proxy_variables: tuple[tuple[str, str], ...] = ()
     """Environment variables of containerd."""
     timeout_scale: float = 1.0

@@ -101,6 +101,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "machine's haproxy",
     "ClusterSpec.profile": "security settings: `default` is made for audits, `hardened` also refuses some "
     "workloads, `kubeadm` has kubeadm's; an existing cluster keeps its own",
+    "ClusterSpec.saveMemory": "run control planes with smaller heaps; off with `profile: kubeadm`",
     "ClusterSpec.openFirewall": "allow the cluster's traffic in the machines' firewalls",
     "ClusterSpec.single": "a cluster of one machine: the control plane gets no taint",
     "ClusterSpec.networking": "address ranges, the DNS domain, and what connects pods",

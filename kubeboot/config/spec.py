@@ -430,6 +430,7 @@ class ClusterSpec(Model):
     profile: Literal["kubeadm", "default", "hardened"] = "kubeadm"
     single: bool = False
     open_firewall: bool = False
+    save_memory: bool | None = None
     networking: Networking = Networking()
     api_server: ApiServer = ApiServer()
     controller_manager: Component = Component()

@@ -7,7 +7,7 @@ import ipaddress
 import re
 
 from kubeboot import errors
-from kubeboot.config import cri, derived, endpoint, node_cidrs, versions
+from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, versions
 from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
@@ -58,6 +58,7 @@ def derive(
         cri_socket=_cri_socket(spec, facts),
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),
+        memory_variables=memory.variables(spec) if role == "control_plane" else (),
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeout_scale,

@@ -64,6 +64,7 @@ VALUES: Mapping[str, Any] = {
     "profile": "hardened",
     "single": True,
     "openFirewall": True,
+    "saveMemory": False,
     "apiServer.certSANs": ["api.example.org"],
     "apiServer.verifyKubelets": False,
     "loadBalancer.virtualIP": {"address": "192.0.2.100"},

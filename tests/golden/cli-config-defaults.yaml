@@ -5,6 +5,7 @@ kubernetesVersion: v1.37.3
 profile: default
 single: false
 openFirewall: false
+saveMemory: true
 networking:
   podNetwork: flannel
   kubeProxy: true

@@ -11,7 +11,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components import static_pod
 from kubeboot.components.etcd import data, local_member
 from kubeboot.components.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
-from kubeboot.config import derived, etcd_flags
+from kubeboot.config import derived, etcd_flags, memory
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, StepRef, Target, View
@@ -198,6 +198,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         port=METRICS_PORT,
         probes=static_pod.build_probes("/livez", "/readyz", "/readyz"),
         volumes=_volumes(spec),
+        variables=memory.variables(spec) if node.role == "control_plane" else (),
         requests=(("cpu", "100m"), ("memory", "100Mi")),
         inputs=(f"{CERTIFICATES}/ca.crt",),
         probe_host=loopback(node.address),

@@ -134,10 +134,12 @@ def unit(catalog: Catalog, cri_socket: str = "") -> str:
     )
 
 
-def kubeadm_drop_in(catalog: Catalog) -> str:
+def kubeadm_drop_in(catalog: Catalog, variables: tuple[tuple[str, str], ...] = ()) -> str:
     """kubeadm's drop-in, with the paths of the kubelet's files and its flags."""
     path = catalog.binary("kubelet").path
-    return render.template("kubelet/10-kubeadm.conf.j2", kubelet=path, config_dir=CONFIG_DIR)
+    return render.template(
+        "kubelet/10-kubeadm.conf.j2", kubelet=path, config_dir=CONFIG_DIR, variables=variables
+    )
 
 
 def patched_config(shared: str, patches: tuple[Patch, ...]) -> str:
@@ -159,7 +161,7 @@ def input_digest(config_text: str, node: NodeSettings, catalog: Catalog) -> str:
     return files.digest(
         catalog.binary("kubelet").sha256,
         unit(catalog, node.cri_socket),
-        kubeadm_drop_in(catalog),
+        kubeadm_drop_in(catalog, node.memory_variables),
         config_text,
         own_config(node, config_text, catalog.kubernetes_version),
         flags_env(node),
@@ -265,7 +267,7 @@ def _unit_steps(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) 
     return (
         unit_step(node, catalog, reader),
         file_step(node, "kubelet/unit-kubeadm", "Write the kubelet's systemd drop-in", KUBEADM_FILE,
-              kubeadm_drop_in(catalog), reader),
+              kubeadm_drop_in(catalog, node.memory_variables), reader),
         dataclasses.replace(
             artifacts.inputs_step("kubelet/inputs", node, UNIT, reader.digest, after_unit), configures=RUNS
         ),

@@ -1,0 +1,29 @@
+"""`saveMemory` is for new clusters, and the user's own variables win."""
+
+from __future__ import annotations
+
+from kubeboot.components import control_plane
+from kubeboot.config import existing_cluster, new_cluster
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ApiServer, ClusterSpec, Variable
+from kubeboot.kube import configmaps
+
+
+def variables(spec: ClusterSpec) -> tuple[tuple[str, str], ...]:
+    return control_plane.api_server_pod(
+        spec, NodeSettings("cp-1", "192.0.2.11", "control_plane"), ""
+    ).variables
+
+
+def test_only_a_new_cluster_gets_it() -> None:
+    assert variables(new_cluster.with_defaults(ClusterSpec())) == (
+        ("GODEBUG", "disablethp=1"),
+        ("GOGC", "50"),
+    )
+    existing = existing_cluster.apply_changes(ClusterSpec(profile="default"), ClusterSpec())
+    assert variables(existing) == () and "saveMemory" not in configmaps.cluster_document(existing, "a:1")
+
+
+def test_a_variable_of_the_user_replaces_kubeboots() -> None:
+    own = ApiServer(extra_envs=(Variable(name="GOGC", value="200"),))
+    assert variables(ClusterSpec(save_memory=True, api_server=own))[1:] == (("GOGC", "200"),)
