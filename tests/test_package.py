@@ -27,6 +27,8 @@ from kubeboot.cli import app
 from tests.every import every
 from tests.pyz_support import THIS, pack, wheel
 
+pytestmark = pytest.mark.slow
+
 TOP = Path(__file__).parents[1]
 
 

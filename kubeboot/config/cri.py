@@ -12,7 +12,7 @@ DOCKER_ENDPOINT = f"{SCHEME}/run/cri-dockerd.sock"
 CRIO_ENDPOINT = f"{SCHEME}/run/crio/crio.sock"
 RECORD = "/var/lib/kubeboot/cri-socket"
 """The endpoint of the machine's external runtime. A reset removes it last, together with the journal."""
-UNITS = ("containerd.service", "cri-docker.service", "crio.service", "docker.service")
+UNITS = (containerd.UNIT, "cri-docker.service", "crio.service", "docker.service")
 """The units of the common runtimes. The kubelet starts after those that the machine has."""
 _PATH = re.compile(r"(/+[\w.@+-]+)+", re.ASCII)
 _MAX_PATH = 107

@@ -26,7 +26,8 @@ def asking(request: ServingRequest) -> DoctorContext:
 
 
 def test_a_request_that_was_just_made_is_no_finding() -> None:
-    assert found(asking(ServingRequest("w", "csr-1", NOW)), (kubelets.requests,)) == []
+    new = ServingRequest("w", "csr-1", datetime.datetime.now(datetime.UTC))
+    assert found(asking(new), (kubelets.requests,)) == []
 
 
 def test_requests_that_lead_to_nothing() -> None:

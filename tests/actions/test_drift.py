@@ -18,7 +18,7 @@ from tests.fakes.commands import INIT, after, init_plan
 from tests.fakes.drift import announced, look, rerun
 from tests.fakes.world import World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 UNITS = {"kubelet/service": "kubelet.service", "runtime/service": "containerd.service"}
 PODS = {

@@ -38,7 +38,7 @@ from tests.fakes.deaths import Place, Recorder
 from tests.fakes.pictures import bare, differing, essence
 from tests.fakes.world import State, World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 START = re.compile(rb'^\{"at": "[^"]*", "run": "[^"]*"\}\n', re.MULTILINE)
 

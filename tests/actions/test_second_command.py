@@ -31,7 +31,7 @@ from tests.fakes.typed_worlds import (
 )
 from tests.fakes.world import World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 OWN: Said = {
     "clusterName": "prod",

@@ -20,7 +20,7 @@ from kubeboot.artifacts.source import ReleaseSource
 from tests.fakes import downloads, internet, registry, tls
 from tests.fakes.internet import User, a_release, members, using
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def test_a_directory_is_filled_and_is_a_source_of_its_own(user: User, tmp_path: Path) -> None:

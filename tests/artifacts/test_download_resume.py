@@ -8,7 +8,7 @@ from kubeboot.artifacts.http import HttpClient, Timeouts, TooSlow
 from tests.fakes import downloads as fake
 from tests.fakes.download_scene import DATA, PATH, QUICK, SUM, Scene, refusal
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 ONCE = {
     "cut": fake.cut(100_000),

@@ -120,7 +120,10 @@ def test_every_script_that_runs_an_installed_program_has_its_own_path() -> None:
     templates = Path(kubeboot.__file__).parents[1] / "templates"
     units = {"firewall.sh.j2": "kubeboot-firewall-addons", "snapshot.sh.j2": "kubeboot-etcd-snapshot"}
     scripts = [p for p in templates.rglob("*.sh*") if re.search(r"\b(kubectl|ctr)\b", p.read_text())]
+    included = {
+        templates / name for p in scripts for name in re.findall(r'{% include "(.+?)"', p.read_text())
+    }
     assert len(scripts) >= 4
-    for script in scripts:
+    for script in set(scripts) - included:
         setter = templates / f"systemd/{units[script.name]}.service.j2" if script.name in units else script
         assert re.search(r"^(Environment=)?PATH=.*/usr/local/bin", setter.read_text(), re.MULTILINE), script

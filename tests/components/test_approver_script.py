@@ -23,7 +23,7 @@ from kubeboot import render
 from kubeboot.pki import build
 from tests.fakes import tls
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 KUBECTL = """#!/bin/sh
 cd {place}

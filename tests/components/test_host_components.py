@@ -200,6 +200,7 @@ def test_directories_of_a_run_with_another_umask_get_their_modes_and_a_users_own
 
 
 @pytest.mark.parametrize("after", [False, True], ids=["instead of", "right after"])
+@pytest.mark.slow
 def test_killed_at_any_write_the_next_run_finishes(after: bool) -> None:
     clean, made = FakeHost(), plan(*steps(FakeSource()))
     work(clean, made).raise_for_failure()

@@ -11,7 +11,7 @@ import pytest
 
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 SCRIPT = Path(__file__).parents[2] / "templates/certificates/renew.sh"
 SITE = profiles.CertificateSettings("n" * 70, "10.0.0.11", "10.96.0.0/12,fd00::/108", "cluster.local")

@@ -236,7 +236,7 @@ def test_containerds_proxies_are_in_its_unit_and_its_digest() -> None:
 def test_what_kubeboot_sets_is_what_it_owns_or_what_a_user_may_change() -> None:
     ours = config.kubelet_config(spec())
     settings = {k: v for k, v in ours.items() if k not in ("apiVersion", "kind")}
-    assert not list(kubelet_and_proxy._kubelet(spec(kubelet=settings))), "our own settings break no rule"
+    assert not list(kubelet_and_proxy.check_kubelet(spec(kubelet=settings))), "our own settings break no rule"
     types = component_schema.for_version(spec().kubernetes_version).types
     assert set(settings) <= set(types["KubeletConfiguration"])
     for kind, owned in (

@@ -25,6 +25,8 @@ from tests.every import every
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.host import FakeHost
 
+pytestmark = pytest.mark.slow
+
 Pair = tuple[subprocess.Popen[str], ...]
 
 ROUNDS = 200

@@ -15,6 +15,7 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
+from kubeboot.config import cri
 from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import FailedWait
 from kubeboot.engine.execute import RunContext, wait_for
@@ -116,6 +117,10 @@ PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
     ),
     "cni-subnet": lambda host: host.write("/run/flannel/subnet.env", b""),
     "cni": lambda host: host.write("/etc/cni/net.d/10-flannel.conflist", b"{}"),
+    **dict.fromkeys(
+        ("cgroup-driver", "cri", "runtime-hangs"),
+        lambda host: host.write(cri.RECORD, b"unix:///run/cri-dockerd.sock"),
+    ),
 }
 """What contradicts a cause; the other ones are contradicted by a machine without a fault."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import time
 from collections.abc import Callable
 
 from tests.fakes.entries import File
@@ -73,7 +74,7 @@ def boot(host: FakeHost, image: Image) -> FakeHost:
     selinux = "enforcing" if image.selinux else "disabled"
     change_facts(
         host, os_ids=image.os_ids, kernel=image.kernel, commands=commands, selinux=selinux, cpus=2,
-        memory=4 << 30, clock=seeds.FIT.clock, nameservers=seeds.FIT.nameservers,
+        memory=4 << 30, clock=time.time(), nameservers=seeds.FIT.nameservers,
     )  # fmt: skip
     index, complete = f"/lib/modules/{image.kernel}/modules.dep", host.files[seeds.MODULES]
     host.write(index, complete.data.replace(b"br_netfilter", b"other") if image.modules else complete.data)

@@ -22,7 +22,7 @@ from kubeboot.inventory.model import Machine
 from tests.fakes import ports, swarm
 from tests.fakes.source import FakeSource
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 SIZE, ROOM = 50, 12
 DEAD = frozenset({7, 23, 50})

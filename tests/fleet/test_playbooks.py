@@ -20,7 +20,7 @@ from kubeboot.inventory.model import Access, Inventory, Machine
 from tests.fakes import sshd as servers
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 GOOD = """\
 - hosts: kube_node

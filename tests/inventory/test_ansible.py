@@ -19,6 +19,8 @@ from kubeboot.config.loader import Sources
 from kubeboot.inventory import ansible, model
 from kubeboot.inventory.model import Inventory, Machine
 
+pytestmark = pytest.mark.slow
+
 TOP = Path(__file__).parents[2]
 SAMPLES = TOP / "inventories"
 

@@ -13,6 +13,8 @@ from kubeboot import errors
 from kubeboot.inventory import ansible, ansible_messages, ansible_values
 from kubeboot.inventory.model import Inventory, Machine
 
+pytestmark = pytest.mark.slow
+
 HOSTS = """\
 [kube_control_plane]
 n1 ansible_host="{{ ip | default(inventory_hostname) }}" ip=10.0.0.1 ansible_sudo_pass="{{ vaulted }}"

@@ -18,6 +18,8 @@ from kubeboot import errors
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 
+pytestmark = pytest.mark.slow
+
 CONTAINERD = ("containerd", "containerd-shim-runc-v2", "ctr")
 
 

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 DEMO = Path(__file__).parents[2] / "vagrant" / "demo"
 HASH = "sha256:" + "ab" * 32
 TOKEN = "abcdef.0123456789abcdef"

@@ -22,7 +22,10 @@ MISSPELT = {
     "virtualbox": ("vm.cpus = cpus", "vm.cups = cpus"),
 }
 
-pytestmark = pytest.mark.skipif(shutil.which("vagrant") is None, reason="Vagrant is not installed")
+pytestmark = [
+    pytest.mark.skipif(shutil.which("vagrant") is None, reason="Vagrant is not installed"),
+    pytest.mark.slow,
+]
 
 
 @pytest.fixture(scope="module")

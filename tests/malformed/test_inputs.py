@@ -20,6 +20,8 @@ from tests.malformed import curated as malformed
 from tests.malformed import runs as malformed_runs
 from tests.malformed.runs import HASH, KEY, TOKEN
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 
 

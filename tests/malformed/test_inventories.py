@@ -19,6 +19,8 @@ from tests.every import every
 from tests.malformed import inventories as wrong
 from tests.malformed import runs as malformed_runs
 
+pytestmark = pytest.mark.slow
+
 SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 REFUSED = {"KB_INVENTORY", "KB_CONFIG", "KB_CONFIG_INVALID", "KB_NODE_NAME"}
 

@@ -1,4 +1,4 @@
-"""What the owner's containerd.service has beyond kubeboot's. It is kept in a drop-in."""
+"""What the owner's containerd unit has beyond kubeboot's. It is kept in a drop-in."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ INTENDED = {
     "KillMode": "containers must survive a restart of containerd",
 }
 """The directives that get kubeboot's values, each with the reason. All others are kept."""
-_HEADER = "# What containerd.service had beyond kubeboot's when kubeboot replaced it. Yours to change.\n"
+_HEADER = f"# What {UNIT} had beyond kubeboot's when kubeboot replaced it. Yours to change.\n"
 _START = ("Service", "ExecStart")
 
 

@@ -50,6 +50,7 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(begin, "_keep_differences", lambda run, found: found)
     monkeypatch.setattr(begin, "_read_owners", lambda machine: (True, False))
     monkeypatch.setattr(begin.kubelets, "read", lambda *_: begin.KubeletChange())
+    monkeypatch.setattr(begin.kubelets, "read_runtime_endpoint", lambda *_: "")
     monkeypatch.setattr(begin.settings, "read_shared_kubelet", lambda *_: {})
     monkeypatch.setattr(begin.keeping, "keep_common_flags", lambda run: None)
     monkeypatch.setattr(checks.report, "compare", lambda *_: checks.report.Comparison())

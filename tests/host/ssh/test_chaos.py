@@ -38,7 +38,7 @@ from tests.fakes.sshd import Sshd
 RUNS = 25
 LIMIT = 120.0
 """Seconds for a run, however it ends: the sum of all deadlines that it can meet one after the other."""
-pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="the steps give files to root")
+pytestmark = [pytest.mark.skipif(os.getuid() != 0, reason="the steps give files to root"), pytest.mark.slow]
 
 
 @dataclasses.dataclass(frozen=True)
