@@ -239,7 +239,7 @@ class UseAddress(Step):
             for process in view.host.processes()
             if process.name == PROGRAM
             for word in process.cmdline
-            if word.startswith(_INTERFACE)
+            if word.startswith(_INTERFACE) and addresses.is_ip(word.removeprefix(_INTERFACE))
         }
         return {pid: address for pid, address in used.items() if address not in current}
 

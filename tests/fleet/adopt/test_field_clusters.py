@@ -14,6 +14,7 @@ from kubeboot.components.node_registration import NO_EXTERNAL_BALANCER
 from kubeboot.fleet import record
 from kubeboot.fleet.adopt.comparison import requested
 from kubeboot.fleet.adopt.preview import AdoptionPlan
+from kubeboot.host.model import Process
 from tests.every import every
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, KubeadmSite
 from tests.fleet.adopt.edits import get, manifest_path, put, read_kubelet, read_manifest
@@ -80,6 +81,7 @@ def adopted() -> KubeadmSite:
         service["spec"]["type"] = "LoadBalancer"
     site.hosts["cp-1"].write("/var/lib/etcd/member/snap/db", b"", 0o600, "etcd:etcd")
     site.restart_kubelets()
+    site.hosts["cp-1"].process_table[77] = Process(77, "flanneld", cmdline=("flanneld", "--iface=eth0"))
     site.hosts["w-1"].fail_at(kubelet_service.FLAGS)
     with pytest.raises(AssertionError, match="injected"):
         site.adopt()
@@ -106,6 +108,10 @@ def test_flannel_keeps_its_selector_and_its_iptables_rules(adopted: KubeadmSite)
         "EnableNFTables"
     ]
     assert "flannel-ipv4" not in adopted.text("w-1", packet_rules.UNIT_FILE)
+
+
+def test_a_flannel_that_names_its_interface_is_not_taken_for_a_moved_one(adopted: KubeadmSite) -> None:
+    assert ("kill", "77") not in adopted.hosts["cp-1"].changes
 
 
 def test_kubelets_in_a_cloud_go_on_asking_for_their_certificates(adopted: KubeadmSite) -> None:
