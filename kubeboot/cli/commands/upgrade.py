@@ -276,7 +276,9 @@ def _plan_text(found: UpgradePlan) -> str:
         blocks += _describe_stages(found)
     if found.has_changes and (notes := " and ".join(filter(None, found.notes.values()))):
         blocks.append(f"read before you upgrade: {notes}")
-    blocks += [f"{finding}\n    fix: {finding.hint}" for finding in found.findings]
+    for finding in found.findings:
+        machine = f"{finding.host}: " if finding.host else ""
+        blocks.append(f"{machine}{finding}\n    fix: {finding.hint}")
     if not found.has_changes:
         blocks.append(f"nothing to do: everything has the versions of {found.target}")
     elif any(finding.level == "error" for finding in found.findings):
