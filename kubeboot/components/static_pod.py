@@ -163,14 +163,14 @@ def with_user_settings(pod: StaticPod, component: Component) -> StaticPod:
     Volumes that are files count as inputs.
     """
     user_volumes = tuple(map(_volume, component.extra_volumes))
-    user_variables = {variable.name: variable.value for variable in component.extra_envs}
-    defaults = ((name, value) for name, value in pod.variables if name not in user_variables)
+    user_variables = tuple((variable.name, variable.value) for variable in component.extra_envs)
+    defaults = ((name, value) for name, value in pod.variables if name not in dict(user_variables))
     by_name = {volume.name: volume for volume in (*pod.volumes, *user_volumes)}
     return dataclasses.replace(
         pod,
         volumes=tuple(by_name[name] for name in sorted(by_name)),
         inputs=(*pod.inputs, *(v.path for v in user_volumes if v.kind.startswith("File"))),
-        variables=(*defaults, *user_variables.items()),
+        variables=(*defaults, *user_variables),
     )
 
 

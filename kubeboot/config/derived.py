@@ -145,7 +145,8 @@ def kubelet_gates(settings: Mapping[str, Any], arguments: Iterable[tuple[str, st
     flags = ",".join(value for name, value in arguments if name == "feature-gates")
     items = (item.partition("=") for item in flags.split(",") if item)
     is_on = {name.strip(): value.strip().lower() in ("true", "t", "1") for name, _, value in items}
-    return {**(settings.get("featureGates") or {}), **is_on}
+    configured = settings.get("featureGates")
+    return {**(configured if isinstance(configured, dict) else {}), **is_on}
 
 
 def missing_serving_gate(spec: ClusterSpec) -> str | None:

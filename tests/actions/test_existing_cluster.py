@@ -29,7 +29,7 @@ from tests.fakes.source import FakeSource
 from tests.fakes.typed import read, type_init, type_join
 from tests.fakes.world import State, World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 OWN = """
 kubernetesVersion: v1.36.8

@@ -19,7 +19,7 @@ from tests.fakes.typed import type_etcd, type_init, type_join
 from tests.fakes.world import World
 from tests.preflight.seeds import MACHINE_ID
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 FLAG: dict[str, Any] = {"checked": True, "install_packages": True}
 

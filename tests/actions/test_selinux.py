@@ -11,7 +11,7 @@ from tests.fakes.distributions import change_facts
 from tests.fakes.typed import type_init
 from tests.fakes.world import World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def enforcing() -> World:

@@ -14,7 +14,7 @@ from tests.cli.support import Ran, run
 from tests.fakes import downloads, registry, tls
 from tests.fakes.internet import REGISTRIES, Internet, a_release
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 @dataclasses.dataclass

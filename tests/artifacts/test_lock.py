@@ -14,6 +14,8 @@ from kubeboot.artifacts import oci, upstream
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.oci import Manifest
 
+pytestmark = pytest.mark.slow
+
 # Sums as upstreams publish them
 
 SUM = "5" * 64

@@ -22,6 +22,8 @@ from tests.every import every
 from tests.fakes import downloads, internet
 from tests.fakes.internet import User, a_release
 
+pytestmark = pytest.mark.slow
+
 EARLIER_PINS: Mapping[str, str] = {
     "containerd": "v2.3.7",
     "containerd-shim-runc-v2": "v2.3.7",

@@ -17,7 +17,7 @@ from kubeboot.artifacts.source import ReleaseSource
 from tests.fakes import internet, registry
 from tests.fakes.internet import User, a_release, members, using
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def test_the_first_run_asks_and_writes_down_what_everything_is(user: User) -> None:

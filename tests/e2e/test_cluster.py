@@ -245,8 +245,14 @@ def timed(machine: Machine, argv: list[str]) -> float:
     return int(machine.run("sh", "-c", script, "timed", *argv).out) / 1e9
 
 
+def has_moved_one_dns_pod(cp: Machine) -> bool:
+    """A pod moves after the first join. Within a minute the kubelet removes its sandbox, then its logs."""
+    return cp.run("ls", "/var/log/pods").out.count("_coredns-") == 1
+
+
 def test_a_second_run_changes_nothing(cp: Machine, workers: tuple[Machine, ...]) -> None:
     """How long it takes is measured by tests/bench/init: here the computer may be slow, or busy."""
+    eventually("the moved CoreDNS pod's files are gone", 150, lambda: has_moved_one_dns_pod(cp))
     command = join_command(cp)
     for machine, argv in ((cp, ["kubeboot", "init"]), (workers[0], command)):
         state = snapshot(machine)

@@ -14,7 +14,7 @@ import pytest
 from tests.fakes import sshd as servers
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 CLOCKS = (-86_400.0, 86_400.0)
 """Seconds by which each workstation's clock is wrong."""

@@ -15,6 +15,8 @@ from kubeboot.inventory import ansible, kubespray_report
 from kubeboot.inventory.model import Inventory
 from tests.every import every
 
+pytestmark = pytest.mark.slow
+
 
 def inventory_with(worker: dict[str, Any] | None = None, **variables: Any) -> Inventory:
     hosts = {"cp-1": variables, "w-1": variables | (worker or {})}

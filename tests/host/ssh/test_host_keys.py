@@ -19,7 +19,7 @@ from kubeboot.inventory.model import parse_host_key
 from tests.fakes.ssh_machine import PATIENT, failing, host_key, reached
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 
 def test_an_unknown_host_key_is_refused_with_its_fingerprint(sshd: Sshd) -> None:
