@@ -11,8 +11,9 @@ from tests.bench.failover_events import Event, Measured
 from tests.bench.failover_probe import Place, Seen
 from tests.bench.prober import MODES
 
-RSS = "ps -C haproxy -o rss= | awk '{ sum += $1 } END { print sum / 1024 }'"
-RSS_BAR = 64.0
+MEMORY = "ps -C haproxy -o pss= | awk '{ sum += $1 } END { print sum / 1024; exit !sum }'"
+"""Each reload leaves a process to its open connections. A sum of RSS would count shared pages for each."""
+MEMORY_BAR = 64.0
 """MiB of all haproxy processes of a machine."""
 
 
@@ -23,7 +24,7 @@ class Trial:
     event: Event
     struck: str
     seen: tuple[Seen, ...]
-    rss: float
+    memory: float
 
     @property
     def gap(self) -> float:
@@ -53,7 +54,7 @@ class Trial:
             for seen in self.seen
             if seen not in self._bound and seen.failed
         ]
-        fat = [f"haproxy holds {self.rss:.0f} MiB"] if self.rss > RSS_BAR else []
+        fat = [f"haproxy holds {self.memory:.0f} MiB"] if self.memory > MEMORY_BAR else []
         return [*own, *lost, *elsewhere, *fat]
 
     def __str__(self) -> str:
@@ -62,7 +63,7 @@ class Trial:
             f" {seen.landed} of them landed)"
             for seen in self.seen
         )
-        return f"{self.event.name} on {self.struck}: {gaps}; haproxy {self.rss:.0f} MiB"
+        return f"{self.event.name} on {self.struck}: {gaps}; haproxy {self.memory:.0f} MiB"
 
 
 def trial(cluster: Cluster, event: Event, number: int, say: Callable[[str], None]) -> Measured:
@@ -77,11 +78,11 @@ def trial(cluster: Cluster, event: Event, number: int, say: Callable[[str], None
     finally:
         event.mend(machine)
     took = failover_cluster.rest(cluster, struck)
-    rss = float(cluster.machine(cluster.workers[0]).run("sh", "-c", RSS))
-    made = Trial(event, struck, seen, rss)
+    memory = float(cluster.machine(cluster.workers[0]).run("sh", "-c", MEMORY))
+    made = Trial(event, struck, seen, memory)
     say(f"  {made}; at rest again after {took:.0f} s")
     lost = sum(len(one.lost) for one in seen)
-    return Measured(event.name, struck, made.gap, event.bar, tuple(made.problems), lost, rss, made.by_mode)
+    return Measured(event.name, struck, made.gap, event.bar, tuple(made.problems), lost, memory, made.by_mode)
 
 
 def target(cluster: Cluster, event: Event, number: int) -> str:

@@ -34,8 +34,8 @@ def seen(*moments: float, wrong: Sequence[float] = (), kept: Sequence[int] | Non
     return Seen(PLACE, tuple(rows), 5.0, frozenset(kept if kept is not None else [r.number for r in rows]))
 
 
-def trial(name: str, struck: str, *found: Seen, rss: float = 30.0) -> Trial:
-    return Trial(next(event for event in EVENTS if event.name == name), struck, found, rss)
+def trial(name: str, struck: str, *found: Seen, memory: float = 30.0) -> Trial:
+    return Trial(next(event for event in EVENTS if event.name == name), struck, found, memory)
 
 
 def test_a_gap_is_between_two_acknowledged_writes_or_at_an_end() -> None:
@@ -63,7 +63,9 @@ def test_bars_are_for_whom_they_are_for() -> None:
     assert trial("haproxy-killed", "worker-1", mine, other).problems == [
         "cp-3/fresh: 1 errors, and nothing happened there"
     ]
-    assert trial("etcd-killed-leader", "cp-1", seen(1.0, 4.9), rss=65.0).problems == ["haproxy holds 65 MiB"]
+    assert trial("etcd-killed-leader", "cp-1", seen(1.0, 4.9), memory=65.0).problems == [
+        "haproxy holds 65 MiB"
+    ]
 
 
 def test_the_summary_names_the_longest_pole_and_every_missed_bar(capsys: pytest.CaptureFixture[str]) -> None:
