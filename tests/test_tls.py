@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 from kubeboot.artifacts import http as downloads
-from kubeboot.kube import http as kube
+from kubeboot.kube.clients import http as kube
 from tests.fakes import tls
 
 

@@ -5,22 +5,24 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
-from kubeboot.actions import artifact_source, cluster_access, existing_settings, membership
+from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine.run_plan import run_plan
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.actions.run_plan import run_plan
-from kubeboot.components import upgrade_steps
+from kubeboot.actions.setup import existing_settings
 from kubeboot.components.kubelet.kubeconfig import PATH
+from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.host.local import LocalHost, LocalView
-from kubeboot.kube import client, unfinished_changes
-from kubeboot.kube import cluster as kube_cluster
-from kubeboot.kube.client import Client
-from kubeboot.kube.cluster import ClusterFacts
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.pki import addresses
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import settings

@@ -115,7 +115,7 @@ def skipped_phases(names: tuple[str, ...]) -> frozenset[str]:
     """The phases to skip, by kubeboot's own names; UsageProblem for an unknown one."""
     if not names:
         return frozenset()
-    from kubeboot.components import addons
+    from kubeboot.components.cluster import addons
     from kubeboot.config import phases as config_phases
 
     resolved, problems = config_phases.resolve(names, addons.PHASES)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kubeboot.artifacts.api import Catalog
     from kubeboot.config.layers import Setting
     from kubeboot.config.loader import LoadedConfig
-    from kubeboot.fleet.login import LoginPrompter
+    from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.options import FleetOptions, FleetResult
     from kubeboot.host.ssh.errors import UnknownHostKey
     from kubeboot.inventory.model import Inventory
@@ -50,7 +50,7 @@ from_option = click.option(
     help="use the inventory and configuration that the cluster stores: a control plane, over SSH",
 )
 
-_PRELOADED = ("kubeboot.fleet.up", "kubeboot.config.loader", "kubeboot.kube.http_backend")
+_PRELOADED = ("kubeboot.fleet.up.apply", "kubeboot.config.loader", "kubeboot.kube.clients.http_backend")
 """Slow imports of fleet commands, made while Ansible reads the inventory."""
 
 
@@ -78,7 +78,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         elif params["inventory"] is not None:
             raise errors.UsageProblem("--from and --inventory exclude each other", hint="give one of them")
         else:
-            from kubeboot.fleet import from_cluster
+            from kubeboot.fleet.discovery import from_cluster
 
             stored = from_cluster.fetch(params["from"], prompter)
             prompter.trust_host_keys(stored.host_keys)
@@ -104,7 +104,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
 
 
 def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:
-    from kubeboot.fleet import kubespray_settings
+    from kubeboot.fleet.up import kubespray_settings
 
     warning = runtime.stderr.paint("warn", "warning:")
     translated = tuple(kubespray_settings.describe(inventory, loaded.spec))
@@ -272,7 +272,7 @@ def login_options(command: F) -> F:
 
 def _login_prompter(ctx: click.Context, params: Mapping[str, Any]) -> LoginPrompter:
     """Opens connections, and asks for passwords and unknown host keys; the answers are in no log."""
-    from kubeboot.fleet.login import LoginPrompter
+    from kubeboot.fleet.access.login import LoginPrompter
 
     runtime = current_runtime(ctx)
     if "-" in params["config"] and any(params.get(option) for option in _SECRETS):

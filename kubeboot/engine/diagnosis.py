@@ -17,7 +17,7 @@ from kubeboot import errors
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
-from kubeboot.kube.api import ApiView, NoApi, Object
+from kubeboot.kube.clients.api import ApiView, NoApi, Object
 
 LOG_DIR = "/var/log/pods"
 MAX_LINES = 40

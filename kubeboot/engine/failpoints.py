@@ -31,8 +31,8 @@ from kubeboot import errors
 from kubeboot.engine.step import Target
 from kubeboot.host import transfer
 from kubeboot.host.api import HOST_WRITES, HostTarget, write_methods
-from kubeboot.kube.api import Api, ApiView
-from kubeboot.kube.etcd import Etcd, EtcdView
+from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.etcd.etcd_api import Etcd, EtcdView
 
 VARIABLE = "KUBEBOOT_FAIL"
 MODES = ("kill", "error", "hang")

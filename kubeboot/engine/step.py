@@ -11,8 +11,8 @@ from kubeboot import errors
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Key, Values
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.kube.api import Api, ApiView, Object
-from kubeboot.kube.etcd import Etcd, EtcdView, NoEtcd
+from kubeboot.kube.clients.api import Api, ApiView, Object
+from kubeboot.kube.etcd.etcd_api import Etcd, EtcdView, NoEtcd
 
 StepRef = str
 """`"id"` on the same host, `"cp-1:id"`, `"control_plane:id"` on every host of a role, `"@cluster:id"`."""

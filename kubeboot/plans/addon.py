@@ -5,13 +5,13 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components import containerd
 from kubeboot.components.optional_addons import enabled_addons, objects, removal
+from kubeboot.components.runtime import containerd
 from kubeboot.config.addons import Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
-from kubeboot.kube.addon_records import ObjectKey
+from kubeboot.kube.records.addon_records import ObjectKey
 from kubeboot.steps import artifacts
 
 _NO_CATALOG = Catalog("", "", (), ())

@@ -9,17 +9,8 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components import (
-    cleanup,
-    control_plane,
-    haproxy_kubeadm_nodes,
-    haproxy_stand_in,
-    held_endpoints,
-    static_pod,
-    upgrade_steps,
-)
-from kubeboot.components import containerd as runtime_steps
-from kubeboot.components.adopted_objects import (
+from kubeboot.components.adoption import held_endpoints
+from kubeboot.components.adoption.adopted_objects import (
     SECRET,
     DeleteNewObject,
     FormerObjects,
@@ -28,7 +19,12 @@ from kubeboot.components.adopted_objects import (
     RecordAdoption,
     RemoveOwnLabels,
 )
+from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
+from kubeboot.components.node import cleanup
+from kubeboot.components.runtime import containerd as runtime_steps
+from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -37,11 +33,11 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostView
-from kubeboot.kube import configmaps
-from kubeboot.kube.adoption_record import Adoption
-from kubeboot.kube.api import describe_object
-from kubeboot.kube.environment import ENVIRONMENT_SECRET
-from kubeboot.kube.rbac import KUBE_PUBLIC, KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
+from kubeboot.kube.clients.api import describe_object
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.environment import ENVIRONMENT_SECRET
+from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.plans import upgrade
 from kubeboot.plans.pause import Pause, with_order
 from kubeboot.steps import restarts, undo, waits
@@ -135,7 +131,7 @@ class AdoptedMachine:
             id=f"{PHASE}/etcd-pod",
             title="Wait for etcd's pod",
             on=self.node.name,
-            requires=frozenset({control_plane.READY}),
+            requires=frozenset({control_plane_pods.READY}),
             condition=restarts.StaticPodReady(self.node.name, "etcd"),
         )
         return self._adopt(dataclasses.replace(part, steps=(*part.steps, seen)))

@@ -7,15 +7,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components import (
-    certificate_timer,
-    cleanup,
-    cluster_description,
-    control_plane,
-    haproxy_kubeadm_nodes,
-    node_registration,
-    rotation_steps,
-)
+from kubeboot.components.cluster import cluster_description
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.credentials import certificate_timer
 from kubeboot.components.etcd import (
     data,
     defragmentation,
@@ -28,7 +22,10 @@ from kubeboot.components.etcd import (
 from kubeboot.components.etcd.local_member import ETCD, NOTE_FILE, PODS, REPAIR_DIR, LocalMember, Note
 from kubeboot.components.etcd.nodes import KeepNodes
 from kubeboot.components.kubelet import standalone
-from kubeboot.components.rotation_steps import Use
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
+from kubeboot.components.node import cleanup, node_registration
+from kubeboot.components.rotation import rotation_steps
+from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.config import endpoint
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
@@ -37,8 +34,8 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.engine.values import Secret
 from kubeboot.host.model import EtcdRestore
-from kubeboot.kube import configmaps, names
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.objects import configmaps, names
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
 from kubeboot.plans import every_machine, leave, step_order
 from kubeboot.steps import files, objects
@@ -207,7 +204,9 @@ def _join_cluster(
     return (
         *(objects.ensure_object(obj, "restore", requires) for obj in settings),
         dataclasses.replace(
-            cluster_description.step(spec, control_plane.node, server), requires=requires, configures=None
+            cluster_description.step(spec, control_plane.node, server),
+            requires=requires,
+            configures=None,
         ),
         *(
             dataclasses.replace(step, patience=0.0)
@@ -314,7 +313,7 @@ def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[S
         on=host,
         requires=frozenset({etcd.id}),
         names=tuple(name for name in reversed(PODS) if name != ETCD),
-        settle=control_plane.ApiServerReady(host, was_stopped=True),
+        settle=control_plane_pods.ApiServerReady(host, was_stopped=True),
         cost=10.0,
     )
     return (etcd, control_plane_steps)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components import cni_config, containerd, firewall, kernel, network_policies, packet_rules
+from kubeboot.components.network import cni_config, firewall, network_policies, packet_rules
+from kubeboot.components.node import kernel
+from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step

@@ -8,25 +8,22 @@ from types import MappingProxyType
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components import (
-    addons,
+from kubeboot.components.backup import key_copy
+from kubeboot.components.cluster import addons, cluster_description, cluster_info
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.credentials import (
     certificate_approver,
     certificate_timer,
     certificates,
-    cluster_description,
-    cluster_info,
-    control_plane,
-    flannel,
-    haproxy,
-    keepalived,
     kubeconfigs,
-    node_registration,
     shared_certs,
 )
-from kubeboot.components.backup import key_copy
 from kubeboot.components.etcd import defragmentation, external_etcd, snapshots, stacked_etcd
 from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import config, kubelet_service
+from kubeboot.components.load_balancer import haproxy, keepalived
+from kubeboot.components.network import flannel
+from kubeboot.components.node import node_registration
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -35,7 +32,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.plans import every_machine, step_order
 
-_BEFORE_NODE_READY = frozenset({control_plane.SCHEDULER, "control-plane/kube-controller-manager"})
+_BEFORE_NODE_READY = frozenset({control_plane_pods.SCHEDULER, "control-plane/kube-controller-manager"})
 _FLANNEL = "@cluster:network/daemonset-kube-flannel-ds"
 """Steps without which the Node cannot become Ready: if one fails, the wait is skipped, not timed out."""
 
@@ -73,7 +70,7 @@ def plan(
     )
 
 
-def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane.READY) -> Plan:
+def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_pods.READY) -> Plan:
     """The plan for a machine that is a member of etcd already: its address may have changed since.
 
     `ready`: the step after which etcd answers.
@@ -107,10 +104,10 @@ def _control_plane(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> t
     return (
         *stacked_etcd.steps(spec, node, catalog),
         cluster_description.step(spec, node, endpoint.control_plane_endpoint(spec, node.address)),
-        *control_plane.steps(spec, node, catalog),
+        *control_plane_pods.steps(spec, node, catalog),
         *certificate_approver.steps(spec, node),
-        *snapshots.steps(spec, node, after={control_plane.READY}),
-        *defragmentation.steps(spec, node, after={control_plane.READY}),
+        *snapshots.steps(spec, node, after={control_plane_pods.READY}),
+        *defragmentation.steps(spec, node, after={control_plane_pods.READY}),
         *key_copy.steps(spec, node),
     )
 
@@ -121,10 +118,10 @@ def _load_balancer(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> I
     for step in haproxy.steps(spec, node, backends, catalog):
         if step.id == haproxy.MANIFEST:
             # a static pod that is older than the API gets its mirror pod only at the kubelet's next resync
-            yield dataclasses.replace(step, requires=step.requires | {control_plane.READY})
+            yield dataclasses.replace(step, requires=step.requires | {control_plane_pods.READY})
         else:
             yield step
-    yield from haproxy.ready_steps(spec, node, control_plane.READY)
+    yield from haproxy.ready_steps(spec, node, control_plane_pods.READY)
     yield from keepalived.steps(spec, node, catalog)
 
 

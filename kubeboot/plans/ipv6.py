@@ -5,11 +5,11 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot.components.flannel_routes import AnnouncesIpv6, LearnIpv6Ranges
-from kubeboot.components.node_ranges import AddRange, PodRanges
+from kubeboot.components.network.flannel_routes import AnnouncesIpv6, LearnIpv6Ranges
+from kubeboot.components.network.node_ranges import AddRange, PodRanges
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
-from kubeboot.kube.ipv6_record import Ipv6Addition
+from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.plans import parts, upgrade
 from kubeboot.steps import waits
 from kubeboot.steps.change_record import RecordChange

@@ -6,32 +6,33 @@ import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components import (
+from kubeboot.components.cluster import cluster_description
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.credentials import (
     certificate_approver,
     certificate_timer,
     certificates,
-    cluster_description,
-    control_plane,
-    coredns,
-    flannel,
+    kubeconfigs,
+    shared_certs,
+)
+from kubeboot.components.etcd import defragmentation, external_etcd, joining_member, snapshots
+from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service, standalone
+from kubeboot.components.load_balancer import (
     haproxy,
     haproxy_kubeadm_nodes,
     haproxy_machine,
     haproxy_stand_in,
     keepalived,
-    kubeconfigs,
-    node_registration,
-    shared_certs,
 )
-from kubeboot.components.etcd import defragmentation, external_etcd, joining_member, snapshots
-from kubeboot.components.haproxy import MANIFEST, Backend
-from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service, standalone
+from kubeboot.components.load_balancer.haproxy import MANIFEST, Backend
+from kubeboot.components.network import coredns, flannel
+from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step, StepRef
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import addresses
 from kubeboot.plans import every_machine, step_order
 from kubeboot.steps import artifacts, waits
@@ -126,13 +127,13 @@ def plan_control_plane(
             spec, node, catalog, _BEFORE_ETCD | (step_order.ids(load_balancer) & _HAPROXY_SERVERS)
         ),
         cluster_description.step(spec, node, endpoint.control_plane_endpoint(spec, node.address)),
-        *_after_promotion(spec, control_plane.steps(spec, node, catalog)),
+        *_after_promotion(spec, control_plane_pods.steps(spec, node, catalog)),
         *certificate_approver.steps(spec, node),
-        *snapshots.steps(spec, node, after={control_plane.READY}),
-        *defragmentation.steps(spec, node, after={control_plane.READY}),
+        *snapshots.steps(spec, node, after={control_plane_pods.READY}),
+        *defragmentation.steps(spec, node, after={control_plane_pods.READY}),
         *load_balancer,
         *pod_network,
-        *haproxy.ready_steps(spec, node, control_plane.READY),
+        *haproxy.ready_steps(spec, node, control_plane_pods.READY),
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
         *haproxy_kubeadm_nodes.server_steps(spec, node),
@@ -180,8 +181,8 @@ def _after_promotion(spec: ClusterSpec, steps: tuple[Step, ...]) -> Iterator[Ste
     for step in steps:
         if step.id == "control-plane/kube-apiserver":
             yield dataclasses.replace(step, requires=step.requires | _IMAGES | promoted)
-        elif control_plane.RBAC_READY in step.requires:
-            yield dataclasses.replace(step, requires=step.requires | {control_plane.READY})
+        elif control_plane_pods.RBAC_READY in step.requires:
+            yield dataclasses.replace(step, requires=step.requires | {control_plane_pods.READY})
         else:
             yield step
 

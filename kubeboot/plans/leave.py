@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.components import cleanup, haproxy_kubeadm_nodes
-from kubeboot.components import drain as drain_component
-from kubeboot.components import leave as leave_component
-from kubeboot.components.local_volumes import RequireNoLocalVolumes
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
+from kubeboot.components.node import cleanup
+from kubeboot.components.node import drain as drain_component
+from kubeboot.components.node import leave as leave_component
+from kubeboot.components.node.local_volumes import RequireNoLocalVolumes
 from kubeboot.components.other_software.packages import InstallDeclined
 from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.config import syntax
@@ -15,7 +16,7 @@ from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.host.api import HostView
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.steps import undo
 
 LOCAL_VOLUMES = "remove/local-volumes"

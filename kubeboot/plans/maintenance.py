@@ -5,14 +5,16 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.components import control_plane, drain, haproxy, maintenance_steps
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import etcd_version
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.node import drain, os_update_steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Condition, Step
 from kubeboot.host.distributions import PackageManager
-from kubeboot.kube.maintenance_record import CORDONED, Maintenance
+from kubeboot.kube.records.maintenance_record import CORDONED, Maintenance
 from kubeboot.pki import addresses
 from kubeboot.plans.pause import Pause
 from kubeboot.steps import waits
@@ -30,7 +32,7 @@ def plan_record(host: str, record: Maintenance) -> Plan:
 
 def plan_request(node: NodeSettings) -> Plan:
     """Note on the machine that it needs a reboot."""
-    step = maintenance_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
+    step = os_update_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
     return _in_order(node, "request a reboot", step)
 
 
@@ -54,7 +56,7 @@ def plan_packages(
     node: NodeSettings, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
 ) -> Plan:
     """Install the updates."""
-    step = maintenance_steps.UpgradePackages(
+    step = os_update_steps.UpgradePackages(
         id="os/packages", title="Install the updates", on=node.name, manager=manager, names=names, proxy=proxy
     )
     return _in_order(node, "update its packages", step)
@@ -66,12 +68,12 @@ def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: boo
     The API server ends before its etcd does. It gets its manifest back at the last moment, so that it starts
     with the machine even if this run is killed.
     """
-    reboot = maintenance_steps.Reboot(id="os/reboot", title=f"Reboot {node.name}", on=node.name)
+    reboot = os_update_steps.Reboot(id="os/reboot", title=f"Reboot {node.name}", on=node.name)
     pause, steps = Pause(PHASE, node, spec.api_server.bind_port), list(plan_request(node).steps)
     if shares_virtual_ip and spec.load_balancer.virtual_ip:
-        released = maintenance_steps.AddressReleased(spec.load_balancer.virtual_ip.address)
+        released = os_update_steps.AddressReleased(spec.load_balancer.virtual_ip.address)
         steps.append(
-            maintenance_steps.ReleaseVirtualIp(
+            os_update_steps.ReleaseVirtualIp(
                 id="os/virtual-ip", title="Release the virtual IP", on=node.name, condition=released
             )
         )
@@ -92,9 +94,9 @@ def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
             node.role == "control_plane",
             "api-server",
             "the API server",
-            control_plane.ApiServerReady(name, was_stopped=True),
+            control_plane_pods.ApiServerReady(name, was_stopped=True),
         ),
-        (is_node, "node", name, maintenance_steps.NodeWorks(name)),
+        (is_node, "node", name, os_update_steps.NodeWorks(name)),
         (node.role == "load_balancer", "haproxy", "haproxy", balancer),
     )
     steps: list[Step] = [
@@ -104,7 +106,7 @@ def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
     ]
     if is_node:
         title = f"Return {name} to service"
-        steps.append(maintenance_steps.ReturnToService(id="os/uncordon", title=title, on=name, node=name))
+        steps.append(os_update_steps.ReturnToService(id="os/uncordon", title=title, on=name, node=name))
     return _in_order(node, "return to service", *steps)
 
 

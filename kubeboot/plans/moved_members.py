@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components import api_server_pause, certificates
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import etcd_machine, external_etcd, moved_members
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.etcd.moved_members import Translation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kubeboot.components import addons
+from kubeboot.components.cluster import addons
 from kubeboot.engine.step import CLUSTER, Part, Step
 
 GROUPS: Mapping[str, Part] = {

@@ -8,10 +8,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components import api_server_pause
-from kubeboot.components.api_server_pause import Replaced
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.control_plane.api_server_pause import Replaced
+from kubeboot.components.control_plane.static_pod import RUNS, EnsureStaticPod
 from kubeboot.components.etcd import etcd_version, stacked_etcd
-from kubeboot.components.static_pod import RUNS, EnsureStaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step, StepRef

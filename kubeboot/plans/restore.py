@@ -6,18 +6,14 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from typing import IO
 
-from kubeboot.components import (
-    control_plane,
-    coredns,
-    drain,
-    haproxy,
-    haproxy_kubeadm_nodes,
-    leave,
-    shared_certs,
-)
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import data, etcd_machine, stacked_etcd
+from kubeboot.components.load_balancer import haproxy, haproxy_kubeadm_nodes
+from kubeboot.components.network import coredns
+from kubeboot.components.node import drain, leave
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -25,13 +21,13 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.host.model import EtcdRestore
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.steps import files, waits
 
 COMMAND = "restore"
 DATA, LEASES = "restore/data", "restore/leases"
 _NEED_OTHER_NODES = (coredns.ANSWERS, enabled_addons.GROUP, "hook/after_init", "hook/after_host")
-_LEADERS = ("control-plane/kube-controller-manager", control_plane.SCHEDULER)
+_LEADERS = ("control-plane/kube-controller-manager", control_plane_pods.SCHEDULER)
 
 
 @dataclasses.dataclass(frozen=True)

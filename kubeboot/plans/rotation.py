@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.components import certificates, control_plane, rotation_steps, secret_encryption
-from kubeboot.components import service_account_tokens as tokens
 from kubeboot.components.backup import key_copy
-from kubeboot.components.rotation_steps import Pairs, Use
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.credentials import certificates
+from kubeboot.components.rotation import rotation_steps, secret_encryption
+from kubeboot.components.rotation import service_account_tokens as tokens
+from kubeboot.components.rotation.rotation_steps import Pairs, Use
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.engine.values import Secret
-from kubeboot.kube.rotation_record import Rotation
+from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import build, profiles
 from kubeboot.preflight import external_etcd
 from kubeboot.steps import waits
@@ -24,11 +26,11 @@ INSTALL = "rotation/files"
 CONTROLLER_MANAGER = "control-plane/kube-controller-manager"
 _PODS = frozenset(
     {
-        control_plane.API_SERVER,
-        control_plane.READY,
+        control_plane_pods.API_SERVER,
+        control_plane_pods.READY,
         CONTROLLER_MANAGER,
         f"{CONTROLLER_MANAGER}-ready",
-        f"{control_plane.SCHEDULER}-ready",
+        f"{control_plane_pods.SCHEDULER}-ready",
     }
 )
 """What reads a key only when it starts, and the scheduler: it ends where no API server answers for long."""
@@ -86,7 +88,7 @@ def node_ready(node: NodeSettings, *requires: StepRef) -> Step:
 
 def _before(step: Step) -> frozenset[StepRef]:
     """The controller manager gets its tokens from an API server that has the new key."""
-    return frozenset({INSTALL, control_plane.READY} if step.id == CONTROLLER_MANAGER else {INSTALL})
+    return frozenset({INSTALL, control_plane_pods.READY} if step.id == CONTROLLER_MANAGER else {INSTALL})
 
 
 def plan_tokens(node: NodeSettings, spec: ClusterSpec, key_id: str) -> Plan:

@@ -10,20 +10,16 @@ import dataclasses
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 
-from kubeboot.components import (
-    addons,
-    api_server_pause,
-    certificates,
-    control_plane,
-    haproxy,
-    rotation_steps,
-    system_pods,
-    upgrade_steps,
-)
-from kubeboot.components.held_pods import ReplaceHeldPods
+from kubeboot.components.cluster import addons
+from kubeboot.components.control_plane import api_server_pause, control_plane_pods
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, PodReader
+from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import serving
-from kubeboot.components.rotation_steps import Use
-from kubeboot.components.static_pod import EnsureStaticPod, PodReader
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.rotation import rotation_steps, system_pods
+from kubeboot.components.rotation.rotation_steps import Use
+from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -38,9 +34,9 @@ from kubeboot.steps import files, waits
 _MANIFESTS = {
     CONTROLLER_MANAGER,
     f"{CONTROLLER_MANAGER}-ready",
-    control_plane.SCHEDULER,
-    f"{control_plane.SCHEDULER}-ready",
-    control_plane.READY,
+    control_plane_pods.SCHEDULER,
+    f"{control_plane_pods.SCHEDULER}-ready",
+    control_plane_pods.READY,
 }
 _CREDENTIALS = {
     "cluster/info",
@@ -76,7 +72,7 @@ def plan_accept(
             spec, node, (row,), kind=with_chain if row.name == "apiserver" else rotation_steps.Reissue
         )
     )
-    wanted = {control_plane.API_SERVER, *_MANIFESTS}
+    wanted = {control_plane_pods.API_SERVER, *_MANIFESTS}
     if not use.accepted:
         wanted |= {haproxy.MANIFEST, haproxy.READY}
     pods = plan.only(lambda step: step.id in wanted)

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.components import api_server_pause, control_plane, rotation_steps
+from kubeboot.components.control_plane import api_server_pause, control_plane_pods
 from kubeboot.components.etcd import stacked_etcd
-from kubeboot.components.rotation_steps import Use
+from kubeboot.components.rotation import rotation_steps
+from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -23,7 +24,9 @@ def plan_accept(plan: Plan, node: NodeSettings, spec: ClusterSpec, use: Use) -> 
     """Let a control plane's etcd accept these authorities, and then its API server."""
     installed = install_steps(node, spec, rotation_steps.ETCD, use)
     kept = plan.only(
-        lambda step: part_of(step) is Part.ETCD or step.id in {control_plane.API_SERVER, control_plane.READY}
+        lambda step: (
+            part_of(step) is Part.ETCD or step.id in {control_plane_pods.API_SERVER, control_plane_pods.READY}
+        )
     )
     pause = Pause("rotation", node, spec.api_server.bind_port)
     replaced = static_pod(plan, stacked_etcd.MANIFEST)
@@ -32,11 +35,15 @@ def plan_accept(plan: Plan, node: NodeSettings, spec: ClusterSpec, use: Use) -> 
     ended = pause.end_pods(replaced, end, names=api_server_pause.ETCD)
     kubelet = pause.start_kubelet(stacked_etcd.MANIFEST)
     back = pause.etcd_runs(kubelet.id)
-    resume = pause.resume(control_plane.API_SERVER)
+    resume = pause.resume(control_plane_pods.API_SERVER)
     steps = with_order(
         kept.steps,
-        {stacked_etcd.MANIFEST: (ended,), control_plane.API_SERVER: (back,), control_plane.READY: (resume,)},
+        {
+            stacked_etcd.MANIFEST: (ended,),
+            control_plane_pods.API_SERVER: (back,),
+            control_plane_pods.READY: (resume,),
+        },
     )
-    ready = node_ready(node, resume.id, control_plane.READY)
+    ready = node_ready(node, resume.id, control_plane_pods.READY)
     made = (*installed, lead, stop, end, ended, *steps, kubelet, back, resume, ready)
     return dataclasses.replace(kept, command=COMMAND, steps=made)

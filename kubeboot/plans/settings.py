@@ -15,7 +15,7 @@ from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.problems import Problem
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host.model import Facts, machine_addresses
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
 from kubeboot.plans import node_settings
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot.components import cluster_description, data_locations, removed_settings
+from kubeboot.components.cluster import cluster_description
+from kubeboot.components.node import data_locations, removed_settings
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 
 IMAGES = {

@@ -7,8 +7,10 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Source
-from kubeboot.components import addons, kubeconfigs, node_registration
+from kubeboot.components.cluster import addons
+from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config
+from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
 from kubeboot.config.node import NodeSettings
@@ -16,7 +18,7 @@ from kubeboot.config.spec import ClusterSpec, Taint
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.inventory.model import Machine
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.plans import etcd_plans, every_machine, init, join, step_order
 from kubeboot.plans.parts import part_of
 from kubeboot.steps import artifacts

@@ -10,14 +10,17 @@ import dataclasses
 from collections.abc import Container, Iterable
 
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components import addons, control_plane, drain, upgrade_steps
+from kubeboot.components.cluster import addons
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_version, snapshots, stacked_etcd, upgrade_snapshot
 from kubeboot.components.etcd.local_member import LocalMember
-from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.components.node import drain
+from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
-from kubeboot.kube.upgrade_record import CORDONED, Upgrade
+from kubeboot.kube.records.upgrade_record import CORDONED, Upgrade
 from kubeboot.plans.parts import is_cluster_object, part_of
 from kubeboot.plans.pause import Pause, restored_on_failure, static_pod, with_order
 from kubeboot.steps import waits
@@ -60,9 +63,9 @@ def plan_control_plane(
     parts = {Part.PREREQUISITES, Part.API_SERVER, *((Part.CONTROLLERS,) if has_clients else ())}
     kept = plan.only(lambda step: step.on != CLUSTER and part_of(step) in parts)
     pause = Pause(phase, node, port)
-    stop = pause.stop(static_pod(plan, control_plane.API_SERVER), after={"pki/"})
-    steps = with_order(kept.steps, {control_plane.API_SERVER: stop})
-    return _upgrade(kept, (*stop, *steps, pause.resume(control_plane.API_SERVER)))
+    stop = pause.stop(static_pod(plan, control_plane_pods.API_SERVER), after={"pki/"})
+    steps = with_order(kept.steps, {control_plane_pods.API_SERVER: stop})
+    return _upgrade(kept, (*stop, *steps, pause.resume(control_plane_pods.API_SERVER)))
 
 
 def plan_cluster_objects(plan: Plan) -> Plan:
@@ -135,7 +138,7 @@ def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pod
     back = (pause.etcd_runs("kubelet/service", restores=restarts_pods),) if has_etcd else ()
     kubelet = pause.start_kubelet("kubelet/service")
     resume = pause.resume(kubelet.id, *(step.id for step in back))
-    waited = {control_plane.READY, control_plane.RBAC_READY}
+    waited = {control_plane_pods.READY, control_plane_pods.RBAC_READY}
     steps = tuple(
         dataclasses.replace(step, requires=step.requires - waited) if _is_controller_pod(step) else step
         for step in steps
@@ -145,7 +148,7 @@ def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pod
         **dict.fromkeys((stacked_etcd.MANIFEST, KUBELET, "kubelet/inputs"), before),
         **{step.id: before for step in clients},
         "kubelet/service": (*before, *clients),
-        control_plane.READY: (resume,),
+        control_plane_pods.READY: (resume,),
     }
     return (*before, *with_order(restored_on_failure(steps), after), kubelet, *back, resume)
 
@@ -178,11 +181,11 @@ def _is_controller_pod(step: Step) -> bool:
 
 def plan_etcd(plan: Plan, node: NodeSettings, port: int, *, phase: str = PHASE) -> Plan:
     """Replace etcd on a control plane, whose API server ends before and comes back after it."""
-    kept = plan.only(lambda step: part_of(step) is Part.ETCD or step.id == control_plane.READY)
+    kept = plan.only(lambda step: part_of(step) is Part.ETCD or step.id == control_plane_pods.READY)
     pause, replaced = Pause(phase, node, port), static_pod(plan, stacked_etcd.MANIFEST)
     lead, back = pause.move_leader(replaced), pause.etcd_runs()
     before, resume = (lead, *pause.stop(replaced, after={lead.id})), pause.resume(back.id)
-    steps = with_order(kept.steps, {stacked_etcd.MANIFEST: before, control_plane.READY: (resume,)})
+    steps = with_order(kept.steps, {stacked_etcd.MANIFEST: before, control_plane_pods.READY: (resume,)})
     return _upgrade(kept, (*before, *restored_on_failure(steps), back, resume))
 
 

@@ -6,7 +6,8 @@ import ipaddress
 import itertools
 from collections.abc import Callable, Iterable
 
-from kubeboot.components import coredns, kernel
+from kubeboot.components.network import coredns
+from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, PreflightContext

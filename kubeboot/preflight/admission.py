@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.selectors import selects_labels
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.selectors import selects_labels
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
 

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
-from kubeboot.components import haproxy
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.host import model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
-from kubeboot.kube.http import Endpoint, Session
+from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, read_each
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Iterable
 
-from kubeboot.components import containerd, machine_paths
-from kubeboot.components.machine_paths import MachinePath
+from kubeboot.components.node import machine_paths
+from kubeboot.components.node.machine_paths import MachinePath
+from kubeboot.components.runtime import containerd
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import Check, Finding, PreflightContext, read_each
 

@@ -8,7 +8,7 @@ import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from kubeboot.components.containerd import CERTS
+from kubeboot.components.runtime.containerd import CERTS
 from kubeboot.config import containerd
 from kubeboot.config.versions import OLDEST_CONTAINERD
 from kubeboot.host import distributions

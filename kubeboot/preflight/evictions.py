@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from kubeboot.kube.api import Object
-from kubeboot.kube.names import shortened
-from kubeboot.kube.selectors import selects_labels
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.objects.selectors import selects_labels
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
 

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
-from kubeboot.kube import etcd_client
-from kubeboot.kube.etcd_client import ClientCredentials, ProbeResult
+from kubeboot.kube.etcd import etcd_client
+from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult
 from kubeboot.pki import inspect, profiles
 from kubeboot.preflight.model import Finding, PreflightContext
 from kubeboot.steps import restarts

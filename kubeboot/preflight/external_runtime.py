@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from kubeboot import errors
 from kubeboot.artifacts import releases, sources
-from kubeboot.components.external_runtime import advice
+from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import cri, node_cidrs
 from kubeboot.host.model import RuntimeStatus
 from kubeboot.preflight.model import Check, Finding, PreflightContext

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
-from kubeboot.components import firewall
+from kubeboot.components.network import firewall
 from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext

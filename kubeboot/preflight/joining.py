@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.config import versions
-from kubeboot.kube import own_node
-from kubeboot.kube.cluster import NodeInfo
-from kubeboot.kube.names import shortened
+from kubeboot.kube.objects import own_node
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext
 

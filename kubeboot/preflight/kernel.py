@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
-from kubeboot.components import kernel, kube_proxy
-from kubeboot.components import network_policies as policies
+from kubeboot.components.network import kube_proxy
+from kubeboot.components.network import network_policies as policies
+from kubeboot.components.node import kernel
 from kubeboot.host import distributions
 from kubeboot.preflight import config_dirs, packages
 from kubeboot.preflight.model import Finding, PreflightContext, read_each

@@ -12,7 +12,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, Stat
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.steps.packages import Requirement
 
 Level = Literal["error", "warning"]

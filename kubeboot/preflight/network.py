@@ -5,8 +5,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from kubeboot.components import firewall
-from kubeboot.components.flannel import VXLAN
+from kubeboot.components.network import firewall
+from kubeboot.components.network.flannel import VXLAN
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods
 from kubeboot.preflight.model import Finding, PreflightContext

@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterable
 from urllib.parse import urlsplit
 
 from kubeboot import render
-from kubeboot.components import foreign_cluster, other_pod_network
-from kubeboot.components.cleanup import NFT_TABLES
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.network import other_pod_network
+from kubeboot.components.node.cleanup import NFT_TABLES
 from kubeboot.config import containerd, cri
 from kubeboot.host.model import Chain
 from kubeboot.pki import authority_chain, inspect, pem, profiles

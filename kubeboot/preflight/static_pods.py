@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from kubeboot.components import control_plane, static_pod, static_pod_edits
+from kubeboot.components.control_plane import control_plane_pods, static_pod, static_pod_edits
+from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
-from kubeboot.components.static_pod import StaticPod
 from kubeboot.host import batch_reads
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -28,9 +28,9 @@ def edited(context: PreflightContext) -> Iterable[Finding]:
 def _pods(context: PreflightContext) -> Iterable[StaticPod]:
     spec, node = context.spec, context.node
     pods = (
-        control_plane.api_server_pod(spec, node, ""),
-        control_plane.controller_manager_pod(spec, ""),
-        control_plane.scheduler_pod(spec, ""),
+        control_plane_pods.api_server_pod(spec, node, ""),
+        control_plane_pods.controller_manager_pod(spec, ""),
+        control_plane_pods.scheduler_pod(spec, ""),
     )
     yield from (static_pod.with_patches(pod, spec) for pod in pods)
     if spec.etcd.external is None:

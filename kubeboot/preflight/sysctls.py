@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
-from kubeboot.components import kernel
+from kubeboot.components.node import kernel
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext, read_each
 from kubeboot.preflight.mounts import find_mount

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from kubeboot import errors
 from kubeboot.components.etcd import etcd_version
 from kubeboot.config import component_schema, versions
-from kubeboot.kube.names import shortened
+from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import admission, evictions
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext

@@ -11,13 +11,13 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot.components import drain
+from kubeboot.components.node import drain
 from kubeboot.config import versions
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL, kubelet_version
-from kubeboot.kube.endpoint_slices import ready_endpoints
-from kubeboot.kube.etcd import EtcdView
-from kubeboot.kube.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.etcd.etcd_api import EtcdView
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
+from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 from kubeboot.steps import waits
 
 _SOFT = "PreferNoSchedule"

@@ -6,9 +6,9 @@ import dataclasses
 
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import configmaps
-from kubeboot.kube.change_record import ChangeRecord
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.records.change_record import ChangeRecord
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot import render
 from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import ApiError, ApiUnavailable, Object, describe_object
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, Object, describe_object
 from kubeboot.steps import files as file_steps
 
 WAITS_FOR_API_SERVER = Later("the API server")

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from kubeboot.engine import journal
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import Object
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import Object
 from kubeboot.steps.objects import EnsureObject
 
 MARKS = f"{journal.STATE_DIR}/hooks"

@@ -13,7 +13,7 @@ from kubeboot import errors, render
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import ApiAccessDenied, ApiUnavailable, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, Object
 from kubeboot.steps import pod_logs
 
 MANIFEST_DIR = "/etc/kubernetes/manifests"

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 from kubeboot import errors
 from kubeboot.engine.step import Check, Condition, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.steps import restarts
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from kubeboot import errors
-from tests.actions.test_existing_cluster import a_cluster, a_member
+from tests.actions.setup.test_existing_cluster import a_cluster, a_member
 from tests.fakes.entries import File
 from tests.fakes.pictures import differing, essence
 from tests.fakes.typed import type_init, type_join

@@ -10,14 +10,16 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access, leave_cluster, reset, status
+from kubeboot.actions.health import status
+from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF, ResetOptions
-from kubeboot.components import haproxy
+from kubeboot.actions.removal import leave_cluster, reset
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.undo import RemovePath
 from kubeboot.host.model import Facts, Nic
-from kubeboot.kube.api import ApiAccessDenied, NoApi
+from kubeboot.kube.clients.api import ApiAccessDenied, NoApi
 from kubeboot.pki import build, pem, profiles, sealed
 from tests.fakes import tls
 from tests.fakes.api import FakeApi

@@ -8,19 +8,20 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.actions import cluster_access
+from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.components import default_rbac
+from kubeboot.components.cluster import default_rbac
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
-from kubeboot.fleet.machine_state import SUPER_ADMIN
+from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.host.model import Process
-from kubeboot.kube import answers, client, rbac
-from kubeboot.kube.api import Object
-from kubeboot.kube.http import Response
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients import answers, client
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.http import Response
 from kubeboot.pki import pem
 from kubeboot.plans import init
 from kubeboot.steps import restarts

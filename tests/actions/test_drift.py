@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot.components import haproxy
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.plan import Plan
 from kubeboot.pki import build
 from kubeboot.steps import waits as step_waits

@@ -6,8 +6,9 @@ import dataclasses
 
 import pytest
 
-from kubeboot.components import control_plane, keepalived
-from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
+from kubeboot.components.load_balancer import keepalived
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import Audit, ClusterSpec, LoadBalancer, VirtualIp
@@ -32,13 +33,13 @@ def files_and_pod(kind: str, policy: Audit = POLICY, router: int = 7) -> Plan:
         found = keepalived.steps(spec, NODE, FakeSource().catalog())[:2]
     else:
         spec = ClusterSpec(audit=policy)
-        found = (*control_plane.api_server_file_steps(spec, NODE), api_server(spec))
+        found = (*control_plane_pods.api_server_file_steps(spec, NODE), api_server(spec))
     known = {step.id for step in found}
     return Plan("init", "", tuple(dataclasses.replace(s, requires=s.requires & known) for s in found), {})
 
 
 def api_server(spec: ClusterSpec) -> Step:
-    made = control_plane.steps(spec, NODE, FakeSource().catalog())
+    made = control_plane_pods.steps(spec, NODE, FakeSource().catalog())
     [step] = [s for s in made if s.id == "control-plane/kube-apiserver"]
     assert isinstance(step, EnsureStaticPod)
     return dataclasses.replace(step, pod=dataclasses.replace(step.pod, inputs=(derived.AUDIT_POLICY,)))

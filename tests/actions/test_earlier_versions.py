@@ -8,11 +8,12 @@ from unittest import mock
 import pytest
 
 from kubeboot import render
-from kubeboot.actions import artifact_source, status
 from kubeboot.actions.doctor import examination
+from kubeboot.actions.health import status
+from kubeboot.actions.machine import artifact_source
 from kubeboot.engine import journal
 from kubeboot.engine.events import Event, StepFinished
-from tests.actions.test_existing_cluster import flags
+from tests.actions.setup.test_existing_cluster import flags
 from tests.fakes import commands
 from tests.fakes.earlier import revive
 from tests.fakes.pictures import bare, differing, essence

@@ -10,14 +10,14 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import status
 from kubeboot.actions.doctor import drift
 from kubeboot.actions.etcd import local
 from kubeboot.actions.etcd import status as etcd_status
+from kubeboot.actions.health import status
 from kubeboot.components.etcd import data
-from kubeboot.kube.etcd import EtcdUnavailable
-from tests.actions.test_etcd_status import SAID, THREE, Told
-from tests.actions.test_existing_cluster import a_cluster
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable
+from tests.actions.etcd.test_etcd_status import SAID, THREE, Told
+from tests.actions.setup.test_existing_cluster import a_cluster
 from tests.cli.support import run
 from tests.fakes.pictures import differing, essence
 from tests.fakes.typed import type_etcd, type_init

@@ -9,17 +9,19 @@ import functools
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.actions import status
 from kubeboot.actions.doctor import cluster_checks, network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import addons, other_pod_network, packet_rules, system_pods
+from kubeboot.actions.health import status
+from kubeboot.components.cluster import addons
+from kubeboot.components.network import other_pod_network, packet_rules
 from kubeboot.components.other_software import scope as reset_scope
+from kubeboot.components.rotation import system_pods
 from kubeboot.config import new_cluster
 from kubeboot.engine.step import Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Chain, Link, Unit
-from kubeboot.kube import cluster
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects import cluster
 from kubeboot.plans import leave
 from kubeboot.steps import waits
 from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR

@@ -11,14 +11,15 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import renew, status
+from kubeboot.actions import renew_certificates
+from kubeboot.actions.health import status
 from kubeboot.actions.options import RenewOptions
-from kubeboot.components import certificate_timer, certificates, kubeconfigs, renewal
+from kubeboot.components.credentials import certificate_timer, certificates, kubeconfigs, renewal
 from kubeboot.engine import journal
 from kubeboot.engine.events import Notice
 from kubeboot.engine.step import Ok, Target
 from kubeboot.engine.values import Secret
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, pem
 from tests.fakes.host import FakeHost
 from tests.fakes.pki_steps import NODE, PKI, SPEC, run, steps
@@ -44,8 +45,8 @@ def control_plane(age: float) -> FakeHost:
 def host() -> Iterator[FakeHost]:
     made = control_plane(300)
     with (
-        mock.patch.object(renew, "LocalView", lambda: made),
-        mock.patch.object(renew, "LocalHost", lambda name: made),
+        mock.patch.object(renew_certificates, "LocalView", lambda: made),
+        mock.patch.object(renew_certificates, "LocalHost", lambda name: made),
     ):
         yield made
 
@@ -57,7 +58,7 @@ def days(host: FakeHost) -> dict[str, int]:
 def go(*names: str, ca_keys: Path | None = None, dry_run: bool = False) -> list[str]:
     """Renew; the warnings."""
     events: list[object] = []
-    renew.renew(RenewOptions(names, str(ca_keys) if ca_keys else None, dry_run), events.append)
+    renew_certificates.renew(RenewOptions(names, str(ca_keys) if ca_keys else None, dry_run), events.append)
     return [event.message for event in events if isinstance(event, Notice) and event.level == "warning"]
 
 
@@ -139,7 +140,7 @@ def test_the_script_renews_before_that() -> None:
 
 def test_the_step_shows_no_key(host: FakeHost) -> None:
     (first, *_) = renewal.read_certificates(host)
-    pair = renew.read_signers(host, None)["ca"]
+    pair = renew_certificates.read_signers(host, None)["ca"]
     step = renewal.RenewCertificate(
         id="x", title="x", on="cp-1", certificate=first, signer=Secret(pair), days=1, since=NOW
     )

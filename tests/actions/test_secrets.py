@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from kubeboot import log
-from kubeboot.actions import cluster_access
-from kubeboot.actions.cluster_access import create_token
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.cluster_access import create_token
 from kubeboot.actions.options import TokenCreateOptions
 from kubeboot.engine import dry_run, journal
 from kubeboot.engine.events import Event
@@ -23,7 +23,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import CLUSTER
 from kubeboot.engine.values import Secret
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import pem, tokens
 from tests.fakes import commands
 from tests.fakes.commands import Command

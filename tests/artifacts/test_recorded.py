@@ -17,7 +17,7 @@ from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.releases import ImageRef, Release
 from kubeboot.config import existing_cluster, loader
 from kubeboot.config.spec import Artifacts, ClusterSpec
-from kubeboot.fleet.delivery import ArtifactSources
+from kubeboot.fleet.runs.delivery import ArtifactSources
 from tests.every import every
 from tests.fakes import downloads, internet
 from tests.fakes.internet import User, a_release

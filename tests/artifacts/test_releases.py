@@ -7,7 +7,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.artifacts import lock, releases
 from kubeboot.artifacts.api import LATER_IMAGES
-from kubeboot.components import containerd
+from kubeboot.components.runtime import containerd
 from kubeboot.config import versions
 
 KUBEADM = {  # cmd/kubeadm/app/constants of each version: CoreDNS, pause, and etcd's minor in its newest patch

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import artifact_source
+from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import bundle_writer, cache, releases, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
-from kubeboot.components import containerd
+from kubeboot.components.runtime import containerd
 from kubeboot.config.node import Role
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.host.model import Facts

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from kubeboot.kube import dns
+from kubeboot.kube.clients import dns
 from tests.bench import failover_cluster, failover_events, machines
 from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_events import Measured

@@ -18,7 +18,7 @@ from lablib import build
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.components import containerd
+from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from tests.bench import floor, init_report, machines, observe, peers
 from tests.bench.init_report import Results

@@ -13,12 +13,12 @@ import sys
 
 runpy.run_path("/usr/local/bin/kubeboot")  # the lab's launcher puts kubeboot on the module search path
 
-from kubeboot.actions import artifact_source  # noqa: E402
-from kubeboot.actions.run_plan import run_plan  # noqa: E402
-from kubeboot.components import bootstrap_token  # noqa: E402
+from kubeboot.actions.machine import artifact_source  # noqa: E402
+from kubeboot.actions.machine.run_plan import run_plan  # noqa: E402
+from kubeboot.components.credentials import bootstrap_token  # noqa: E402
 from kubeboot.config import loader  # noqa: E402
 from kubeboot.host.local import LocalHost, LocalView  # noqa: E402
-from kubeboot.kube.api import NoApi  # noqa: E402
+from kubeboot.kube.clients.api import NoApi  # noqa: E402
 from kubeboot.plans import init, node_settings  # noqa: E402
 
 ROOMS = ("trees/", "artifacts/", "kernel/", "runtime/", "images/", "kubelet/binary", "kubelet/kubectl")

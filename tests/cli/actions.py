@@ -11,18 +11,21 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from kubeboot.actions import cluster_access, init, join, reset, status
 from kubeboot.actions.doctor import examination
 from kubeboot.actions.etcd import member, repair, restore, snapshot
 from kubeboot.actions.etcd import status as etcd_status
+from kubeboot.actions.health import status
+from kubeboot.actions.health.status import Status
+from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import InitResult, JoinResult, ResetResult, TokenCreateResult
-from kubeboot.actions.preflight import run_preflight
-from kubeboot.actions.status import Status
+from kubeboot.actions.removal import reset
+from kubeboot.actions.setup import init, join
+from kubeboot.actions.setup.preflight import run_preflight
 from kubeboot.actions.support import archive
 from kubeboot.engine.values import Secret
-from kubeboot.fleet import exec as fleet_exec
-from kubeboot.fleet import plan, remove, up
-from kubeboot.kube import bootstrap_tokens
+from kubeboot.fleet.access import exec as fleet_exec
+from kubeboot.fleet.up import apply, plan, remove
+from kubeboot.kube.bootstrap import bootstrap_tokens
 
 TOKEN = "abcdef.0123456789abcdef"
 PIN = f"sha256:{'1f' * 32}"
@@ -43,7 +46,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     "token create": cluster_access.create_token,
     "token list": bootstrap_tokens.list_all,
     "token delete": bootstrap_tokens.delete,
-    "up": up.up,
+    "up": apply.up,
     "plan": plan.plan,
     "down": remove.down,
     "exec": fleet_exec.execute,

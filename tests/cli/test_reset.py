@@ -10,8 +10,8 @@ import pytest
 
 from kubeboot.actions.options import ResetResult
 from kubeboot.components.other_software import scope
-from kubeboot.fleet import remove
 from kubeboot.fleet.options import FleetResult
+from kubeboot.fleet.up import remove
 from tests.cli.actions import Actions, replaced
 from tests.cli.support import run
 

@@ -16,7 +16,7 @@ from kubeboot.actions.options import TokenCreateResult
 from kubeboot.cli import sudo_paths
 from kubeboot.cli.sudo_paths import SudoPaths
 from kubeboot.engine.values import Secret
-from kubeboot.fleet import connect
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.host.model import Facts
 from tests.cli.actions import LINE, TOKEN, Actions, cluster_file, replaced

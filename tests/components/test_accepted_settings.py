@@ -9,17 +9,18 @@ from collections.abc import Iterator
 import pytest
 
 from kubeboot import render
-from kubeboot.components import control_plane, kube_proxy
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.kubelet import config as kubelet
-from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.components.network import kube_proxy
 from kubeboot.config import command_line, component_schema, security, versions
 from kubeboot.config.component_schema import Schema
 from kubeboot.config.rules import control_plane as flag_rules
 from kubeboot.config.rules import field_types
 from kubeboot.config.spec import Argument, ClusterSpec
-from kubeboot.kube import configmaps
-from tests.components.test_control_plane import CATALOG, NODE
+from kubeboot.kube.objects import configmaps
+from tests.components.control_plane.test_control_plane import CATALOG, NODE
 from tests.config.support import load
 
 PROFILES = (
@@ -33,7 +34,7 @@ PROFILES = (
 def commands(spec: ClusterSpec) -> Iterator[tuple[str, list[str]]]:
     """The control plane's components and their flags, and the kubelet's."""
     catalog = dataclasses.replace(CATALOG, kubernetes_version=spec.kubernetes_version)
-    for step in control_plane.steps(spec, NODE, catalog):
+    for step in control_plane_pods.steps(spec, NODE, catalog):
         if isinstance(step, EnsureStaticPod):
             yield step.pod.name, list(step.pod.command[1:])
     yield "kubelet", kubelet.flags_env(NODE).partition('"')[2].rstrip('"\n').split()

@@ -8,9 +8,10 @@ import dataclasses
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import containerd, kernel
 from kubeboot.components.kubelet import config, kubelet_service
+from kubeboot.components.node import kernel
 from kubeboot.components.other_software import scope as reset_scope
+from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.engine import journal
@@ -21,7 +22,7 @@ from kubeboot.engine.plan import Plan, predecessors
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import Step, Target
 from kubeboot.host.model import Mount
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.plans import leave, node_settings
 from kubeboot.steps import artifacts, files
 from tests.fakes.entries import Dir, File

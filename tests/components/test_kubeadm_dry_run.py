@@ -8,9 +8,9 @@ import pathlib
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components import control_plane, static_pod
+from kubeboot.components.control_plane import control_plane_pods, static_pod
+from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
-from kubeboot.components.static_pod import StaticPod
 from kubeboot.config import loader
 from kubeboot.config.loader import Sources
 from kubeboot.config.node import NodeSettings
@@ -60,9 +60,9 @@ def ours(spec: ClusterSpec, name: str, node: NodeSettings) -> dict[str, Any]:
     image = f"registry.k8s.io/{name}:v1.37.1"
     made: dict[str, StaticPod] = {
         "etcd": stacked_etcd.pod(spec, node, image),
-        "kube-apiserver": control_plane.api_server_pod(spec, node, image),
-        "kube-controller-manager": control_plane.controller_manager_pod(spec, image),
-        "kube-scheduler": control_plane.scheduler_pod(spec, image),
+        "kube-apiserver": control_plane_pods.api_server_pod(spec, node, image),
+        "kube-controller-manager": control_plane_pods.controller_manager_pod(spec, image),
+        "kube-scheduler": control_plane_pods.scheduler_pod(spec, image),
     }
     found: dict[str, Any] = render.load(static_pod.with_patches(made[name], spec).render("0" * 32, DEBIAN))
     return found

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
-from kubeboot.components import node_registration
+from kubeboot.components.node import node_registration
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Later, Ok, Step
 from kubeboot.engine.values import Values
-from kubeboot.kube import cluster
-from kubeboot.kube.api import ApiError, Object
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
+from kubeboot.kube.clients.api import ApiError, Object
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from tests.fakes.api import FakeApi
 from tests.fakes.cluster import CP, NOT_READY, a_node, on
 

@@ -9,15 +9,15 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.components import leave as leave_component
+from kubeboot.components.node import leave as leave_component
 from kubeboot.engine.step import CLUSTER, Drift, Ok, Target
 from kubeboot.engine.values import Values
-from kubeboot.kube import removed_nodes
-from kubeboot.kube.api import ApiAccessDenied
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.bootstrap import removed_nodes
+from kubeboot.kube.clients.api import ApiAccessDenied
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import build, profiles
 from kubeboot.plans import leave
-from tests.components.test_approver_script import KEY, Cluster, Request
+from tests.components.credentials.test_approver_script import KEY, Cluster, Request
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost

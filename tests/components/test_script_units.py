@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.components import certificate_approver, certificate_timer, firewall, haproxy
+from kubeboot.components.credentials import certificate_approver, certificate_timer
 from kubeboot.components.etcd import data, snapshots
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import firewall
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Ok, Step, Target
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import files
 from tests.fakes.host import FakeHost
 

@@ -14,9 +14,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kubeboot import render
-from kubeboot.components import containerd, kernel
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.node import kernel
+from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Networking
 from tests.fakes.source import FakeSource

@@ -9,14 +9,15 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import containerd, control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.kubelet import config, kubelet_service
+from kubeboot.components.runtime import containerd
 from kubeboot.config import component_schema, derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules import kubelet_and_proxy
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.kube import configmaps
+from kubeboot.kube.objects import configmaps
 from kubeboot.steps import files
 from tests.fakes.addons import addon_objects
 from tests.fakes.source import FakeSource
@@ -36,9 +37,9 @@ def spec(**fields: Any) -> ClusterSpec:
 
 def words(found: ClusterSpec, name: str) -> tuple[str, ...]:
     made = {
-        "kube-apiserver": control_plane.api_server_pod(found, NODE, "i"),
-        "kube-controller-manager": control_plane.controller_manager_pod(found, "i"),
-        "kube-scheduler": control_plane.scheduler_pod(found, "i"),
+        "kube-apiserver": control_plane_pods.api_server_pod(found, NODE, "i"),
+        "kube-controller-manager": control_plane_pods.controller_manager_pod(found, "i"),
+        "kube-scheduler": control_plane_pods.scheduler_pod(found, "i"),
         "etcd": stacked_etcd.pod(found, NODE, "i"),
     }
     return made[name].command
@@ -68,7 +69,7 @@ def test_without_gates_there_is_no_flag() -> None:
 
 def test_audit_and_admission_are_flags_volumes_and_files() -> None:
     found = spec(audit={"policy": POLICY, "log": {"maxAgeDays": 7}}, admission={"config": PLUGINS})
-    pod = control_plane.api_server_pod(found, NODE, "i")
+    pod = control_plane_pods.api_server_pod(found, NODE, "i")
     assert {
         "--audit-policy-file=/etc/kubernetes/audit/policy.yaml",
         "--audit-log-path=/var/log/kubernetes/audit/audit.log",
@@ -87,12 +88,14 @@ def test_audit_and_admission_are_flags_volumes_and_files() -> None:
 
 
 def files_of(found: ClusterSpec) -> list[files.EnsureFile]:
-    return [s for s in control_plane.api_server_file_steps(found, NODE) if isinstance(s, files.EnsureFile)]
+    return [
+        s for s in control_plane_pods.api_server_file_steps(found, NODE) if isinstance(s, files.EnsureFile)
+    ]
 
 
 def test_the_api_servers_manifest_waits_for_its_files() -> None:
     found = spec(audit={"policy": POLICY}, admission={"config": PLUGINS})
-    made = {step.id: step for step in control_plane.steps(found, NODE, FakeSource().catalog())}
+    made = {step.id: step for step in control_plane_pods.steps(found, NODE, FakeSource().catalog())}
     wanted = {"control-plane/audit-policy", "control-plane/admission-config", "control-plane/audit-log"}
     assert wanted <= made["control-plane/kube-apiserver"].requires & set(made)
 
@@ -101,7 +104,7 @@ def test_an_audit_log_on_standard_output_has_no_directory() -> None:
     found = spec(audit={"policy": POLICY, "log": {"path": "-"}})
     assert "--audit-log-path=-" in words(found, "kube-apiserver")
     assert not any("maxage" in w for w in words(found, "kube-apiserver"))
-    assert [step.id for step in control_plane.api_server_file_steps(found, NODE)] == [
+    assert [step.id for step in control_plane_pods.api_server_file_steps(found, NODE)] == [
         "control-plane/audit-policy"
     ]
 
@@ -109,7 +112,7 @@ def test_an_audit_log_on_standard_output_has_no_directory() -> None:
 def test_nothing_follows_from_nothing() -> None:
     assert derived.api_server(spec()) == spec().api_server
     assert derived.etcd(spec()) == spec().etcd
-    assert control_plane.api_server_file_steps(spec(), NODE) == ()
+    assert control_plane_pods.api_server_file_steps(spec(), NODE) == ()
     assert derived.proxy_variables(spec(), NODE.address) == ()
 
 

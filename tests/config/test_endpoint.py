@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import certificates, haproxy, keepalived
+from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import standalone
+from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.config import endpoint as config_endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules import all_rules
@@ -18,9 +19,9 @@ from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import View
 from kubeboot.host.model import Facts, Nic
-from kubeboot.kube import configmaps
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import sealed
 from kubeboot.plans import init, join, node_settings
 from tests.fakes import tls

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import external_etcd
 from kubeboot.components.other_software import scope as reset_scope
-from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.config import etcd_access
 from kubeboot.config.etcd_access import EtcdAccess, EtcdInvitation
 from kubeboot.config.node import NodeSettings
@@ -22,10 +22,10 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.undo import RemovePath
 from kubeboot.engine.values import Values
-from kubeboot.kube import configmaps
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.cluster import ClusterFacts
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import sealed
 from kubeboot.plans import init, join
 from kubeboot.plans import leave as leave_plan
@@ -48,7 +48,7 @@ APART = external(ca_file="/srv/etcd/ca.crt", cert_file="/srv/etcd/c/a.crt", key_
 
 
 def command(spec: ClusterSpec) -> dict[str, str]:
-    pod = control_plane.api_server_pod(spec, NODE, "i")
+    pod = control_plane_pods.api_server_pod(spec, NODE, "i")
     return dict(word.removeprefix("--").partition("=")[::2] for word in pod.command)
 
 
@@ -60,7 +60,7 @@ def test_the_api_server_is_told_of_it() -> None:
 
 
 def test_its_files_are_in_the_container_once_and_restart_it() -> None:
-    pod = control_plane.api_server_pod(APART, NODE, "i")
+    pod = control_plane_pods.api_server_pod(APART, NODE, "i")
     own = [v for v in pod.volumes if v.name.startswith("etcd-certs")]
     assert [(v.name, v.path, v.read_only) for v in own] == [
         ("etcd-certs-0", "/root", True),
@@ -74,7 +74,7 @@ def test_its_files_are_in_the_container_once_and_restart_it() -> None:
 def test_what_a_machine_uses_is_read_back_from_its_manifest(spec: ClusterSpec) -> None:
     host = FakeHost()
     host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(
-        control_plane.api_server_pod(spec, NODE, "i").render("x").encode()
+        control_plane_pods.api_server_pod(spec, NODE, "i").render("x").encode()
     )
     assert external_etcd.read_manifest(host) == spec.etcd.external
 
@@ -82,7 +82,7 @@ def test_what_a_machine_uses_is_read_back_from_its_manifest(spec: ClusterSpec) -
 def test_an_etcd_beside_the_api_server_is_none_elsewhere() -> None:
     host = FakeHost()
     assert external_etcd.read_manifest(host) is None
-    text = control_plane.api_server_pod(ClusterSpec(), NODE, "i").render("x")
+    text = control_plane_pods.api_server_pod(ClusterSpec(), NODE, "i").render("x")
     host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(text.encode())
     assert external_etcd.read_manifest(host) is None
 
@@ -90,10 +90,10 @@ def test_an_etcd_beside_the_api_server_is_none_elsewhere() -> None:
 def test_an_api_server_that_learns_other_addresses_has_the_manifest_of_a_later_run() -> None:
     """So that it does not restart once more."""
     host, moved = FakeHost("cp-1"), ("https://192.0.2.41:2379", ENDPOINTS[1])
-    for path in control_plane.api_server_pod(external(), NODE, "i").inputs:
+    for path in control_plane_pods.api_server_pod(external(), NODE, "i").inputs:
         host.write(path, path.encode())
     before, after = (
-        EnsureStaticPod(id="a/b", title="", on="cp-1", pod=control_plane.api_server_pod(spec, NODE, "i"))
+        EnsureStaticPod(id="a/b", title="", on="cp-1", pod=control_plane_pods.api_server_pod(spec, NODE, "i"))
         for spec in (external(), ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=moved))))
     )
     target, step = (

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.config import existing_cluster, new_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ApiServer, ClusterSpec, Variable
-from kubeboot.kube import configmaps
+from kubeboot.kube.objects import configmaps
 
 
 def variables(spec: ClusterSpec) -> tuple[tuple[str, str], ...]:
-    return control_plane.api_server_pod(
+    return control_plane_pods.api_server_pod(
         spec, NodeSettings("cp-1", "192.0.2.11", "control_plane"), ""
     ).variables
 

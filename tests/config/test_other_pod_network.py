@@ -8,7 +8,7 @@ from kubeboot import errors
 from kubeboot.config import endpoint, existing_cluster, new_cluster
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec, Networking, NetworkPolicies
-from kubeboot.kube import cluster, configmaps
+from kubeboot.kube.objects import cluster, configmaps
 from tests.config.support import kubeadm_document, load
 
 HEAD = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"

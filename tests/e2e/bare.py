@@ -16,8 +16,8 @@ from pathlib import Path
 
 from lablib import cache, lock
 
-from kubeboot.kube import client
-from kubeboot.kube.http import Endpoint
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import build, pem, profiles
 
 WAIT = 60.0

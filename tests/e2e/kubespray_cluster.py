@@ -15,7 +15,7 @@ from typing import Any
 import yaml
 
 from kubeboot import render
-from kubeboot.components import addons
+from kubeboot.components.cluster import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.bench import machines
 from tests.e2e import adoption, calico_layout, kubeadm_cluster

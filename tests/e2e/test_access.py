@@ -9,8 +9,8 @@ from lablib import build
 
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.components.kubelet import certificate
-from kubeboot.fleet.machine_state import SUPER_ADMIN
-from kubeboot.kube import rbac, removed_nodes
+from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.kube.bootstrap import rbac, removed_nodes
 from kubeboot.pki import profiles
 from kubeboot.pki.build import new_key
 from tests.bench import machines, peers

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.fleet.machine_state import SUPER_ADMIN
-from kubeboot.kube import rbac, removed_nodes
+from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.kube.bootstrap import rbac, removed_nodes
 from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_balancer import init
 from tests.e2e.test_ha import kubectl

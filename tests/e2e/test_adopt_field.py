@@ -13,7 +13,7 @@ import pytest
 import yaml
 from lablib import build, lock
 
-from kubeboot.components.node_registration import NO_EXTERNAL_BALANCER
+from kubeboot.components.node.node_registration import NO_EXTERNAL_BALANCER
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec

@@ -17,7 +17,7 @@ import pytest
 from lablib import build, lock
 
 from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import_chart
-from kubeboot.kube.addon_records import LABEL
+from kubeboot.kube.records.addon_records import LABEL
 from tests.config.test_kubernetes_yaml import plain_scalars
 from tests.e2e import component_programs
 from tests.fakes.charts import objects_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from kubeboot.components import cni_config
+from kubeboot.components.network import cni_config
 from tests.e2e import earlier
 from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_shared_network import DROP_LARGE_PACKETS, findings, use_name_server

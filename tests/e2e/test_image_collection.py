@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot.config.security import SYSTEM_NAMESPACES
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.steps import waits
 from tests.e2e import image_archive
 from tests.e2e.harness import Lab, Machine, await_health

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.components import network_policies
+from kubeboot.components.network import network_policies
 from tests.e2e.harness import Lab, Machine, repeatedly
 from tests.e2e.test_cluster import ADMIN, eventually, get, join_command, kubectl
 

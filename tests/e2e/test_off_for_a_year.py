@@ -7,12 +7,12 @@ import subprocess
 
 import pytest
 
-from kubeboot.actions import renew
-from kubeboot.components import renewal
+from kubeboot.actions import renew_certificates
+from kubeboot.components.credentials import renewal
 from kubeboot.components.kubelet import certificate as kubelet_certificate
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Secret, Values
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, inspect, pem
 from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_cluster import ADMIN, join_command, kubectl
@@ -28,7 +28,7 @@ SIGNED = datetime.timedelta(days=400)
 def expire(machine: Machine, authority: build.KeyPair) -> None:
     """All certificates of the machine were signed that long ago."""
     host, now = machine.host, build.utc_now()
-    signers = renew.read_signers(host, None)
+    signers = renew_certificates.read_signers(host, None)
     for certificate in renewal.read_certificates(host):
         if certificate.renewer == "timer":
             step = renewal.RenewCertificate(

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.components.test_own_addon import write_files
+from tests.components.optional_addons.test_own_addon import write_files
 from tests.e2e import image_archive
 from tests.e2e.harness import Lab, Machine, ill
 from tests.e2e.test_ha import eventually, kubectl

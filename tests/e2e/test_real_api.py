@@ -11,17 +11,22 @@ from collections.abc import Iterator
 import pytest
 
 from kubeboot import errors
-from kubeboot.components import bootstrap_token, certificates, cluster_info, node_registration
+from kubeboot.components.cluster import cluster_info
+from kubeboot.components.credentials import bootstrap_token, certificates
 from kubeboot.components.kubelet import config
+from kubeboot.components.node import node_registration
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Ok, Step, Target
 from kubeboot.engine.values import Secret, Values
-from kubeboot.kube import bootstrap_tokens, client, cluster, discovery, edited_fields, lease
-from kubeboot.kube.api import ApiAccessDenied
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
-from kubeboot.kube.discovery import Discovery, discover
-from kubeboot.kube.http import Endpoint
+from kubeboot.kube.bootstrap import bootstrap_tokens, discovery
+from kubeboot.kube.bootstrap.discovery import Discovery, discover
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import ApiAccessDenied
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.etcd import lease
+from kubeboot.kube.objects import cluster, edited_fields
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.pki import tokens
 from kubeboot.steps import objects
 from tests.e2e import bare

@@ -8,11 +8,11 @@ import time
 
 import pytest
 
-from kubeboot.actions import renew
-from kubeboot.components import certificate_timer, renewal
+from kubeboot.actions import renew_certificates
+from kubeboot.components.credentials import certificate_timer, renewal
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Secret, Values
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, pem
 from tests.e2e.harness import Lab, Machine
 
@@ -46,7 +46,7 @@ spec:
 def expire_soon(machine: Machine) -> None:
     """Each certificate is as after a long life: it has LIFE left."""
     host, year = machine.host, datetime.timedelta(days=365)
-    signers, now = renew.read_signers(host, None), build.utc_now()
+    signers, now = renew_certificates.read_signers(host, None), build.utc_now()
     for certificate in renewal.read_certificates(host):
         if certificate.renewer == "timer":
             signer = Secret(signers[certificate.signer])

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.components import cni_config, pod_addresses
+from kubeboot.components.network import cni_config, pod_addresses
 from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.test_cluster import ADMIN, FETCH, eventually, get, join_command, kubectl
 from tests.e2e.test_power_loss import answers

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
-from kubeboot.components import network_policies
+from kubeboot.components.network import network_policies
 from kubeboot.engine.step import Target
-from kubeboot.kube import client
+from kubeboot.kube.clients import client
 from kubeboot.pki import tokens
 from tests.e2e import bare
 from tests.e2e import test_real_api as real

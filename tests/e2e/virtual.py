@@ -15,7 +15,7 @@ PATIENCE = 1800.0
 IMAGE = "httpd:2.4-alpine"
 """A web server with busybox."""
 ASK = (
-    (TOP / "kubeboot/kube/dns.py").read_text()
+    (TOP / "kubeboot/kube/clients/dns.py").read_text()
     + """
 server = socket.create_connection(("10.96.0.10", 53), 30)
 print(*query_dns(server, "kubernetes.default.svc.cluster.local"))

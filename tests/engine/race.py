@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from kubeboot import errors
-from kubeboot.actions.run_plan import describe_lock_holder
+from kubeboot.actions.machine.run_plan import describe_lock_holder
 from kubeboot.host.local import LocalHost
 
 

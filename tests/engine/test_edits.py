@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kubeboot import render
-from kubeboot.components import haproxy
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import containerd
 from kubeboot.engine import journal
 from kubeboot.engine.edits import fingerprints
@@ -20,7 +20,7 @@ from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import CLUSTER
-from kubeboot.kube.api import describe_object
+from kubeboot.kube.clients.api import describe_object
 from kubeboot.steps.files import EnsureFile
 from kubeboot.steps.objects import ensure_object, object_key
 from tests.every import every

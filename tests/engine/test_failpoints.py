@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.run_plan import describe_lock_holder
+from kubeboot.actions.machine.run_plan import describe_lock_holder
 from kubeboot.engine import failpoints
 from kubeboot.engine.failpoints import Failpoint, FailpointCallback, Failpoints, Recorder
 from kubeboot.engine.step import Target
 from kubeboot.host import api, locks
 from kubeboot.host.local import LocalHost
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from tests.every import every
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.host import FakeHost

@@ -23,7 +23,7 @@ from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.engine.step import Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container, DamagedImage, Image, Listener, Mount
-from kubeboot.kube.api import NoApi, Object
+from kubeboot.kube.clients.api import NoApi, Object
 from kubeboot.pki.profiles import PKI_DIRECTORY, Profile
 from tests.config import support as config_support
 from tests.every import every

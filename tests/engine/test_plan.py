@@ -12,7 +12,7 @@ from kubeboot.engine.events import Event
 from kubeboot.engine.plan import predecessors, remaining_seconds
 from kubeboot.engine.step import Check, Later, Ok, Semaphore, Step, Target, View
 from kubeboot.engine.values import Secret, Values
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from tests.fakes.engine_steps import COLOUR, Put, Says, go, plan, put, states
 from tests.fakes.host import FakeHost
 

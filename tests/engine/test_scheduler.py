@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.run_plan import run_and_report
+from kubeboot.actions.machine.run_plan import run_and_report
 from kubeboot.engine import execute, journal
 from kubeboot.engine.events import Event, StepFinished, StepStarted, StepWaiting
 from kubeboot.engine.journal import Journal
@@ -21,7 +21,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Unit
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import files
 from tests.fakes.engine_steps import After, Put, Says, go, plan, put, states
 from tests.fakes.entries import File

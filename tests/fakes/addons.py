@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components import addons
+from kubeboot.components.cluster import addons
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 
 ADDONS = {addon.image: addon for addon in addons.ADDONS}
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from kubeboot.kube.api import ApiError, ApiUnavailable, Object, whole
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, Object, whole
 
 BOOKKEEPING = ("uid", "resourceVersion", "creationTimestamp")
 

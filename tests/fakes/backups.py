@@ -12,13 +12,13 @@ from collections.abc import Iterable, Iterator, Mapping
 import nacl.secret
 
 from kubeboot import render
-from kubeboot.components import cluster_description
 from kubeboot.components.backup import saved_files
 from kubeboot.components.backup.archive import Archive
-from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.components.cluster import cluster_description
+from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.config.node import NodeSettings
-from kubeboot.kube import etcd_snapshot
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.etcd import etcd_snapshot
 from tests.fakes.site import ADDRESSES, Site
 from tests.fakes.stored import Part, message, stored
 from tests.fakes.world import State

@@ -12,7 +12,7 @@ from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons, included_files, kubernetes_yaml
 from kubeboot.config.spec import AddonTemplates, ClusterSpec
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 
 Values = Mapping[str, Any]
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import datetime
 from typing import Any
 
-from kubeboot.components import certificates, cluster_info
+from kubeboot.components.cluster import cluster_info
+from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Ok, Step, Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.host.model import Unit
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.pki import tokens
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import tls

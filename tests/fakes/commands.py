@@ -9,9 +9,10 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from kubeboot.actions import cluster_access
-from kubeboot.components import bootstrap_token, haproxy
+from kubeboot.actions.machine import cluster_access
+from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.etcd import local_member
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
@@ -22,9 +23,9 @@ from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.engine.values import Secret
 from kubeboot.host.model import machine_addresses
-from kubeboot.kube import cluster as kube_cluster
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import tokens
 from kubeboot.plans import etcd_plans, init, join, node_settings
 from kubeboot.plans import leave as leave_plan

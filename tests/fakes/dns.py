@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import struct
 
-from kubeboot.kube import dns
+from kubeboot.kube.clients import dns
 
 NAME = "kubernetes.default.svc.cluster.local"
 

@@ -19,10 +19,10 @@ from typing import Any
 from unittest import mock
 
 from kubeboot import render
-from kubeboot.components import bootstrap_token
+from kubeboot.components.credentials import bootstrap_token
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import model
-from kubeboot.kube import cluster as kube_cluster
+from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.pki import build
 from kubeboot.plans import init, join, node_settings
 from tests.fakes import commands

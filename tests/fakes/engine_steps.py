@@ -13,7 +13,7 @@ from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Key, Values
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from tests.fakes.host import FakeHost
 
 COLOUR: Key[str] = Key("colour")

@@ -9,7 +9,7 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from kubeboot import render
-from kubeboot.kube.etcd import EtcdRefused, EtcdUnavailable, Member, MemberStatus
+from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdUnavailable, Member, MemberStatus
 
 LATER = "etcdserver: can only promote a learner member which is in sync with leader"
 UNHEALTHY = "etcdserver: unhealthy cluster"

@@ -14,23 +14,26 @@ from typing import Any, NoReturn
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.run_plan import ClusterAccess
+from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
 from kubeboot.engine.events import Event, HostFinished, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet import discover, etcd, execute, health, machine_state, plan, record, remove, up, workers
-from kubeboot.fleet.connect import ConnectedMachine, ConnectResult
-from kubeboot.fleet.delivery import ArtifactSources
-from kubeboot.fleet.machine_state import ControlPlaneState
+from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
+from kubeboot.fleet.discovery import discover, machine_state, record
+from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.tasks import Task, TaskFactory
+from kubeboot.fleet.runs import execute, health, workers
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.tasks import Task, TaskFactory
+from kubeboot.fleet.up import apply as up_apply
+from kubeboot.fleet.up import etcd, plan, remove
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.model import Facts, Stat
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube import cluster
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd, member
@@ -149,7 +152,7 @@ class World:
         return shop
 
     def up(self, *names: str, limit: tuple[str, ...] = ()) -> FleetResult:
-        return up.up(self.options(names, limit), self.told.append, self._open)
+        return up_apply.up(self.options(names, limit), self.told.append, self._open)
 
     def plan(self, *names: str) -> FleetResult:
         return plan.plan(self.options(names, ()), self.told.append, self._open)

@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot.actions.doctor import cluster_checks, control_plane, network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.status import CertificateStatus, NodeStatus, PodStatus, Status
+from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Link
 from tests.fakes.api import FakeApi

@@ -17,13 +17,14 @@ from unittest import mock
 
 from kubeboot import render
 from kubeboot.artifacts.api import Image
-from kubeboot.components import upgrade_steps
 from kubeboot.components.kubelet import certificate, kubelet_service
-from kubeboot.fleet.adopt import apply, give_back, preview, stages
-from kubeboot.fleet.delivery import ArtifactSources
+from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.fleet.adopt import apply, preview, rollback, stages
 from kubeboot.fleet.options import FleetResult
+from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.host.model import Process
-from kubeboot.kube import configmaps, rbac
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.objects import configmaps
 from kubeboot.steps import restarts
 from kubeboot.steps.objects import comparable
 from tests.fakes import flannel_release
@@ -86,7 +87,7 @@ class KubeadmSite(Site):
         _require_success(self._fleet(apply.adopt, said or {}, more))
 
     def undo(self) -> None:
-        _require_success(self._fleet(give_back.undo, {}, {}))
+        _require_success(self._fleet(rollback.undo, {}, {}))
 
     def find(self, kind: str, name: str) -> Any:
         """The object, in whichever namespace it is."""

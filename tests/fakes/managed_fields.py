@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from kubeboot.config.derived import value_at
-from kubeboot.kube.api import FIELD_MANAGER, ApiError, Object
+from kubeboot.kube.clients.api import FIELD_MANAGER, ApiError, Object
 from kubeboot.steps.objects import comparable, object_key
 from tests.fakes.api import copied, merge
 from tests.fakes.world import LivingApi

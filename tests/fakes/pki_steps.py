@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import datetime
 
-from kubeboot.components import certificates
+from kubeboot.components.credentials import certificates
 from kubeboot.config import spec
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target
 from kubeboot.engine.values import Secret, Values
-from kubeboot.kube.api import Api, NoApi
+from kubeboot.kube.clients.api import Api, NoApi
 from kubeboot.pki import build
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kubeboot.engine import journal
 from kubeboot.engine.undo import RemovePath, RestoreFile, RestoreLink, RestoreUnit
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.steps.objects import EnsureObject
 from tests.fakes.commands import Command
 

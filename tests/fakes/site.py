@@ -10,24 +10,28 @@ from typing import Any
 from unittest import mock
 
 from kubeboot import render
-from kubeboot.actions import cluster_access, init, join, preflight
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import EtcdMachineOptions, InitOptions, JoinOptions
-from kubeboot.components import firewall, haproxy
+from kubeboot.actions.setup import init, join, preflight
 from kubeboot.components.kubelet import config, kubeconfig, kubelet_service, serving
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import firewall
 from kubeboot.config import layers
 from kubeboot.engine.events import Event, StepFinished
-from kubeboot.fleet import health, plan, up
-from kubeboot.fleet.delivery import ArtifactSources
 from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.up import apply as up_apply
+from kubeboot.fleet.up import plan
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube import discovery
+from kubeboot.kube.bootstrap import discovery
 from kubeboot.pki import build
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Check
 from kubeboot.steps import artifacts
-from tests.components.test_firewall import opener
+from tests.components.network.test_firewall import opener
 from tests.fakes import settings, typed
 from tests.fakes.etcd import FakeEtcd, log_of, member
 from tests.fakes.fleet import role_of
@@ -159,7 +163,7 @@ class Site:
                 join.join(options, emit)
 
     def up(self, said: Said, **more: Any) -> FleetResult:
-        return self._fleet(up.up, said, more)
+        return self._fleet(up_apply.up, said, more)
 
     def plan(self, said: Said, **more: Any) -> FleetResult:
         return self._fleet(plan.plan, said, more)

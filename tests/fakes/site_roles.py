@@ -9,9 +9,9 @@ import time
 
 from kubeboot.components.etcd import prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
-from kubeboot.kube import rbac
-from kubeboot.kube.api import Object
-from kubeboot.kube.etcd import Member
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.etcd.etcd_api import Member
 from tests.fakes.etcd import FakeEtcd, log_of, member
 from tests.fakes.site import ADDRESSES, JoiningMachine, Site
 from tests.fakes.world import World, said_ready

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Binary, Catalog, Image
-from kubeboot.components import containerd
+from kubeboot.components.runtime import containerd
 
 IN_PATH = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "kubelet", "kubectl")
 

@@ -20,7 +20,7 @@ from kubeboot.engine.step import Target
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Deadlines, Login
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import artifacts, files
 from tests.fakes import proxy as proxies
 from tests.fakes import sshd as servers

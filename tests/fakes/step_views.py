@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kubeboot.engine.step import Check, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from tests.fakes.host import FakeHost
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kubeboot.kube.api import Api, ApiError, ApiUnavailable, LazyApi, NoApi
+from kubeboot.kube.clients.api import Api, ApiError, ApiUnavailable, LazyApi, NoApi
 from tests.fakes.api import Change, FakeApi, matches, merge
 
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from kubeboot.actions import artifact_source, cluster_access, init, join, open_firewalls, preflight
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.machine import artifact_source, cluster_access
 from kubeboot.actions.options import (
     EtcdMachineOptions,
     EtcdMachineResult,
@@ -19,13 +19,15 @@ from kubeboot.actions.options import (
     JoinOptions,
     JoinResult,
 )
+from kubeboot.actions.setup import init, join, open_firewalls, preflight
 from kubeboot.config import layers, loader
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.layers import Purpose
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Event
 from kubeboot.engine.values import Secret
-from kubeboot.kube import cluster, discovery
+from kubeboot.kube.bootstrap import discovery
+from kubeboot.kube.objects import cluster
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls
 from tests.fakes.etcd import FakeEtcd, member

@@ -20,15 +20,16 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot import render
-from kubeboot.components import cni_config, flannel, haproxy
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import cni_config, flannel
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import Target
 from kubeboot.host.model import Container, Facts, Link, Mount, Nic, Process, Unit
-from kubeboot.kube import bootstrap_tokens
-from kubeboot.kube.api import Object
-from kubeboot.kube.etcd import Member
+from kubeboot.kube.bootstrap import bootstrap_tokens
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.pki import build, profiles, tokens
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
 from tests.fakes.api import FakeApi

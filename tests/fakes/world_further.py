@@ -9,13 +9,13 @@ from __future__ import annotations
 import dataclasses
 from typing import cast
 
+from kubeboot.components.control_plane.static_pod import PKI
 from kubeboot.components.etcd import prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
-from kubeboot.components.static_pod import PKI
 from kubeboot.engine.step import CLUSTER, Target
-from kubeboot.kube.api import Api, NoApi
-from kubeboot.kube.etcd import Member
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.clients.api import Api, NoApi
+from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import build
 from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes.entries import File

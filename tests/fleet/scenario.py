@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
-from kubeboot.actions import cluster_access
-from kubeboot.components import haproxy_machine
-from kubeboot.components.adopted_objects import RecordAdoption
-from kubeboot.components.rotation_steps import KeepPairs
+from kubeboot.actions.machine import cluster_access
+from kubeboot.components.adoption.adopted_objects import RecordAdoption
+from kubeboot.components.load_balancer import haproxy_machine
+from kubeboot.components.rotation.rotation_steps import KeepPairs
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as graph
@@ -28,31 +28,34 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Target
 from kubeboot.engine.undo import RemovePath
 from kubeboot.engine.values import Values
-from kubeboot.fleet import connect, etcd, execute, health, up
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import ConnectResult, SshDialler
 from kubeboot.fleet.adopt import apply as adopt
 from kubeboot.fleet.adopt import begin as adopt_begin
 from kubeboot.fleet.adopt import checks as adopt_checks
-from kubeboot.fleet.adopt import give_back
-from kubeboot.fleet.connect import ConnectResult, SshDialler
-from kubeboot.fleet.delivery import ArtifactSources
+from kubeboot.fleet.adopt import rollback
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import checks as ipv6_checks
 from kubeboot.fleet.options import FleetOptions, FleetResult, RotateOptions, UpgradeOptions
 from kubeboot.fleet.rotate import apply as rotate
 from kubeboot.fleet.rotate import checks as rotate_checks
 from kubeboot.fleet.rotate import stages as rotate_stages
-from kubeboot.fleet.staged_run import StagedRun
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import execute, health
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.staged_run import StagedRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import apply as up_apply
+from kubeboot.fleet.up import etcd
 from kubeboot.fleet.upgrade import apply as upgrade
 from kubeboot.fleet.upgrade import begin as upgrade_begin
 from kubeboot.fleet.upgrade import checks as upgrade_checks
 from kubeboot.host.model import Facts, Nic, Unit
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube import configmaps
-from kubeboot.kube.adoption_record import Adoption
-from kubeboot.kube.change_record import ChangeRecord
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL, cluster_spec
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, cluster_spec
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.kube.records.change_record import ChangeRecord
 from kubeboot.steps.change_record import RecordChange
 from kubeboot.steps.objects import EnsureObject, object_key
 from tests.fakes import typed, typed_worlds
@@ -69,7 +72,7 @@ BOTH_FAMILIES = """networking:
 STACKED = ("cp-1", "cp-2", "w-1", "w-2", "w-3")
 DEDICATED = ("cp-1", "e-1", "lb-1", "w-1")
 """With a dedicated etcd machine and a load balancer."""
-_JOURNAL = give_back.MachineJournal(exists=True, changes=(("kubelet/unit", RemovePath("/etc/unit")),))
+_JOURNAL = rollback.MachineJournal(exists=True, changes=(("kubelet/unit", RemovePath("/etc/unit")),))
 _NUMBERS = {"cp": 10, "w": 20, "e": 30, "lb": 40}
 _PKI = "/etc/kubernetes/pki/"
 _SETTINGS = ("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM)
@@ -129,13 +132,13 @@ class Scenario:
         return self.call(adopt.adopt, self.options())  # type: ignore[no-any-return]
 
     def give_back(self) -> FleetResult:
-        return self.call(give_back.undo, self.options())  # type: ignore[no-any-return]
+        return self.call(rollback.undo, self.options())  # type: ignore[no-any-return]
 
     def add_ipv6(self) -> FleetResult:
         """`up` ends after the addition, as it does when that fails."""
         add = add_ipv6.add
         with mock.patch.object(add_ipv6, "add", lambda run: add(run) and False):
-            return self.call(up.up, self.options(BOTH_FAMILIES))  # type: ignore[no-any-return]
+            return self.call(up_apply.up, self.options(BOTH_FAMILIES))  # type: ignore[no-any-return]
 
     def record(self, record: ChangeRecord) -> None:
         patch = {"metadata": {"annotations": {record.ANNOTATION: record.encode()}}}
@@ -279,7 +282,7 @@ class Scenario:
                 (adopt_begin, "_read_owners", lambda machine: (True, True)),
                 (adopt_begin, "_keep_differences", lambda run, found: found),
                 (adopt_begin.kubelets, "read", lambda *_: adopt_begin.KubeletChange()),
-                (give_back, "_read_journal", lambda task: _JOURNAL),
+                (rollback, "_read_journal", lambda task: _JOURNAL),
                 (ipv6_checks, "require_ready", nothing),
                 (ipv6_checks, "find_unreachable", lambda *_: {}),
                 (rotate_stages, "REREAD", 0.0),

@@ -13,14 +13,15 @@ import pytest
 from kubeboot import errors, render
 from kubeboot.config.spec import ApiServer, ClusterSpec, Etcd, ExternalEtcd, LoadBalancer, Networking
 from kubeboot.engine.events import Event, HostFinished
-from kubeboot.fleet import connect, exec, kubeconfig, login, record
-from kubeboot.fleet.exec import LineWriter
+from kubeboot.fleet.access import connect, exec, kubeconfig, login
+from kubeboot.fleet.access.exec import LineWriter
+from kubeboot.fleet.discovery import record
 from kubeboot.fleet.options import MergeOptions
-from kubeboot.fleet.results import MachineResults, failure
+from kubeboot.fleet.runs.results import MachineResults, failure
 from kubeboot.host.ssh import exec as ssh_exec
 from kubeboot.host.ssh.login import Login
 from kubeboot.inventory.model import Access, Machine
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki.kubeconfig import Kubeconfig, encode
 from kubeboot.plans import up
 

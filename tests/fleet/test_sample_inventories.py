@@ -9,27 +9,27 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions import preflight
+from kubeboot.actions.setup import preflight
 from kubeboot.config import loader
 from kubeboot.config.loader import Sources
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.engine import plan
 from kubeboot.engine.events import Event, StepFinished
-from kubeboot.fleet import hooks, topology
-from kubeboot.fleet import plan as fleet_plan
-from kubeboot.fleet.connect import ConnectedMachine, SshDialler
-from kubeboot.fleet.delivery import ArtifactSources
-from kubeboot.fleet.discover import Cluster
-from kubeboot.fleet.etcd import EtcdMachines
+from kubeboot.fleet.access.connect import ConnectedMachine, SshDialler
+from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.tasks import Task, TaskFactory
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.tasks import Task, TaskFactory
+from kubeboot.fleet.up import hooks, topology
+from kubeboot.fleet.up import plan as fleet_plan
+from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory import ansible, model
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube import cluster as kube_cluster
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import sealed
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls

@@ -17,7 +17,7 @@ from kubeboot.engine import plan as graph
 from kubeboot.engine.plan import Plan, StepKey
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.options import FleetResult
-from kubeboot.kube import unfinished_changes
+from kubeboot.kube.records import unfinished_changes
 from tests.cli.support import golden
 from tests.fakes.typed import type_init
 from tests.fleet.scenario import DEDICATED, NEW, STACKED, Scenario, Work

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.artifact_source import OnThisMachine
+from kubeboot.actions.machine.artifact_source import OnThisMachine
 from kubeboot.artifacts import bundle_writer, oci
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.source import ReleaseSource

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from kubeboot.components.cleanup import cluster_rules
+from kubeboot.components.node.cleanup import cluster_rules
 from kubeboot.host import iptables
 from kubeboot.host.command import Result
 from kubeboot.host.model import IptablesTable
@@ -87,8 +87,8 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import IptablesTable
 from kubeboot.host.local import LocalHost
-from kubeboot.kube.api import NoApi
-from kubeboot.components.cleanup import RemoveIptablesRules
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.components.node.cleanup import RemoveIptablesRules
 step = RemoveIptablesRules(id="a", title="a", on="a")
 do = Target(LocalHost("a"), NoApi())
 print(step.check(do.see, Values()))

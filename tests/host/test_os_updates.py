@@ -11,7 +11,7 @@ import pytest
 from kubeboot.host import os_updates
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Result
-from tests.components.test_haproxy_backends_script import A, Machine
+from tests.components.load_balancer.test_haproxy_backends_script import A, Machine
 from tests.host.test_packages import BY_NAME
 
 LISTS = {

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 
-from kubeboot.kube import client, http
-from kubeboot.kube.http import Endpoint
-from kubeboot.kube.retries import RetryPolicy
+from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.clients.retries import RetryPolicy
 from tests.fakes import tls
 from tests.fakes.tls import Reply, Request, failure
 

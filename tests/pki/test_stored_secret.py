@@ -8,7 +8,7 @@ import nacl.secret
 import pytest
 
 from kubeboot import render
-from kubeboot.components import shared_certs
+from kubeboot.components.credentials import shared_certs
 from kubeboot.pki import stored_secret
 
 

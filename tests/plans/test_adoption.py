@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.components import adopted_objects
+from kubeboot.components.adoption import adopted_objects
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import predecessors, topological_order
 from kubeboot.engine.undo import RemovePath
-from kubeboot.kube.adoption_record import Adoption
+from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.plans import adoption as plans
 from kubeboot.steps import restarts
 from tests.fakes import cluster

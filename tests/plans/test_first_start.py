@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.plan import Plan
@@ -30,12 +30,12 @@ def plan(usual: Plan) -> Plan:
 
 @pytest.mark.parametrize("step", ["dns/configmap-coredns", "network/clusterrolebinding-flannel"])
 def test_what_is_only_stored_does_not_wait_until_the_api_server_is_ready(plan: Plan, step: str) -> None:
-    assert above(plan, step) & {first_start.SERVING, control_plane.READY} == {first_start.SERVING}
+    assert above(plan, step) & {first_start.SERVING, control_plane_pods.READY} == {first_start.SERVING}
 
 
 @pytest.mark.parametrize("step", ["dns/service-kube-dns", "proxy/daemonset-kube-proxy", "node/registered"])
 def test_everything_else_does(plan: Plan, step: str) -> None:
-    assert control_plane.READY in above(plan, step)
+    assert control_plane_pods.READY in above(plan, step)
 
 
 def test_the_first_workloads_are_there_when_the_controllers_start(plan: Plan) -> None:
@@ -73,7 +73,7 @@ class Starting(FakeApi):
 
 
 def test_an_api_server_serves_once_it_has_its_namespaces() -> None:
-    api, serves = Starting(), control_plane.ApiServerServes("cp-1")
+    api, serves = Starting(), control_plane_pods.ApiServerServes("cp-1")
     api.delete("v1", "Namespace", "kube-system")
     view = View(FakeHost("cp-1"), api)
     assert serves.unmet_reason(view, Values()) == api.readiness_problem()

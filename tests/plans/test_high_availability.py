@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components.leave import DeleteNode, MoveEndpoint
+from kubeboot.components.node.leave import DeleteNode, MoveEndpoint
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -16,11 +16,11 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Drift, Ok, View
 from kubeboot.engine.undo import RemovePath
 from kubeboot.engine.values import Values
-from kubeboot.kube import cluster as kube_cluster
-from kubeboot.kube import configmaps
-from kubeboot.kube.api import Api, LazyApi
-from kubeboot.kube.cluster import ClusterFacts
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.clients.api import Api, LazyApi
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import sealed
 from kubeboot.plans import join, leave
 from tests.fakes import cluster as clusters

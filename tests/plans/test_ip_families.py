@@ -9,9 +9,12 @@ from typing import Any
 import pytest
 
 from kubeboot import render
-from kubeboot.components import control_plane, firewall, flannel, haproxy, keepalived, kernel, kube_proxy
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.kubelet import config as kubelet_config
-from kubeboot.components.node_registration import MarkNode
+from kubeboot.components.load_balancer import haproxy, keepalived
+from kubeboot.components.network import firewall, flannel, kube_proxy
+from kubeboot.components.node import kernel
+from kubeboot.components.node.node_registration import MarkNode
 from kubeboot.config import syntax
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.rules import all_rules
@@ -19,7 +22,7 @@ from kubeboot.config.spec import ClusterSpec, LoadBalancer, Networking, NodeOpti
 from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.plan import Plan
 from kubeboot.host.model import Facts, Nic
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import sealed
 from kubeboot.plans import init, join, node_settings, up
 from tests.fakes.source import FakeSource
@@ -83,10 +86,12 @@ def test_a_control_plane_has_an_address_of_each_family(family: str, node_ip: str
     node = machine(spec, 11, "control_plane")
     assert f" --node-ip={node_ip} " in kubelet_config.flags_env(node)
     assert binds in haproxy.config(spec, node)
-    flags = dict(control_plane.api_server_flags(spec, node))
+    flags = dict(control_plane_pods.api_server_flags(spec, node))
     assert flags["advertise-address"] == node_ip.partition(",")[0]
     assert flags["service-cluster-ip-range"] == spec.networking.service_subnet
-    assert dict(control_plane.controller_manager_flags(spec))["cluster-cidr"] == spec.networking.pod_subnet
+    assert (
+        dict(control_plane_pods.controller_manager_flags(spec))["cluster-cidr"] == spec.networking.pod_subnet
+    )
     own, _ = kubelet_config.parse_flags(kubelet_config.flags_env(node))
     assert (own["node-ip"], own.get("ipv6-node-ip", "")) == (node.address, node.ipv6_address)
 

@@ -9,17 +9,17 @@ from pathlib import Path
 import pytest
 
 from kubeboot import render
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd.learner import MEMBERS
 from kubeboot.components.etcd.stacked_etcd import MANIFEST
-from kubeboot.components.static_pod import EnsureStaticPod
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Unit
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.etcd import Member
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.plans import upgrade as plans
 from kubeboot.steps import waits
 from tests.fakes import etcd as fakes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.components import rotation_steps
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan, predecessors, topological_order
 from kubeboot.plans import rotation as plans

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.plans import rotation, rotation_ca, rotation_etcd

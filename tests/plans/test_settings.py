@@ -9,7 +9,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.plans import settings
 from tests.cli.support import run
 from tests.every import every

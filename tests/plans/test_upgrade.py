@@ -8,7 +8,7 @@ from kubeboot.components.etcd.stacked_etcd import MANIFEST
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan, predecessors, topological_order
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import sealed
 from kubeboot.plans import etcd_plans, up
 from kubeboot.plans import upgrade as plans

@@ -6,7 +6,7 @@ import socket
 from typing import Any
 
 from kubeboot.config.spec import LoadBalancer, VirtualIp
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from tests.preflight.seeds import MACHINE_ID, Fault, Seed, Stage, all_of, cluster, peer, put, spec
 
 _ENDPOINT = ("k8s.example.org", 6443)

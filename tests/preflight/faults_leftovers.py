@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Chain, Container, Process
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki.build import KeyPair
 from kubeboot.plans import node_settings
 from tests.fakes import tls
@@ -30,8 +30,8 @@ def _edited(stage: Stage) -> None:
     """The scheduler's manifest of a cluster of kubeboot's, with one more flag."""
     stage.touched = True
     settings = node_settings.derive(stage.spec, stage.facts, "control_plane")
-    steps = control_plane.steps(stage.spec, settings, SOURCE.catalog())
-    step = next(step for step in steps if step.id == control_plane.SCHEDULER)
+    steps = control_plane_pods.steps(stage.spec, settings, SOURCE.catalog())
+    step = next(step for step in steps if step.id == control_plane_pods.SCHEDULER)
     step.apply(Target(stage.host, NoApi()), Values())
     path = "/etc/kubernetes/manifests/kube-scheduler.yaml"
     text = stage.host.files[path].data

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kubeboot.config.spec import Component, HostPathMount, NodeOptions, Registry
 from kubeboot.host.model import Chain, Nic
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from tests.preflight.seeds import (
     FIT,
     UNITS,

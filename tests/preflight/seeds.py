@@ -10,7 +10,7 @@ from typing import Any, Literal
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Link, Listener, Mount, Nic
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.plans import node_settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext

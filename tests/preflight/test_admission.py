@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.kube.api import ApiError, Object
+from kubeboot.kube.clients.api import ApiError, Object
 from kubeboot.preflight import admission
 from kubeboot.preflight.model import Finding
 from tests.fakes.api import FakeApi

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kubeboot.components import haproxy
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.pki import build, profiles
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd.external_etcd import certificate_files, steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
@@ -164,7 +164,7 @@ def test_an_etcd_that_does_not_tell_is_warned_of(server: Server) -> None:
 
 def with_api_server(spec: ClusterSpec) -> Host:
     host = Host()
-    text = control_plane.api_server_pod(spec, NODE, "i").render("x")
+    text = control_plane_pods.api_server_pod(spec, NODE, "i").render("x")
     host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(text.encode())
     return host
 

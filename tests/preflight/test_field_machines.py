@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from kubeboot.components import kernel
+from kubeboot.components.node import kernel
 from kubeboot.config.spec import ApiServer, Argument, Etcd, ExternalEtcd, HostPathMount
 from kubeboot.host.model import Nic
 from tests.preflight import seeds

@@ -17,7 +17,7 @@ from kubeboot import errors
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Link, Listener
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.preflight import checks, other_clusters
 from kubeboot.preflight.model import CONNECT_TIMEOUT, ClusterToJoin, Finding
 from tests.every import every

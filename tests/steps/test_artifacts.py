@@ -10,7 +10,7 @@ from kubeboot.engine.step import Drift, Later, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import DamagedImage, Image, Process
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import artifacts, kubelet_restart
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost

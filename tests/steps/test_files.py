@@ -12,7 +12,7 @@ from kubeboot.engine.undo import EmptyTree, RemoveTree
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Unit
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import files, undo
 from tests.fakes.entries import Dir, File
 from tests.fakes.host import FakeHost

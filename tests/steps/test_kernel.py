@@ -12,7 +12,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, View
 from kubeboot.engine.values import Key, Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Stat
-from kubeboot.kube.api import ApiUnavailable
+from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.steps import kernel, waits
 from tests.fakes.distributions import ROCKY, boot
 from tests.fakes.host import FakeHost

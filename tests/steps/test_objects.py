@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from kubeboot.engine.step import CLUSTER, Drift, Later, Ok, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import edited_fields
-from kubeboot.kube.api import ApiAccessDenied, NoApi, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, NoApi, Object
+from kubeboot.kube.objects import edited_fields
 from kubeboot.steps import objects
 from tests.fakes.api import Change, FakeApi
 from tests.fakes.host import FakeHost

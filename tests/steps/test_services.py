@@ -8,7 +8,7 @@ import pytest
 
 from kubeboot.engine.step import Ok, Target
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import ApiError, Object
+from kubeboot.kube.clients.api import ApiError, Object
 from kubeboot.steps import objects
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost

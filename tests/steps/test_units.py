@@ -10,7 +10,7 @@ from kubeboot.engine.journal import Journal, read_undos
 from kubeboot.engine.step import Drift, Impact, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import files, units
 from kubeboot.steps import undo as undo_steps
 from tests.fakes.entries import File

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.steps import waits
 from tests.fakes.api import FakeApi
 from tests.fakes.cluster import a_node, on

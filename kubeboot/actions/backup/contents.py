@@ -12,27 +12,23 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import IO
 
-from kubeboot.actions import cluster_access
-from kubeboot.components import cluster_description, rotation_steps, shared_certs
+from kubeboot.actions.machine import cluster_access
 from kubeboot.components.backup import archive, key_copy, saved_files
 from kubeboot.components.backup.archive import Archive, SavedFile
-from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.components.cluster import cluster_description
+from kubeboot.components.credentials import shared_certs
+from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.kube import (
-    cluster,
-    configmaps,
-    environment,
-    etcd_snapshot,
-    stored_api,
-    stored_objects,
-    unfinished_changes,
-)
-from kubeboot.kube.api import ApiView
-from kubeboot.kube.change_record import ChangeRecord
-from kubeboot.kube.cluster import NodeInfo
-from kubeboot.kube.rbac import KUBE_SYSTEM
-from kubeboot.kube.stored_api import StoredApi
-from kubeboot.kube.stored_objects import StoredCluster
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.etcd import etcd_snapshot, stored_api, stored_objects
+from kubeboot.kube.etcd.stored_api import StoredApi
+from kubeboot.kube.etcd.stored_objects import StoredCluster
+from kubeboot.kube.objects import cluster, configmaps, environment
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records.change_record import ChangeRecord
 from kubeboot.pki import build, pem, stored_secret
 
 _LEASES = re.compile(rf"/masterleases/|/leases/{KUBE_SYSTEM}/kube-(controller-manager|scheduler)$")

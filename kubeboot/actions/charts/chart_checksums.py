@@ -8,8 +8,8 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot.actions.charts.chart_secrets import Place, with_values
-from kubeboot.kube.addon_records import ObjectKey
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import ObjectKey
 
 _ANNOTATIONS = (
     ("metadata", "annotations"),

@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot.actions.charts.chart_options import ChartOption
 from kubeboot.actions.charts.chart_secrets import decode
 from kubeboot.config import kubernetes_yaml
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 
 _JINJA = re.compile(r"\{+[{%#]|\{(?=kubeboot-)")
 _MAX_ESCAPES = 20

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot.components.optional_addons.dependencies import CRD
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 
 _REGISTRY = r"(?:(?:[a-z0-9-]+\.)+[a-z0-9-]+|localhost)(?::\d+)?"
 _PATH = r"[a-z0-9][a-z0-9._-]*(?:/[a-z0-9][a-z0-9._-]*)*"

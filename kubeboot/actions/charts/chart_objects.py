@@ -14,10 +14,10 @@ from kubeboot.actions.charts.other_addons import OtherAddons
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
 from kubeboot.config import kubernetes_yaml
-from kubeboot.kube import built_in_kinds
-from kubeboot.kube.addon_records import ObjectKey
-from kubeboot.kube.api import Object
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients import built_in_kinds
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import ObjectKey
 
 _HOOK = "helm.sh/hook"
 _INSTALL_HOOKS = frozenset(("crd-install", "pre-install", "post-install"))

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 
 _SHARED = ("hostIPC", "hostNetwork", "hostPID")
 _CAPABILITIES = frozenset((

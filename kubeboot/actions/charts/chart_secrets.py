@@ -19,8 +19,8 @@ from typing import Any
 from kubeboot.actions.charts import chart_certificates, generated_text
 from kubeboot.actions.charts.chart_options import NotAnOption
 from kubeboot.actions.charts.generated_text import BCRYPT, PEM, Replacements
-from kubeboot.kube.addon_records import ObjectKey
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import ObjectKey
 
 Place = tuple[Any, ...]
 """The key of an object, and the path of a value in it. Items of lists are identified by name if possible."""

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
-from kubeboot.kube import built_in_kinds
+from kubeboot.kube.clients import built_in_kinds
 
 _HAS_API = re.compile(rb'APIVersions\.Has\s+"([\w.-]+/v\w+(?:/\w+)?)"')
 _LOOKUP = re.compile(rb'\{\{[^}]{0,200}\blookup\s+"')

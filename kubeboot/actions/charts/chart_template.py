@@ -19,7 +19,7 @@ from kubeboot.actions.charts.chart_options import ChartOption, NotAnOption
 from kubeboot.actions.charts.chart_secrets import Place
 from kubeboot.actions.charts.chart_thresholds import Objects
 from kubeboot.config import kubernetes_yaml
-from kubeboot.kube.addon_records import ObjectKey
+from kubeboot.kube.records.addon_records import ObjectKey
 
 Render = Callable[[Mapping[str, Any]], Objects]
 """The chart's objects with these values at their paths."""

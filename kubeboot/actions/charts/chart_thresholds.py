@@ -12,8 +12,8 @@ from typing import Any
 from kubeboot.actions.charts.chart_options import ChartOption, NotAnOption
 from kubeboot.actions.charts.chart_secrets import decode
 from kubeboot.actions.charts.helm import HelmFailed
-from kubeboot.kube.addon_records import ObjectKey
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import ObjectKey
 
 Objects = Mapping[ObjectKey, Object]
 _MAX_SAMPLES = 30

@@ -18,7 +18,7 @@ from kubeboot.actions.charts.chart_values import ValuesFile
 from kubeboot.config import kubernetes_yaml, versions
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES
 from kubeboot.host.local import SEARCH_PATH
-from kubeboot.kube import built_in_kinds
+from kubeboot.kube.clients import built_in_kinds
 
 _SKIP_SCHEMA = "--skip-schema-validation"
 _GIVE_VALUES = "--values FILE and --set PATH=VALUE give the chart its values"

@@ -25,8 +25,8 @@ from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.config import addons, syntax, versions
 from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
 from kubeboot.config.spec import AddonTemplate
-from kubeboot.kube import addon_records
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records import addon_records
 
 _AVAILABLE = {
     "Deployment": "availableReplicas",

@@ -14,8 +14,8 @@ from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_
 from kubeboot.config import addons
 from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
-from kubeboot.kube.api import Object
-from kubeboot.kube.built_in_kinds import group_of
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.built_in_kinds import group_of
 
 _UNREADABLE = (OSError, ValueError, yaml.YAMLError, errors.KubebootError)
 

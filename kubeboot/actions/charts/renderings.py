@@ -15,8 +15,8 @@ from kubeboot.actions.charts.chart_options import ChartOption
 from kubeboot.actions.charts.chart_secrets import GeneratedValues
 from kubeboot.actions.charts.chart_thresholds import Objects
 from kubeboot.actions.charts.helm import Chart
-from kubeboot.kube.addon_records import ObjectKey
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import ObjectKey
 
 
 @dataclasses.dataclass

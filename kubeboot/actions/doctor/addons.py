@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components.optional_addons.question import AddonWorks
+from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.config import addons
-from kubeboot.kube import addon_records
-from kubeboot.kube.addon_records import LABEL
+from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import LABEL
 from kubeboot.preflight.model import Finding
 
 

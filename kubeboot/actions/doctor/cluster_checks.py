@@ -16,15 +16,16 @@ from kubeboot.actions.doctor import (
     stale_inputs,
 )
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.status import CertificateStatus
-from kubeboot.components import certificate_approver, certificate_timer, coredns, other_pod_network
+from kubeboot.actions.health.status import CertificateStatus
+from kubeboot.components.credentials import certificate_approver, certificate_timer
+from kubeboot.components.network import coredns, other_pod_network
 from kubeboot.config import containerd, versions
 from kubeboot.engine import diagnosis
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.rbac import SYSTEM_NAMESPACES
-from kubeboot.kube.upgrade_record import held_until
+from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.records.upgrade_record import held_until
 from kubeboot.pki import addresses
 from kubeboot.preflight import clock
 from kubeboot.preflight.model import Finding

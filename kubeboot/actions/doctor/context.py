@@ -7,14 +7,14 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 
-from kubeboot.actions.status import Status
+from kubeboot.actions.health.status import Status
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import Failure
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import ApiAccessDenied, ApiView, Object, whole
-from kubeboot.kube.cluster import without_images
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, whole
+from kubeboot.kube.objects.cluster import without_images
 
 _JOIN = "sudo kubeboot token create --print-join-command"
 RERUN_COMMANDS: Mapping[str, str] = MappingProxyType(

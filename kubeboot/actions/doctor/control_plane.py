@@ -13,14 +13,15 @@ from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.etcd import space
 from kubeboot.actions.etcd.space import RoomAdvice
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.components import haproxy
+from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import defragmentation
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
-from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
-from kubeboot.kube import answers, client, etcd_usage
-from kubeboot.kube.etcd import CLIENT_PORT
-from kubeboot.kube.etcd_usage import Ask
-from kubeboot.kube.http import Endpoint, Session
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.kube.clients import answers, client
+from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.kube.etcd import etcd_usage
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_usage import Ask
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight import external_etcd

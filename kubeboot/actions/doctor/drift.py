@@ -6,16 +6,17 @@ import fnmatch
 from collections.abc import Callable, Iterator
 
 from kubeboot import errors
-from kubeboot.actions.run_plan import ClusterAccess, dry_run
-from kubeboot.components import containerd, pod_addresses
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run
 from kubeboot.components.etcd import data
-from kubeboot.components.external_runtime.images import RUNTIME
+from kubeboot.components.network import pod_addresses
+from kubeboot.components.runtime import containerd
+from kubeboot.components.runtime.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import ApiAccessDenied, ApiView
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
 from kubeboot.preflight.model import Finding
 
 _IGNORED_STEPS = (

@@ -6,11 +6,13 @@ import dataclasses
 import datetime
 from collections.abc import Callable, Iterable
 
-from kubeboot.actions import artifact_source, preflight, status
 from kubeboot.actions.doctor import cluster_checks, control_plane, drift, stale_inputs
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.actions.etcd import member
-from kubeboot.actions.run_plan import ClusterAccess
+from kubeboot.actions.health import status
+from kubeboot.actions.machine import artifact_source
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.setup import preflight
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
@@ -19,8 +21,8 @@ from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
-from kubeboot.kube import etcd
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.etcd import etcd_api
 from kubeboot.pki import addresses
 from kubeboot.plans import etcd_plans
 from kubeboot.preflight import checks
@@ -67,7 +69,7 @@ def _read_machine(local_spec: ClusterSpec, host: HostView) -> _Machine:
     runs = [
         entry["run"] for entry in journal.read_entries(host) if entry.get("run") in ("etcd-init", "etcd-join")
     ]
-    url = addresses.url(node.address, etcd.CLIENT_PORT)
+    url = addresses.url(node.address, etcd_api.CLIENT_PORT)
     joined = runs[-1:] == ["etcd-join"]
     invited = EtcdInvitation((url,), signer.certificate, signer.key, spec) if joined else None
     return _Machine(host, facts, spec, node, invited)

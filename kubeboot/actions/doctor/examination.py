@@ -10,18 +10,12 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
-from kubeboot.actions import (
-    artifact_source,
-    cluster_access,
-    existing_settings,
-    joined_control_plane,
-    membership,
-    preflight,
-    status,
-)
 from kubeboot.actions.doctor import cluster_checks, drift, etcd_machine, load_balancer_machine
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
-from kubeboot.actions.run_plan import ClusterAccess
+from kubeboot.actions.health import status
+from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.setup import existing_settings, joined_control_plane, preflight
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -30,11 +24,11 @@ from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalView
 from kubeboot.host.model import Facts
-from kubeboot.kube import client
-from kubeboot.kube import cluster as kube_cluster
-from kubeboot.kube import kubeconfig as kube_kubeconfig
-from kubeboot.kube.client import Client
-from kubeboot.kube.cluster import ClusterFacts
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import profiles
 from kubeboot.plans import init, join, settings
 from kubeboot.preflight import checks

@@ -6,7 +6,7 @@ import datetime
 from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.pki import build
 from kubeboot.preflight.model import Finding
 

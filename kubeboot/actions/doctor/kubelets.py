@@ -6,11 +6,11 @@ import datetime
 from collections.abc import Iterable
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import certificate_approver
+from kubeboot.components.credentials import certificate_approver
 from kubeboot.components.kubelet import serving
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.config import derived
-from kubeboot.kube import cluster
+from kubeboot.kube.objects import cluster
 from kubeboot.pki import profiles
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits

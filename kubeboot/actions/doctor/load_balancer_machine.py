@@ -6,13 +6,14 @@ import time
 from collections.abc import Callable, Iterable
 
 from kubeboot import errors
-from kubeboot.actions import preflight
 from kubeboot.actions.doctor import cluster_checks, drift, network
-from kubeboot.components import haproxy, haproxy_machine
+from kubeboot.actions.setup import preflight
+from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
 from kubeboot.host.api import HostView
-from kubeboot.kube import client, cluster, kubeconfig
-from kubeboot.kube.client import Client
+from kubeboot.kube.clients import client, kubeconfig
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.objects import cluster
 from kubeboot.pki import addresses
 from kubeboot.pki import kubeconfig as pki_kubeconfig
 from kubeboot.plans import node_settings

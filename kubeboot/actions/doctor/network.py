@@ -8,16 +8,16 @@ import re
 from collections.abc import Iterable, Mapping
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import flannel_routes, packet_rules, pod_addresses
-from kubeboot.components import network_policies as policies
-from kubeboot.components.haproxy import CONFIG, UNNAMED_SERVERS, health_port
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.load_balancer.haproxy import CONFIG, UNNAMED_SERVERS, health_port
+from kubeboot.components.network import flannel_routes, packet_rules, pod_addresses
+from kubeboot.components.network import network_policies as policies
 from kubeboot.config import endpoint
 from kubeboot.host.api import HostView
-from kubeboot.kube import client
-from kubeboot.kube.api import Object
-from kubeboot.kube.http import Endpoint
-from kubeboot.kube.names import shortened
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses, profiles
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight.model import Finding

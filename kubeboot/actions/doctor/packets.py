@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import flannel_routes
 from kubeboot.components.kubelet import serving
+from kubeboot.components.network import flannel_routes
 from kubeboot.config.rules.networking import MIN_IPV6_MTU
 from kubeboot.host.api import HostView
 from kubeboot.host.datagrams import SendsDatagrams
-from kubeboot.kube.names import shortened
+from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
 

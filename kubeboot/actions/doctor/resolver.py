@@ -8,10 +8,10 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import coredns
+from kubeboot.components.network import coredns
 from kubeboot.config.node import RESOLVED_RESOLV_CONF
 from kubeboot.host.datagrams import SendsDatagrams
-from kubeboot.kube import dns
+from kubeboot.kube.clients import dns
 from kubeboot.pki.addresses import is_ip
 from kubeboot.plans import node_settings
 from kubeboot.preflight import kubelet_settings

@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components import machine_paths
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.node import machine_paths
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

@@ -8,18 +8,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access
+from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.components import haproxy
 from kubeboot.components.etcd import data, etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.local_member import LocalMember, Note
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
-from kubeboot.kube import etcd_snapshot, stored_objects
-from kubeboot.kube.api import Api, LazyApi
-from kubeboot.kube.etcd import CLIENT_PORT, PEER_PORT, Member
-from kubeboot.kube.etcd_client import Client
-from kubeboot.kube.stored_objects import NAMESPACE, NODES, StoredCluster
+from kubeboot.kube.clients.api import Api, LazyApi
+from kubeboot.kube.etcd import etcd_snapshot, stored_objects
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member
+from kubeboot.kube.etcd.etcd_client import Client
+from kubeboot.kube.etcd.stored_objects import NAMESPACE, NODES, StoredCluster
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 

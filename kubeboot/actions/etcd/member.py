@@ -6,13 +6,14 @@ import os
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions import artifact_source, cluster_access, membership, packages, preflight
 from kubeboot.actions.etcd.local import require_data
-from kubeboot.actions.open_firewalls import open_way_to
+from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
-from kubeboot.actions.run_plan import ClusterAccess, dry_run, run_plan
+from kubeboot.actions.setup import packages, preflight
+from kubeboot.actions.setup.open_firewalls import open_way_to
 from kubeboot.artifacts import sources
-from kubeboot.components import certificates
+from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.config import etcd_access, existing_cluster
@@ -24,10 +25,12 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts, machine_addresses
-from kubeboot.kube import etcd, etcd_client, http, machine_identity
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.etcd import EtcdView
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.clients import http
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.etcd import etcd_api, etcd_client
+from kubeboot.kube.etcd.etcd_api import EtcdView
+from kubeboot.kube.objects import machine_identity
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import build, pem, profiles
 from kubeboot.plans import etcd_plans, init, settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
@@ -44,12 +47,12 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     facts = preflight.require_ip(options.spec, "etcd", facts, host, options, emit)
     if invited is not None and not options.dry_run:
         first, *_ = member_hosts(invited)
-        open_way_to(first, etcd.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
+        open_way_to(first, etcd_api.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
     spec, node = resolve_settings(options.spec, host, facts, invited, scale)
     source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)
     others = (each for each in member_hosts(invited) if not (existing and existing.address == each))
-    members_to_reach = tuple((other, etcd.CLIENT_PORT) for other in others)
+    members_to_reach = tuple((other, etcd_api.CLIENT_PORT) for other in others)
     surroundings = ClusterToJoin(control_planes=members_to_reach) if invited else None
     context = PreflightContext(spec, node, facts, host, environ=os.environ, cluster=surroundings)
     installation = preflight.require_ready(context, options, emit)
@@ -213,9 +216,9 @@ def remove(options: EtcdRemoveOptions, emit: Emit) -> EtcdMachineResult:
     return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, options.name, voters)
 
 
-def _invited_members(invited: EtcdInvitation | None, timeout_scale: float) -> etcd.Etcd:
+def _invited_members(invited: EtcdInvitation | None, timeout_scale: float) -> etcd_api.Etcd:
     if invited is None:
-        return etcd.NoEtcd()
+        return etcd_api.NoEtcd()
     signer = build.KeyPair(invited.authority, invited.key)
     return cluster_access.connect_etcd(
         shared_authority_files(signer), member_hosts(invited), timeout_scale=timeout_scale

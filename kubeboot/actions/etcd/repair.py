@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access
 from kubeboot.actions.etcd import local
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRecoverOptions, EtcdRepairResult
-from kubeboot.actions.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.components import foreign_cluster
+from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.engine.events import Emit
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import machine_addresses
-from kubeboot.kube.api import ApiView, NoApi
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL, without_images
-from kubeboot.kube.etcd_client import Client
+from kubeboot.kube.clients.api import ApiView, NoApi
+from kubeboot.kube.etcd.etcd_client import Client
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, without_images
 from kubeboot.plans import etcd_plans
 from kubeboot.plans.node_settings import default_address
 

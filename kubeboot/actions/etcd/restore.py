@@ -10,26 +10,27 @@ import time
 from collections.abc import Iterable
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access, existing_settings, membership
 from kubeboot.actions.etcd import local, scheduled
 from kubeboot.actions.etcd import snapshot as etcd_snapshot
+from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions
-from kubeboot.actions.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.components import foreign_cluster
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import local_member, nodes, repair
 from kubeboot.components.etcd.local_member import LocalMember
-from kubeboot.components.external_runtime import advice
-from kubeboot.components.rotation_steps import ENCRYPTION, Use, current_pair
-from kubeboot.components.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.components.rotation.rotation_steps import ENCRYPTION, Use, current_pair
+from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import existing_cluster, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
-from kubeboot.kube import cluster as kube_cluster
-from kubeboot.kube.api import ApiView, NoApi
-from kubeboot.kube.etcd import Member
-from kubeboot.kube.stored_objects import StoredCluster
+from kubeboot.kube.clients.api import ApiView, NoApi
+from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.kube.etcd.stored_objects import StoredCluster
+from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.pki import pem, profiles, stored_secret
 from kubeboot.plans import etcd_plans, settings
 from kubeboot.plans.etcd_plans import RestoredControlPlane

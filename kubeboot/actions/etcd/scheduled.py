@@ -16,7 +16,7 @@ from kubeboot.config import cron
 from kubeboot.config.spec import Snapshots
 from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.host.local import LocalHost, LocalView
-from kubeboot.kube import etcd_snapshot
+from kubeboot.kube.etcd import etcd_snapshot
 
 LATEST = "latest"
 _TOLERANCE = datetime.timedelta(hours=1)

@@ -16,10 +16,10 @@ from kubeboot.engine.events import Emit, Notice
 from kubeboot.host import files
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.local import LocalView
-from kubeboot.kube import etcd_snapshot, stored_objects
-from kubeboot.kube.etcd import EtcdUnavailable, Member
-from kubeboot.kube.etcd_client import Client
-from kubeboot.kube.stored_objects import StoredCluster
+from kubeboot.kube.etcd import etcd_snapshot, stored_objects
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, Member
+from kubeboot.kube.etcd.etcd_client import Client
+from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import age
 
 _MODE = 0o600

@@ -5,12 +5,12 @@ from __future__ import annotations
 import dataclasses
 import json
 
-from kubeboot.actions import membership
+from kubeboot.actions.machine import membership
 from kubeboot.components.etcd import local_member, snapshots
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
-from kubeboot.kube.etcd import CLIENT_PORT
-from kubeboot.kube.etcd_usage import Ask, KindUsage, SpaceUsage, read
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_usage import Ask, KindUsage, SpaceUsage, read
 from kubeboot.pki import addresses, profiles
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight import external_etcd

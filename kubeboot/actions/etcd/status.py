@@ -12,10 +12,10 @@ from kubeboot.actions.etcd import local, space
 from kubeboot.components.etcd import data
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalView
-from kubeboot.kube import etcd_usage
-from kubeboot.kube.etcd import EtcdUnavailable, Member
-from kubeboot.kube.etcd_client import Client
-from kubeboot.kube.etcd_usage import SpaceUsage
+from kubeboot.kube.etcd import etcd_usage
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, Member
+from kubeboot.kube.etcd.etcd_client import Client
+from kubeboot.kube.etcd.etcd_usage import SpaceUsage
 
 
 @dataclasses.dataclass(frozen=True)

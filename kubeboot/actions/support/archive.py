@@ -17,7 +17,7 @@ from kubeboot import errors
 from kubeboot.actions.support import redact
 from kubeboot.actions.support.sources import SOURCES, SupportContext
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import ApiView
+from kubeboot.kube.clients.api import ApiView
 
 
 @dataclasses.dataclass(frozen=True)

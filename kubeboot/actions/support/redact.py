@@ -17,7 +17,7 @@ import yaml
 
 from kubeboot import render
 from kubeboot.actions.support.secret_values import HIDDEN, NAMES, hide_values
-from kubeboot.components import containerd
+from kubeboot.components.runtime import containerd
 from kubeboot.config import derived
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.log import Redactor

@@ -15,14 +15,14 @@ import yaml
 
 import kubeboot
 from kubeboot import log, render
-from kubeboot.actions import status
+from kubeboot.actions.health import status
 from kubeboot.actions.support import redact
 from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.config import containerd, cri, versions
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import ApiView, Object
 
 
 @dataclasses.dataclass(frozen=True)

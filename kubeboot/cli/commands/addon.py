@@ -14,7 +14,7 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.addon import AddonOptions, AddonState
+    from kubeboot.actions.addons.addon import AddonOptions, AddonState
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -53,7 +53,7 @@ def addon() -> None:
 @click.pass_context
 def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print a table on stdout."""
-    from kubeboot.actions import addon as action
+    from kubeboot.actions.addons import addon as action
     from kubeboot.cli.output import results
 
     spec = config_flags.load_config(ctx, params["config"]).spec
@@ -81,7 +81,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @click.pass_context
 def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print one addon on stdout; exit code 1 when it is enabled and does not work."""
-    from kubeboot.actions import addon as action
+    from kubeboot.actions.addons import addon as action
 
     spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx, dry_run=True)
@@ -155,8 +155,8 @@ def _change_options(command: F) -> F:
 @click.pass_context
 def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Enable the addon, and wait until it works."""
-    from kubeboot.actions import addon as action
-    from kubeboot.kube.names import shortened
+    from kubeboot.actions.addons import addon as action
+    from kubeboot.kube.objects.names import shortened
 
     change = _read_options(ctx, name, params, values=dict(map(_parse_value, params["set"])))
     with command_output.open_output(ctx, dry_run=change.dry_run) as emit:
@@ -177,7 +177,7 @@ def _read_options(
     **own: Any,  # noqa: ANN401 - fields of AddonOptions
 ) -> AddonOptions:
     """The options that both commands have, and a command's `own`."""
-    from kubeboot.actions import addon as action
+    from kubeboot.actions.addons import addon as action
 
     return action.AddonOptions(
         name=name,
@@ -307,7 +307,7 @@ def import_(
 @click.pass_context
 def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Disable the addon, and say which volumes stay."""
-    from kubeboot.actions import addon as action
+    from kubeboot.actions.addons import addon as action
 
     change = _read_options(ctx, name, params, delete_volumes=params["delete_volumes"])
     with command_output.open_output(ctx, dry_run=change.dry_run) as emit:

@@ -14,9 +14,9 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
+    from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.adopt.comparison.report import Change
     from kubeboot.fleet.adopt.preview import AdoptionPlan
-    from kubeboot.fleet.login import LoginPrompter
     from kubeboot.fleet.options import FleetOptions
 
 
@@ -45,9 +45,9 @@ def adopt(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     run_options, prompter, _ = fleet_options.build_cluster_options(ctx, params)
     if params["dry_run"]:
         return _print_plan(ctx, run_options, prompter)
-    from kubeboot.fleet.adopt import apply, give_back
+    from kubeboot.fleet.adopt import apply, rollback
 
-    run = give_back.undo if params["undo"] else apply.adopt
+    run = rollback.undo if params["undo"] else apply.adopt
     with command_output.open_output(ctx) as emit:
         result = run(run_options, emit, prompter)
     return fleet_options.print_result(current_runtime(ctx), "AdoptResult", result)
@@ -100,7 +100,7 @@ def _plan_text(found: AdoptionPlan) -> str:
 
 def _change_lines(changes: Iterable[Change]) -> Iterator[str]:
     """Each reason, and below it a line for each thing that changes for that reason."""
-    from kubeboot.kube.names import shortened
+    from kubeboot.kube.objects.names import shortened
 
     grouped: dict[str, dict[str, list[Change]]] = {}
     for change in changes:

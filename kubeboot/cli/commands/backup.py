@@ -149,8 +149,8 @@ def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[
 
 
 def _data(path: str, opened: Backup) -> dict[str, Any]:
-    from kubeboot.fleet import record
-    from kubeboot.kube import configmaps, environment
+    from kubeboot.fleet.discovery import record
+    from kubeboot.kube.objects import configmaps, environment
 
     spec = opened.spec
     return {

@@ -15,7 +15,7 @@ from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.status import CertificateStatus
+    from kubeboot.actions.health.status import CertificateStatus
 
 
 _ROTATE = "change an authority or a key of the cluster, in stages; the same command continues"
@@ -45,7 +45,7 @@ def certs() -> None:
 @click.pass_context
 def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upload the certificates, and print the key alone on stdout."""
-    from kubeboot.actions import cluster_access
+    from kubeboot.actions.machine import cluster_access
     from kubeboot.engine.values import Secret
     from kubeboot.host.local import LocalView
     from kubeboot.pki import sealed
@@ -73,10 +73,10 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 @click.pass_context
 def status(ctx: click.Context) -> int:
     """Print the certificates, and kubelets that wait for one if the API answers."""
-    from kubeboot.actions import cluster_access
-    from kubeboot.actions import status as status_action
+    from kubeboot.actions.health import status as status_action
+    from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
-    from kubeboot.components import foreign_cluster
+    from kubeboot.components.cluster import foreign_cluster
     from kubeboot.host.local import LocalView
 
     runtime = command_output.open_log(ctx)
@@ -142,7 +142,7 @@ _RENEWERS = {"timer": "this machine", "kubelet": "the kubelet", "nobody": "you"}
 @click.pass_context
 def renew(ctx: click.Context, names: tuple[str, ...], ca_keys: str | None, dry_run: bool) -> int:
     """Renew them, and print their paths."""
-    from kubeboot.actions import renew as renew_action
+    from kubeboot.actions import renew_certificates as renew_action
     from kubeboot.actions.options import RenewOptions
 
     with command_output.open_output(ctx, dry_run=dry_run) as emit:

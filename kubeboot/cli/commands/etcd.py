@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kubeboot.actions.etcd.scheduled import SnapshotList
     from kubeboot.actions.etcd.status import EtcdStatus, MemberStatus
     from kubeboot.actions.options import EtcdRepairResult, EtcdSnapshot
-    from kubeboot.kube.etcd_usage import SpaceUsage
+    from kubeboot.kube.etcd.etcd_usage import SpaceUsage
 
 _MEMBER = "kubeboot.cli.commands.etcd_member"
 _MEMBER_COMMANDS = {

@@ -121,7 +121,7 @@ if TYPE_CHECKING:
 def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create the cluster, and print the join commands."""
     init_options = _init_options(ctx, params)
-    from kubeboot.actions import init as init_action
+    from kubeboot.actions.setup import init as init_action
 
     with command_output.open_output(ctx, dry_run=init_options.dry_run) as emit:
         result = init_action.init(init_options, emit)

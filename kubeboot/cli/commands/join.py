@@ -55,7 +55,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Join the cluster, and print what this machine is now."""
     join_options = _join_options(ctx, params)
-    from kubeboot.actions import join as join_action
+    from kubeboot.actions.setup import join as join_action
     from kubeboot.cli.output import results
 
     with command_output.open_output(ctx, dry_run=join_options.dry_run) as emit:

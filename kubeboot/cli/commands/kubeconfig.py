@@ -39,7 +39,7 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
         context = _merge(ctx, params, file, server)
         runtime.say(f"{file}: the current context is {context}")
         return 0
-    from kubeboot.actions import cluster_access
+    from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
 
     runtime.console.print_data(cluster_access.read_kubeconfig(ADMIN_CONF, server).reveal())
@@ -48,7 +48,7 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
 
 def _merge(ctx: click.Context, params: Mapping[str, Any], file: str, server: str | None) -> str:
     """Add the kubeconfig of this machine, or of a fleet's control plane, to a file; the context's name."""
-    from kubeboot.fleet import kubeconfig as fleet_kubeconfig
+    from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
     from kubeboot.fleet.options import MergeOptions
 
     if params["inventory"] is None and not params["config"]:

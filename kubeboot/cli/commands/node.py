@@ -45,8 +45,8 @@ def remove(
     dry_run: bool,
 ) -> int:
     """Remove the machine, and print how many members etcd has left."""
-    from kubeboot.actions import remove_node
     from kubeboot.actions.options import NodeRemoveOptions
+    from kubeboot.actions.removal import remove_node
 
     remove_options = NodeRemoveOptions(name, kubeconfig, force, drain_timeout, dry_run)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:

@@ -29,7 +29,7 @@ from kubeboot.cli.runtime import current_runtime
 @click.pass_context
 def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Serve the page on the loopback address; the address goes to stdout."""
-    from kubeboot.actions import open_page
+    from kubeboot.actions.addons import open_page
 
     spec = config_flags.load_config(ctx, params["config"]).spec
     command_output.open_log(ctx, dry_run=True)

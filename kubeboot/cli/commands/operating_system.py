@@ -166,7 +166,7 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
 
 
 def _describe(needs: Needs) -> tuple[str, str]:
-    from kubeboot.kube.names import shortened
+    from kubeboot.kube.objects.names import shortened
 
     names = needs.updates.names
     updates = shortened(names) or ("none" if needs.manager else "not checked")

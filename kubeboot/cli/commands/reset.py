@@ -32,8 +32,8 @@ from kubeboot.cli.runtime import current_runtime
 @click.pass_context
 def reset(ctx: click.Context, yes: bool, force: bool, dry_run: bool, timeout_scale: float) -> int:
     """Print the plan, ask, reset; exit code 1 when something could not be removed."""
-    from kubeboot.actions import reset as reset_action
     from kubeboot.actions.options import ResetOptions
+    from kubeboot.actions.removal import reset as reset_action
     from kubeboot.cli.output import results
 
     runtime = current_runtime(ctx)

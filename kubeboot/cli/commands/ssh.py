@@ -50,7 +50,7 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
 @click.pass_context
 def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """The exit code is that of the shell or the command."""
-    from kubeboot.fleet import one_machine
+    from kubeboot.fleet.access import ssh_and_cp
 
     if isinstance(sys.stdin, io.TextIOWrapper):
         # A password is read from the first line. What follows belongs to the command, and must stay unread.
@@ -58,7 +58,7 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
     streams = (_binary(ctx, sys.stdin), _binary(ctx, sys.stdout), _binary(ctx, sys.stderr))
     has_terminal = streams[0].isatty() and streams[1].isatty() if params["tty"] is None else params["tty"]
     with _connect(ctx, params, params["machine"], root=params["sudo"] and not has_terminal) as connection:
-        return one_machine.run(
+        return ssh_and_cp.run(
             connection, params["argv"], streams, root=params["sudo"], has_terminal=has_terminal
         )
 
@@ -117,8 +117,8 @@ def _binary(ctx: click.Context, stream: TextIO | None) -> BinaryIO:
 def _connect(
     ctx: click.Context, params: dict[str, Any], name: str, *, root: bool
 ) -> AbstractContextManager[Connection]:
-    from kubeboot.fleet import one_machine
+    from kubeboot.fleet.access import ssh_and_cp
 
     fleet, prompter = fleet_options.build_options(ctx, {**params, "limit": (), "skip_phases": ()})
     command_output.open_log(ctx)
-    return one_machine.connect(one_machine.find(fleet.inventory, name), prompter, root=root)
+    return ssh_and_cp.connect(ssh_and_cp.find(fleet.inventory, name), prompter, root=root)

@@ -14,7 +14,7 @@ from kubeboot.cli.output import command_output, results
 
 if TYPE_CHECKING:
     from kubeboot.actions.etcd.scheduled import SnapshotStatus
-    from kubeboot.actions.status import NodeStatus, Status
+    from kubeboot.actions.health.status import NodeStatus, Status
     from kubeboot.components.etcd.data import MissingData
 
 
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
 @click.pass_context
 def status(ctx: click.Context, kubeconfig: str) -> int:
     """Print the status; exit code 1 when something is not healthy."""
-    from kubeboot.actions import cluster_access
-    from kubeboot.actions import status as status_action
+    from kubeboot.actions.health import status as status_action
+    from kubeboot.actions.machine import cluster_access
     from kubeboot.host.local import LocalView
 
     runtime = command_output.open_log(ctx)

@@ -22,7 +22,8 @@ from kubeboot.cli.output import command_output
 @click.pass_context
 def support(ctx: click.Context, file: str | None) -> int:
     """Write the file, and print its name alone on stdout."""
-    from kubeboot.actions import cluster_access, status
+    from kubeboot.actions.health import status
+    from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
     from kubeboot.actions.support import archive
     from kubeboot.host.local import LocalView

@@ -14,7 +14,7 @@ from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.kube.bootstrap_tokens import StoredToken
+    from kubeboot.kube.bootstrap.bootstrap_tokens import StoredToken
 
 
 @click.group(
@@ -72,7 +72,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         certificate_key=key,
         kubeconfig=params["kubeconfig"],
     )
-    from kubeboot.actions import cluster_access
+    from kubeboot.actions.machine import cluster_access
 
     runtime = command_output.open_log(ctx)
     api = cluster_access.connect_with_kubeconfig(token_options.kubeconfig)
@@ -116,8 +116,8 @@ def _check(params: dict[str, Any]) -> None:
 @click.pass_context
 def list_(ctx: click.Context, kubeconfig: str) -> int:
     """Print a row for each token, without its secret."""
-    from kubeboot.actions import cluster_access
-    from kubeboot.kube import bootstrap_tokens
+    from kubeboot.actions.machine import cluster_access
+    from kubeboot.kube.bootstrap import bootstrap_tokens
 
     runtime = command_output.open_log(ctx)
     tokens = bootstrap_tokens.list_all(cluster_access.connect_with_kubeconfig(kubeconfig))
@@ -163,8 +163,9 @@ def _time_left(token: StoredToken, now: datetime.datetime) -> str:
 def delete(ctx: click.Context, ids: tuple[str, ...], kubeconfig: str) -> int:
     """Delete the tokens; exit code 1 when one of them does not exist."""
     token_ids = [_id(ctx, text) for text in ids]
-    from kubeboot.actions import cluster_access
-    from kubeboot.kube import bootstrap_tokens, cluster
+    from kubeboot.actions.machine import cluster_access
+    from kubeboot.kube.bootstrap import bootstrap_tokens
+    from kubeboot.kube.objects import cluster
 
     runtime = command_output.open_log(ctx)
     api = cluster_access.connect_with_kubeconfig(kubeconfig)

@@ -42,7 +42,7 @@ _WOULD_CHANGE = 10
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Run; exit code 1 when a machine is not finished."""
     run_options, prompter = fleet_options.build_options(ctx, params)
-    from kubeboot.fleet import up as fleet_up
+    from kubeboot.fleet.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
         result = fleet_up.up(run_options, emit, prompter)
@@ -73,7 +73,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan; exit code 0: no changes; 10: changes; 1: a machine could not be examined."""
     run_options, prompter = fleet_options.build_options(ctx, params)
-    from kubeboot.fleet import plan as fleet_plan
+    from kubeboot.fleet.up import plan as fleet_plan
 
     with command_output.open_output(ctx, dry_run=True) as emit:
         result = fleet_plan.plan(run_options, emit, prompter)
@@ -99,7 +99,7 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     consequence = f"`down` removes the cluster from {names}"
     question = f"lose the cluster and its data on {names}?"
     from kubeboot.cli.output import reporters
-    from kubeboot.fleet import remove
+    from kubeboot.fleet.up import remove
 
     if not params["yes"] and prompt.is_interactive(runtime):
         with reporters.open_preview(runtime) as emit:

@@ -17,9 +17,9 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.login import LoginPrompter
+    from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.options import UpgradeOptions
-    from kubeboot.fleet.staged_run import Stage
+    from kubeboot.fleet.runs.staged_run import Stage
     from kubeboot.fleet.upgrade.preview import UpgradePlan
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 from kubeboot.cli.console import Terminal
 
 if TYPE_CHECKING:
+    from kubeboot.actions.health.status import CertificateStatus
     from kubeboot.actions.options import InitResult, JoinResult, ResetResult
-    from kubeboot.actions.status import CertificateStatus
-    from kubeboot.kube.serving_requests import ServingRequest
+    from kubeboot.kube.objects.serving_requests import ServingRequest
     from kubeboot.preflight.model import Finding
 
 _INSTALL_NETWORK = "install your pod network now: the Node becomes Ready then"

@@ -10,15 +10,15 @@ import base64
 import dataclasses
 import io
 
-from kubeboot.components import control_plane
 from kubeboot.components.backup import archive, saved_files
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import ApiView
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
 from kubeboot.steps import files, objects
 
 STEP = "snapshots/keys"
@@ -85,7 +85,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, *, api_is_ready: bool = False) 
         id=STEP,
         title="Store an encrypted copy of the keys for scheduled backups",
         on=CLUSTER,
-        requires=frozenset(() if api_is_ready else (control_plane.READY, "pki/")),
+        requires=frozenset(() if api_is_ready else (control_plane_pods.READY, "pki/")),
         paths=(*saved_files.required(spec), *saved_files.configured(spec, node)) if recipients else (),
         recipients=recipients,
     )

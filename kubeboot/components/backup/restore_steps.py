@@ -9,16 +9,16 @@ from collections.abc import Mapping, Sequence
 from typing import IO
 
 from kubeboot import errors
-from kubeboot.components import haproxy
 from kubeboot.components.backup import archive
-from kubeboot.components.external_runtime.service import without_kubelet
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.runtime.external_runtime.service import without_kubelet
 from kubeboot.engine import journal
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RemoveTree, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import EtcdRestore
-from kubeboot.kube.lease import LEASE
+from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.pki import addresses
 from kubeboot.steps import files, restarts
 

@@ -6,16 +6,17 @@ import fnmatch
 import posixpath
 from collections.abc import Iterable
 
-from kubeboot.components import cluster_description, machine_paths
 from kubeboot.components.backup.archive import MAX_FILE_BYTES, SavedFile
+from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import external_etcd
-from kubeboot.components.rotation_steps import DIRECTORY as ROTATION_DIRECTORY
-from kubeboot.components.rotation_steps import SIGNING_CERTIFICATE
+from kubeboot.components.node import machine_paths
+from kubeboot.components.rotation.rotation_steps import DIRECTORY as ROTATION_DIRECTORY
+from kubeboot.components.rotation.rotation_steps import SIGNING_CERTIFICATE
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import View
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import sealed
 from kubeboot.pki.profiles import PKI_DIRECTORY
 from kubeboot.steps import files

@@ -6,13 +6,13 @@ import shlex
 from collections.abc import Iterable
 
 from kubeboot import render
-from kubeboot.components.certificate_timer import EnsureTimer
+from kubeboot.components.credentials.certificate_timer import EnsureTimer
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.step import Step, StepRef
-from kubeboot.kube.etcd import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.steps import files, units
 

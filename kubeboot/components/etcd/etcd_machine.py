@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import render
-from kubeboot.components import certificates, shared_certs, static_pod
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.credentials import certificates, shared_certs
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.config import etcd_access
 from kubeboot.config.etcd_access import EtcdInvitation
@@ -14,9 +15,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube import client
-from kubeboot.kube.etcd import PEER_PORT
-from kubeboot.kube.http import Endpoint
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.etcd.etcd_api import PEER_PORT
 from kubeboot.pki import addresses, build, profiles
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, pod_logs, waits

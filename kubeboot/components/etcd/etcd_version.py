@@ -6,15 +6,15 @@ import contextlib
 import dataclasses
 
 from kubeboot import errors, render
-from kubeboot.components.api_server_pause import Replaced
+from kubeboot.components.control_plane.api_server_pause import Replaced
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.learner import own_member
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.open_file import open_file
-from kubeboot.kube import etcd_snapshot
-from kubeboot.kube.etcd import EtcdView, Member, MemberStatus
+from kubeboot.kube.etcd import etcd_snapshot
+from kubeboot.kube.etcd.etcd_api import EtcdView, Member, MemberStatus
 from kubeboot.steps import pod_logs
 
 

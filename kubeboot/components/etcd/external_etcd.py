@@ -6,16 +6,16 @@ import dataclasses
 import posixpath
 from collections.abc import Mapping, Sequence
 
-from kubeboot.components import static_pod
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane.static_pod import PKI, RUNS, Volume
 from kubeboot.components.etcd import local_member
-from kubeboot.components.static_pod import PKI, RUNS, Volume
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.etcd import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses, sealed
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files as file_steps

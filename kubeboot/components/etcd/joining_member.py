@@ -11,7 +11,8 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components import static_pod
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane.static_pod import FIRST_START, StaticPod
 from kubeboot.components.etcd import data, stacked_etcd
 from kubeboot.components.etcd.learner import (
     MEMBERS,
@@ -23,13 +24,12 @@ from kubeboot.components.etcd.learner import (
     PromoteLearner,
 )
 from kubeboot.components.etcd.prefill import CONTAINER_ID, COPIED, COPY, CopyData, DataCopied
-from kubeboot.components.static_pod import FIRST_START, StaticPod
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Impact, Later, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.etcd import PEER_PORT, Member
+from kubeboot.kube.etcd.etcd_api import PEER_PORT, Member
 from kubeboot.pki import addresses
 from kubeboot.steps import containers, waits
 

@@ -13,10 +13,11 @@ from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target,
 from kubeboot.engine.values import Key, Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
-from kubeboot.kube import client, etcd
-from kubeboot.kube.etcd import Etcd, EtcdView, Member, retry_until_applied
-from kubeboot.kube.http import Endpoint
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.etcd import etcd_api
+from kubeboot.kube.etcd.etcd_api import Etcd, EtcdView, Member, retry_until_applied
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import pod_logs
@@ -186,7 +187,7 @@ class AddLearner(Step):
 
     @property
     def _peer_url(self) -> str:
-        return addresses.url(self.address, etcd.PEER_PORT)
+        return addresses.url(self.address, etcd_api.PEER_PORT)
 
     def apply(self, target: Target, values: Values) -> None:
         """The lock is held for one attempt at a time: the other learner needs it to become a voter."""
@@ -216,11 +217,11 @@ class AddLearner(Step):
             if any(member.learner for member in members if member != old):
                 return False
             try:
-                etcd.retry_until_applied(
+                etcd_api.retry_until_applied(
                     lambda: target.etcd.add_learner(self._peer_url),
                     lambda: any(member.has_peer(self.address) for member in target.etcd.members()),
                 )
-            except etcd.EtcdRefused as error:
+            except etcd_api.EtcdRefused as error:
                 raise self._explain_refusal(target.etcd, error) from error
             return True
 
@@ -241,14 +242,14 @@ class AddLearner(Step):
         )
 
     def _remove(self, target: Target, member: Member) -> None:
-        problem = etcd.quorum_problem(target.etcd, member)
+        problem = etcd_api.quorum_problem(target.etcd, member)
         if problem is not None:
             raise errors.KubebootError(
                 f"this machine's old etcd member cannot be replaced: {problem}",
                 hint="start those first, or remove them with `kubeboot node remove`",
                 reason="KB_ETCD_QUORUM",
             )
-        etcd.retry_until_applied(
+        etcd_api.retry_until_applied(
             lambda: target.etcd.remove(member), lambda: member.id not in {m.id for m in target.etcd.members()}
         )
 
@@ -328,7 +329,7 @@ class PromoteLearner(Step):
         with target.etcd.exclusively():
             member = own_member(target.view, self.on, self.address)
             if member is not None and member.learner:
-                etcd.retry_until_applied(lambda: target.etcd.promote(member), lambda: self._votes(target))
+                etcd_api.retry_until_applied(lambda: target.etcd.promote(member), lambda: self._votes(target))
 
     def _votes(self, target: Target) -> bool:
         member = own_member(target.view, self.on, self.address)

@@ -7,12 +7,12 @@ import json
 import re
 
 from kubeboot import render
-from kubeboot.components import static_pod
+from kubeboot.components.control_plane import static_pod
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
-from kubeboot.kube import etcd_log
-from kubeboot.kube.etcd import CLIENT_PORT, PEER_PORT
-from kubeboot.kube.machine_identity import MachineIdentity
+from kubeboot.kube.etcd import etcd_log
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
+from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
 from kubeboot.steps.restarts import MANIFEST_DIR
 

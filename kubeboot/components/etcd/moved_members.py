@@ -12,16 +12,16 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import render
-from kubeboot.components import certificates
-from kubeboot.components.api_server_pause import EndStaticPods
+from kubeboot.components.control_plane.api_server_pause import EndStaticPods
+from kubeboot.components.control_plane.static_pod import RUNS, with_new_inputs
+from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.learner import correct_address
-from kubeboot.components.static_pod import RUNS, with_new_inputs
 from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.etcd import PEER_PORT, Member
+from kubeboot.kube.etcd.etcd_api import PEER_PORT, Member
 from kubeboot.pki import addresses, build, inspect, pem
 from kubeboot.steps import files, restarts, units
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from kubeboot.components.etcd import local_member
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.stored_objects import NODES, StoredCluster, pod_range
+from kubeboot.kube.etcd.stored_objects import NODES, StoredCluster, pod_range
 
 
 def kept_nodes(current: StoredCluster, restored: StoredCluster) -> dict[str, bytes | None]:

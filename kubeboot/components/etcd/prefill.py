@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components import static_pod
+from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd.learner import quorum_read_problem
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo

@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Container, Sequence
 
 from kubeboot import errors
-from kubeboot.components import leave
 from kubeboot.components.etcd.data import waiting_manifest
 from kubeboot.components.etcd.local_member import (
     ETCD,
@@ -25,14 +24,15 @@ from kubeboot.components.etcd.local_member import (
     replace_address,
     with_force_flag,
 )
-from kubeboot.components.external_runtime.service import without_kubelet
+from kubeboot.components.node import leave
+from kubeboot.components.runtime.external_runtime.service import without_kubelet
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RemoveTree, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import EtcdRestore
-from kubeboot.kube import etcd
-from kubeboot.kube.etcd import Member
+from kubeboot.kube.etcd import etcd_api
+from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.steps import files, pod_logs
 from kubeboot.steps.restarts import KUBELET_UNIT
 
@@ -238,7 +238,7 @@ class RemoveOtherMembers(Step):
 
 
 def _remove(target: Target, other: Member) -> None:
-    etcd.retry_until_applied(
+    etcd_api.retry_until_applied(
         lambda: target.etcd.remove(other),
         lambda: other.id not in {member.id for member in target.etcd.members()},
     )

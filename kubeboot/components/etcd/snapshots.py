@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from urllib.parse import urlsplit
 
 from kubeboot import render
-from kubeboot.components import cluster_description
 from kubeboot.components.backup import archive, saved_files
+from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
@@ -27,7 +27,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.commands import ETCD_TOOL
 from kubeboot.host.model import CONTAINER_PREFIX
-from kubeboot.kube.etcd import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, units

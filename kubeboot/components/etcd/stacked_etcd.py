@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components import static_pod
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import data, local_member
-from kubeboot.components.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
 from kubeboot.config import derived, etcd_flags, memory
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -18,7 +18,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, StepRe
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.etcd import CLIENT_PORT, PEER_PORT
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files

@@ -16,7 +16,7 @@ from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer
-from kubeboot.kube.etcd import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 

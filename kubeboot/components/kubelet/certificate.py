@@ -15,13 +15,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.components import certificates
+from kubeboot.components.credentials import certificates
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.kube.api import ApiUnavailable, Object
+from kubeboot.kube.clients.api import ApiUnavailable, Object
 from kubeboot.pki import build, inspect, pem, profiles
 from kubeboot.steps import files
 from kubeboot.steps.restarts import KUBELET_UNIT

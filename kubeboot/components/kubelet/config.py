@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot.components import coredns, kube_proxy
+from kubeboot.components.network import coredns, kube_proxy
 from kubeboot.config import component_schema, derived, security, syntax
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot.components import certificates
+from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import certificate
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings

@@ -17,7 +17,7 @@ from kubeboot.engine.step import Check, Drift, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.names import shortened
+from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import kubelet_restart
 
 PULLING = "/var/lib/kubelet/image_manager/pulling"

@@ -17,8 +17,8 @@ from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.cluster import NodeInfo
-from kubeboot.kube.http import Endpoint, tls_context
+from kubeboot.kube.clients.http import Endpoint, tls_context
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
 from kubeboot.steps.restarts import KUBELET_UNIT
 

@@ -13,11 +13,11 @@ from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.ownership import has_label
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import built_in_kinds, kinds
-from kubeboot.kube.addon_records import LABEL, ObjectKey
-from kubeboot.kube.api import ApiAccessDenied, ApiError, ApiView, Object, describe_object
-from kubeboot.kube.names import shortened
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients import built_in_kinds, kinds
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object, describe_object
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records.addon_records import LABEL, ObjectKey
 from kubeboot.steps.objects import EnsureObject, check_api
 
 _NOT_FOUND, _INVALID = 404, 422

@@ -6,8 +6,8 @@ import dataclasses
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from kubeboot.kube import built_in_kinds
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients import built_in_kinds
+from kubeboot.kube.clients.api import Object
 
 CRD = "CustomResourceDefinition"
 _ANY = "*"

@@ -1,6 +1,6 @@
 """The addons that a cluster's configuration enables: any number of them, and no code for any single one.
 
-The cluster's own parts, such as CoreDNS, are in components/addons.py.
+The cluster's own parts, such as CoreDNS, are in components/cluster/addons.py.
 """
 
 from __future__ import annotations
@@ -11,21 +11,21 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.held_pods import ReplaceHeldPods
 from kubeboot.components.optional_addons import apply, dependencies, removal
 from kubeboot.components.optional_addons.apply import RequireApplicable
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
+from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.components.optional_addons.objects import WORKLOADS, load
-from kubeboot.components.optional_addons.question import AddonWorks
 from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObjects, Gone, stage
+from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import addons
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import addon_records
-from kubeboot.kube.addon_records import ObjectKey, Record, record_of
-from kubeboot.kube.api import ApiError, ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object
+from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import ObjectKey, Record, record_of
 from kubeboot.steps import waits
 from kubeboot.steps.objects import EnsureObject, check_api, ensure_object
 

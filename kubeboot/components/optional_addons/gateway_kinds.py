@@ -9,7 +9,7 @@ from __future__ import annotations
 from kubeboot.components.optional_addons.ownership import CRD, has_label
 from kubeboot.config import versions
 from kubeboot.engine.step import Blocked
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 
 GROUP = "gateway.networking.k8s.io"
 OLDEST = (1, 3)

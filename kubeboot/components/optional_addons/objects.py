@@ -11,8 +11,8 @@ from kubeboot import errors, render
 from kubeboot.config import cron, endpoint, kubernetes_yaml, syntax
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.kube.addon_records import LABEL
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import LABEL
 
 WORKLOADS = ("DaemonSet", "Deployment", "StatefulSet")
 MAX_OBJECT_BYTES = 3 << 19

@@ -8,11 +8,12 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot.kube import addon_records, namespaces
-from kubeboot.kube.addon_records import LABEL, ObjectKey, Record
-from kubeboot.kube.api import FIELD_MANAGER, ApiError, ApiView, Object
-from kubeboot.kube.names import shortened
-from kubeboot.kube.selectors import selects
+from kubeboot.kube.clients.api import FIELD_MANAGER, ApiError, ApiView, Object
+from kubeboot.kube.objects import namespaces
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.objects.selectors import selects
+from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 
 CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 CLAIM = ("v1", "PersistentVolumeClaim")

@@ -14,11 +14,12 @@ from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
 from kubeboot.config.addons import ENABLED
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube import addon_records, built_in_kinds
-from kubeboot.kube.addon_records import LABEL, ObjectKey, Record
-from kubeboot.kube.api import Api, ApiView, Object
-from kubeboot.kube.names import full_name, shortened
-from kubeboot.kube.selectors import selects
+from kubeboot.kube.clients import built_in_kinds
+from kubeboot.kube.clients.api import Api, ApiView, Object
+from kubeboot.kube.objects.names import full_name, shortened
+from kubeboot.kube.objects.selectors import selects
+from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 from kubeboot.steps.objects import check_api
 
 _ENTRANCES = ("APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")

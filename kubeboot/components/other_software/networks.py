@@ -6,12 +6,13 @@ import posixpath
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot.components import cleanup, cni_config, other_pod_network
+from kubeboot.components.network import cni_config, other_pod_network
+from kubeboot.components.node import cleanup
 from kubeboot.components.other_software.claims import Claim, UndoList
 from kubeboot.components.other_software.runtime import DOCKER
 from kubeboot.engine.undo import EmptyTree, RemovePath, RemoveTree, RestoreSysctl, Undo, subject
 from kubeboot.host.api import HostView
-from kubeboot.kube.names import shortened
+from kubeboot.kube.objects.names import shortened
 
 _CONFIG_DIR, _PLUGIN_DIR, _STATE_DIR = "/etc/cni/net.d", "/opt/cni/bin", "/var/lib/cni"
 _NETNS_DIR = "/run/netns"

@@ -21,7 +21,7 @@ from kubeboot.engine.undo import (
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import PackagedFile
-from kubeboot.kube.names import shortened
+from kubeboot.kube.objects.names import shortened
 
 _VENDOR_UNIT_DIRS = ("/usr/lib/systemd/system", "/lib/systemd/system", "/usr/local/lib/systemd/system")
 _DECLINED = (".dpkg-dist", ".rpmnew")

@@ -6,9 +6,9 @@ import contextlib
 import dataclasses
 
 from kubeboot import errors
-from kubeboot.components.containerd import BINARIES, UNIT_FILE
 from kubeboot.components.other_software import packages
 from kubeboot.components.other_software.claims import Claim, UndoList
+from kubeboot.components.runtime.containerd import BINARIES, UNIT_FILE
 from kubeboot.config import containerd
 from kubeboot.engine.undo import (
     EmptyTree,

@@ -11,8 +11,9 @@ from kubeboot.engine.journal import Version, Written
 from kubeboot.engine.step import Drift, Step, View
 from kubeboot.engine.undo import RestoreFile, RestoreLink, RestoreMode
 from kubeboot.host.api import HostView
-from kubeboot.kube import addon_records, edited_fields
-from kubeboot.kube.api import describe_object
+from kubeboot.kube.clients.api import describe_object
+from kubeboot.kube.objects import edited_fields
+from kubeboot.kube.records import addon_records
 
 _VERSION_LINE = re.compile(rb"\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment=\"?KUBEBOOT_INPUTS=)")
 """Lines that differ between two versions of kubeboot or Kubernetes in any case."""

@@ -13,7 +13,7 @@ from cryptography import x509
 
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import FIELD_MANAGER, Object
+from kubeboot.kube.clients.api import FIELD_MANAGER, Object
 
 _UNTRACKED = (
     "/run/", "/var/log/", f"{journal.STATE_DIR}/", "/var/lib/kubelet/pki/", "/etc/cni/net.d/",

@@ -13,7 +13,7 @@ from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.journal import DIR_MODE, STATE_DIR, Journal, Version
 from kubeboot.engine.step import Drift, Target
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.kube.api import Api, Object, describe_object
+from kubeboot.kube.clients.api import Api, Object, describe_object
 
 COPIES_DIR = f"{STATE_DIR}/edits"
 _COPY_MODE = 0o600

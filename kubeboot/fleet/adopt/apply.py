@@ -5,14 +5,15 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.engine.events import Emit, HostFinished, Notice
-from kubeboot.fleet import login, staged_run
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.adopt import begin, checks
 from kubeboot.fleet.adopt.stages import ClusterAdoption
-from kubeboot.fleet.locks import Locks
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.run import FleetRun
-from kubeboot.kube.adoption_record import Adoption
-from kubeboot.kube.change_record import started_now
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.kube.records.change_record import started_now
 
 
 def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:

@@ -6,23 +6,26 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import errors
-from kubeboot.components import adopted_pods, certificates, foreign_cluster
-from kubeboot.components.adopted_pods import PodSettings
+from kubeboot.components.adoption import adopted_pods
+from kubeboot.components.adoption.adopted_pods import PodSettings
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd, cri
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import connect, staged_run
-from kubeboot.fleet.adopt import keeping, settings
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.adopt import kept_settings, settings
 from kubeboot.fleet.adopt.comparison import kubelets, requested, static_pods
 from kubeboot.fleet.adopt.comparison.differences import Rule
 from kubeboot.fleet.adopt.comparison.kubelets import KubeletChange
-from kubeboot.fleet.connect import ConnectedMachine
-from kubeboot.fleet.purpose import Purpose
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import node_of
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.purpose import Purpose
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import node_of
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
-from kubeboot.kube.adoption_record import Adoption
+from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki import inspect, pem, profiles
 from kubeboot.preflight.model import Finding, read_each
 
@@ -48,7 +51,7 @@ class FoundCluster:
     """What people have added to static pods: by control plane, the lead first, and by component."""
     kubelets: Mapping[str, KubeletChange] = dataclasses.field(default_factory=dict)
     """How each kubelet that is still kubeadm's will change."""
-    addons: keeping.KeptAddons = dataclasses.field(default_factory=keeping.KeptAddons)
+    addons: kept_settings.KeptAddons = dataclasses.field(default_factory=kept_settings.KeptAddons)
     warnings: tuple[Finding, ...] = ()
     """About what was added to the configuration."""
 
@@ -73,7 +76,7 @@ def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
     else:
         staged_run.use_spec(run, run.factory.spec)  # Some fixed settings can still be chosen.
     if not record.finished:
-        keeping.keep_common_flags(run)
+        kept_settings.keep_common_flags(run)
     foreign = _find_foreign(run)
     found = FoundCluster(staged_run.plan_tasks(run, "KB_ADOPTION"), foreign)
     if not record.started_at:
@@ -90,10 +93,10 @@ def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
 
 def _keep_differences(run: FleetRun, found: FoundCluster) -> FoundCluster:
     """Add what the first plans would lose to the run's configuration, and plan again."""
-    addons = keeping.keep_addons(run, found.tasks)
+    addons = kept_settings.keep_addons(run, found.tasks)
     pods = _use_control_planes(run, found.tasks)
     tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
-    if owners := keeping.keep_file_access(run, tasks):
+    if owners := kept_settings.keep_file_access(run, tasks):
         tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
     return dataclasses.replace(
         found, tasks=tasks, pods=pods, addons=addons, warnings=(*addons.findings, *owners)

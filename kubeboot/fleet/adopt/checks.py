@@ -6,14 +6,15 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions import preflight
-from kubeboot.components import adopted_machine, adopted_pods, haproxy
+from kubeboot.actions.setup import preflight
+from kubeboot.components.adoption import adopted_machine, adopted_pods
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_version
-from kubeboot.components.static_pod import EnsureStaticPod
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import etcd_flags, versions
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import connect, health, owners_parts, staged_run
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt import machine_checks, network_addons, settings, workloads
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.comparison import report
@@ -23,15 +24,17 @@ from kubeboot.fleet.adopt.installers import (
     cluster_dns,
     recognition,
 )
-from kubeboot.fleet.adopt.keeping import KeptAddons
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import node_of
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.adopt.kept_settings import KeptAddons
+from kubeboot.fleet.discovery import owners_parts
+from kubeboot.fleet.runs import health, staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import node_of
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.cluster import CONTROL_PLANE_LABEL, kubelet_version, node_addresses, without_images
-from kubeboot.kube.etcd import EtcdView, Member
-from kubeboot.kube.names import shortened
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.etcd.etcd_api import EtcdView, Member
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version, node_addresses, without_images
+from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import up
 from kubeboot.preflight.checks import with_level
 from kubeboot.preflight.model import Finding, PreflightContext

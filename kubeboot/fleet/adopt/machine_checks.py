@@ -7,11 +7,12 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot.actions import existing_settings
-from kubeboot.components import foreign_cluster, haproxy
-from kubeboot.components.adopted_machine import KeptKubelet
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.adoption.adopted_machine import KeptKubelet
+from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import command_line, component_schema, containerd, cri, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition

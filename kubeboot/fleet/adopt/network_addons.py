@@ -6,12 +6,12 @@ import json
 import re
 from collections.abc import Mapping
 
-from kubeboot.components import coredns, flannel
+from kubeboot.components.network import coredns, flannel
 from kubeboot.config.patches import merge_patch
 from kubeboot.config.spec import ClusterSpec, Dns
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.cluster import node_addresses
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.cluster import node_addresses
 
 FLANNEL = ("apps/v1", "DaemonSet", "kube-flannel-ds", flannel.NAMESPACE)
 KUBE_PROXY = ("apps/v1", "DaemonSet", "kube-proxy", KUBE_SYSTEM)

@@ -9,12 +9,13 @@ from typing import Any
 from kubeboot.config import syntax
 from kubeboot.config.spec import API_VERSION, ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished
-from kubeboot.fleet import login, staged_run
+from kubeboot.fleet.access import login
 from kubeboot.fleet.adopt import begin, checks
 from kubeboot.fleet.adopt.comparison import report
 from kubeboot.fleet.adopt.stages import ClusterAdoption
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.kube.adoption_record import Adoption
+from kubeboot.fleet.runs import staged_run
+from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.preflight.model import Finding
 
 _OF_MACHINES = {"node", "hosts", "hooks", "addons", "addon_templates"}

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.components import adopted_machine, adopted_pods
+from kubeboot.components.adoption import adopted_machine, adopted_pods
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.config import derived
 from kubeboot.config.rules import all_rules, kubelet_and_proxy
@@ -14,11 +14,11 @@ from kubeboot.config.spec import ClusterSpec, Dns
 from kubeboot.fleet.adopt import network_addons
 from kubeboot.fleet.adopt.installers import cluster_configuration, cluster_dns
 from kubeboot.host.api import HostView
-from kubeboot.kube import cluster, configmaps
-from kubeboot.kube.adoption_record import Adoption
-from kubeboot.kube.api import ApiView
-from kubeboot.kube.cluster import ApiWithVersion, ClusterFacts
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.kube.objects.cluster import ApiWithVersion, ClusterFacts
+from kubeboot.kube.records.adoption_record import Adoption
 
 _ZEROS: tuple[object, ...] = (None, False, 0, "", "0", "0s", {}, [])
 _NOT_SETTINGS = ("apiVersion", "kind", "bindAddress", "healthzBindAddress", "clusterCIDR")

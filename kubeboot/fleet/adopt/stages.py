@@ -8,22 +8,23 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping, Sequence
 
-from kubeboot.actions import kubelet_verification
-from kubeboot.components import adopted_machine
+from kubeboot.actions.setup import kubelet_verification
+from kubeboot.components.adoption import adopted_machine
 from kubeboot.components.etcd import local_member, upgrade_snapshot
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Notice
 from kubeboot.engine.step import Step
-from kubeboot.fleet import discover, staged_run
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts, in_batches
-from kubeboot.fleet.machine_state import SUPER_ADMIN
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import Stage, node_of
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import Stage, node_of
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
-from kubeboot.kube.adoption_record import Adoption
+from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki.build import KeyPair
 from kubeboot.plans import adoption as plans
 from kubeboot.plans.adoption import AdoptedMachine

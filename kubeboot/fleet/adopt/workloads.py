@@ -8,11 +8,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from decimal import Decimal
 from typing import Any
 
-from kubeboot.components import haproxy_kubeadm_nodes, held_endpoints
+from kubeboot.components.adoption import held_endpoints
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.config import syntax
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.names import full_name, shortened
-from kubeboot.kube.selectors import selects_labels, selects_node
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.names import full_name, shortened
+from kubeboot.kube.objects.selectors import selects_labels, selects_node
 from kubeboot.preflight.model import Finding
 
 Amounts = Mapping[str, Decimal]

@@ -7,20 +7,21 @@ import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access
 from kubeboot.actions.backup import backup_file, contents
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.etcd.snapshot import require_writable
-from kubeboot.components import cluster_description, foreign_cluster
+from kubeboot.actions.machine import cluster_access
 from kubeboot.components.backup import archive, saved_files
+from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet import login, machine_state
-from kubeboot.fleet.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.discovery import machine_state
 from kubeboot.inventory.model import Inventory
-from kubeboot.kube import etcd_client
-from kubeboot.kube.etcd import EtcdUnavailable
+from kubeboot.kube.etcd import etcd_client
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable
 from kubeboot.pki import addresses, age, sealed
 from kubeboot.preflight import external_etcd
 

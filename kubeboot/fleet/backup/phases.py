@@ -7,17 +7,19 @@ from collections.abc import Iterable
 
 from kubeboot.engine.events import HostFinished, Notice, StepFinished
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet import connect, discover, execute, health, machine_state
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import settings
 from kubeboot.fleet.backup.tasks import RestoreTasks
-from kubeboot.fleet.connect import DISCOVERY_ROLES
-from kubeboot.fleet.create import FirstMachineFailed, NewCluster
-from kubeboot.fleet.discover import Cluster
-from kubeboot.fleet.locks import Locks
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.cached import ReadCache
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.fleet.discovery import discover, machine_state
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs import execute, health
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up.create import FirstMachineFailed, NewCluster
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.plans import restore
 
 

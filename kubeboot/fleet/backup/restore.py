@@ -11,21 +11,23 @@ from collections.abc import Mapping
 
 from kubeboot import errors
 from kubeboot.actions.backup.contents import Backup
-from kubeboot.actions.run_plan import interruptible
+from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished, Notice
-from kubeboot.fleet import connect, discover, login, record, remove
+from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import settings, survey
 from kubeboot.fleet.backup.phases import RestoredCluster
 from kubeboot.fleet.backup.survey import MachineState
 from kubeboot.fleet.backup.tasks import RestoreTasks
-from kubeboot.fleet.connect import DISCOVERY_ROLES, Connector, ConnectResult
-from kubeboot.fleet.delivery import ArtifactSources
-from kubeboot.fleet.execute import TaskRunner
-from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.discovery import discover, record
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.packages import RequireIp
-from kubeboot.fleet.results import run_finished, run_started
-from kubeboot.fleet.run import FleetRun, Request, check_request
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.results import run_finished, run_started
+from kubeboot.fleet.runs.run import FleetRun, Request, check_request
+from kubeboot.fleet.up import remove
+from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.plans.restore import COMMAND
 
 

@@ -9,11 +9,11 @@ from kubeboot.actions.backup.contents import Backup
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import record
-from kubeboot.fleet.connect import ConnectedMachine
-from kubeboot.fleet.run import Request
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery import record
+from kubeboot.fleet.runs.run import Request
 from kubeboot.inventory.model import Inventory
-from kubeboot.kube.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
 from kubeboot.plans import settings, up
 

@@ -7,19 +7,20 @@ import socket
 from collections.abc import Iterable, Mapping
 
 from kubeboot import errors
-from kubeboot.actions import membership
 from kubeboot.actions.backup.contents import Backup
-from kubeboot.components import cluster_description
+from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
+from kubeboot.components.cluster import cluster_description
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
-from kubeboot.fleet import connect
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.backup.create import require_root
-from kubeboot.fleet.connect import ConnectedMachine
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube import client, etcd_client
-from kubeboot.kube.http import Endpoint
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.etcd import etcd_client
 from kubeboot.pki import addresses, profiles, sealed
 from kubeboot.preflight import external_etcd
 

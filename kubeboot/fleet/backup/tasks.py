@@ -6,23 +6,23 @@ import dataclasses
 import time
 from collections.abc import Iterator, Mapping
 
-from kubeboot.actions import cluster_access
 from kubeboot.actions.backup.contents import Backup
-from kubeboot.actions.run_plan import ClusterAccess
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.backup import restore_steps, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.etcd import repair
-from kubeboot.components.rotation_steps import SIGNING_CERTIFICATE
+from kubeboot.components.rotation.rotation_steps import SIGNING_CERTIFICATE
 from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
 from kubeboot.fleet.backup import survey
-from kubeboot.fleet.connect import DISCOVERY_ROLES, ConnectedMachine
-from kubeboot.fleet.discover import Cluster
-from kubeboot.fleet.etcd import EtcdMachines
-from kubeboot.fleet.staged_run import node_of
-from kubeboot.fleet.tasks import NO_FILES, Task, TaskFactory
-from kubeboot.kube.api import NoApi
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs.staged_run import node_of
+from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
+from kubeboot.fleet.up.etcd import EtcdMachines
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import addresses
 from kubeboot.plans import restore, rotation_ca
 from kubeboot.preflight import checks

@@ -6,11 +6,11 @@ import dataclasses
 
 from kubeboot import errors
 from kubeboot.engine.events import Notice
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.ipv6 import begin, checks
 from kubeboot.fleet.ipv6.stages import ClusterIpv6
-from kubeboot.fleet.locks import Locks
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.plans import ipv6 as plans
 
 _FINAL = "IPv6 stays: neither it nor the ranges {pods} and {services} can be removed or changed later"

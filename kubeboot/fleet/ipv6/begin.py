@@ -6,11 +6,11 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import staged_run
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.change_record import started_now
-from kubeboot.kube.ipv6_record import Ipv6Addition
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.records.change_record import started_now
+from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.plans import etcd_plans
 
 

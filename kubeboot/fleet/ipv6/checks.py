@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from kubeboot.actions import preflight
-from kubeboot.components import node_ranges
-from kubeboot.fleet import connect, staged_run
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import node_of
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.cluster import without_images
-from kubeboot.kube.names import shortened
+from kubeboot.actions.setup import preflight
+from kubeboot.components.network import node_ranges
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import node_of
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.objects.cluster import without_images
+from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
 from kubeboot.preflight import address_ranges, checks, network
 from kubeboot.preflight.model import Finding, PreflightContext

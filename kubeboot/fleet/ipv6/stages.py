@@ -8,17 +8,17 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.components import node_ranges
+from kubeboot.components.network import node_ranges
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.ipv6 import checks
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.cluster import node_addresses, without_images
-from kubeboot.kube.ipv6_record import Ipv6Addition
-from kubeboot.kube.names import shortened
+from kubeboot.fleet.runs.batches import worker_batches
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.objects.cluster import node_addresses, without_images
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.plans import ipv6 as plans
 
 

@@ -5,15 +5,16 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Mapping
 
-from kubeboot.actions import preflight
+from kubeboot.actions.setup import preflight
 from kubeboot.engine.events import Emit, HostFinished
-from kubeboot.fleet import login, staged_run
-from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.maintenance import reboots, survey
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.maintenance.stages import ClusterMaintenance
 from kubeboot.fleet.options import FleetResult
-from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.preflight.model import Finding
 
 

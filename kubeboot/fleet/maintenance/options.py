@@ -7,7 +7,7 @@ import shlex
 from typing import Literal
 
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.purpose import Purpose
+from kubeboot.fleet.runs.purpose import Purpose
 
 
 @dataclasses.dataclass(frozen=True)

@@ -8,10 +8,11 @@ import time
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet import connect, health, staged_run
-from kubeboot.fleet.login import OpenHost
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.login import OpenHost
 from kubeboot.fleet.maintenance import survey
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
+from kubeboot.fleet.runs import health, staged_run
 from kubeboot.host.api import HostTarget
 from kubeboot.host.os_updates import REBOOT_REQUEST
 from kubeboot.host.ssh.host import SshHost

@@ -8,14 +8,14 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet import connect
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.maintenance import reboots, survey
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.maintenance.survey import Needs
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.maintenance_record import Maintenance
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.records.maintenance_record import Maintenance
 from kubeboot.plans import maintenance as plans
 
 

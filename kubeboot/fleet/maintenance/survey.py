@@ -7,24 +7,26 @@ import functools
 from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access, membership
-from kubeboot.components import maintenance_steps
+from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.components.etcd import local_member
+from kubeboot.components.node import os_update_steps
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostStage
-from kubeboot.fleet import connect, health, machine_state
-from kubeboot.fleet.connect import ConnectedMachine
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery import machine_state
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import node_of, require_cluster
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import node_of, require_cluster
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import distributions
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import PackageUpdates
-from kubeboot.kube.change_record import started_now
-from kubeboot.kube.maintenance_record import Maintenance
+from kubeboot.kube.records.change_record import started_now
+from kubeboot.kube.records.maintenance_record import Maintenance
 from kubeboot.pki import addresses
 from kubeboot.plans import maintenance as plans
 from kubeboot.preflight import admission, evictions
@@ -79,7 +81,7 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
         updates = _list_updates(machine, manager, proxy_of(run)) if manager else PackageUpdates()
         reasons = machine.host.reboot_reasons()
         if options.reboot == "always" and machine.name not in record.requested:
-            reasons = reasons or (maintenance_steps.REQUESTED,)
+            reasons = reasons or (os_update_steps.REQUESTED,)
         return Needs(
             task,
             manager,
@@ -144,9 +146,7 @@ def _list_updates(
     try:
         return machine.host.package_updates(manager, proxy)
     except CommandFailed as error:
-        raise maintenance_steps.package_error(
-            f"{manager.program} could not list the updates", error
-        ) from error
+        raise os_update_steps.package_error(f"{manager.program} could not list the updates", error) from error
 
 
 class _DrainContext(UpgradeContext):

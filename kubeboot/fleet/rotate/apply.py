@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from kubeboot.components import rotation_steps
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, purpose, staged_run
-from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.options import FleetResult, RotateOptions
 from kubeboot.fleet.rotate import begin
 from kubeboot.fleet.rotate.authority import AuthorityRotation
 from kubeboot.fleet.rotate.etcd import EtcdRotation
 from kubeboot.fleet.rotate.stages import ClusterRotation
-from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.runs import purpose, staged_run
+from kubeboot.fleet.runs.run import FleetRun
 
 _KINDS = {rotation_steps.CA: AuthorityRotation, rotation_steps.ETCD: EtcdRotation}
 

@@ -6,15 +6,15 @@ import dataclasses
 from collections.abc import Iterator
 from functools import partial
 
-from kubeboot.actions import cluster_access
-from kubeboot.components.rotation_steps import Use
+from kubeboot.actions.machine import cluster_access
+from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.batches import worker_batches
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.stages import ClusterRotation
-from kubeboot.fleet.staged_run import RunStopped, Stage, node_of, plan_tasks
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.fleet.runs.batches import worker_batches
+from kubeboot.fleet.runs.staged_run import RunStopped, Stage, node_of, plan_tasks
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.pki import build
 from kubeboot.plans import rotation_ca as plans
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
-from kubeboot.components import rotation_steps, secret_encryption
-from kubeboot.components.rotation_steps import Pairs
-from kubeboot.fleet.discover import Cluster
+from kubeboot.components.rotation import rotation_steps, secret_encryption
+from kubeboot.components.rotation.rotation_steps import Pairs
+from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import RotateOptions
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import require_cluster, use_version
-from kubeboot.kube.change_record import started_now
-from kubeboot.kube.rotation_record import Rotation
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import require_cluster, use_version
+from kubeboot.kube.records.change_record import started_now
+from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import build
 from kubeboot.preflight import external_etcd
 

@@ -9,17 +9,19 @@ from http import HTTPStatus
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.actions import cluster_access
-from kubeboot.components import rotation_steps, service_account_tokens
+from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import serving
-from kubeboot.components.rotation_steps import Pairs, Use
-from kubeboot.fleet.discover import Cluster
-from kubeboot.kube import etcd, etcd_client, http, rbac
-from kubeboot.kube.api import ApiUnavailable, ApiView, Object
-from kubeboot.kube.client import Client
-from kubeboot.kube.endpoint_slices import ready_endpoints
-from kubeboot.kube.http import Endpoint, Session
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.components.rotation import rotation_steps, service_account_tokens
+from kubeboot.components.rotation.rotation_steps import Pairs, Use
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients import http
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.kube.etcd import etcd_api, etcd_client
+from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.steps import waits
 
@@ -147,7 +149,7 @@ def _client_problem(
 
 def member_problem(cluster: Cluster, address: str, pairs: Pairs, use: Use) -> str | None:
     """Why a member of etcd does not accept exactly what `use` says; None if it does."""
-    server, both = addresses.url(address, etcd.CLIENT_PORT), pairs.old.certificate + pairs.new.certificate
+    server, both = addresses.url(address, etcd_api.CLIENT_PORT), pairs.old.certificate + pairs.new.certificate
 
     def ask(signer: build.KeyPair) -> int:
         issued = etcd_client.issue_credentials(signer)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import dataclasses
 from functools import partial
 
-from kubeboot.components import rotation_steps
-from kubeboot.components.rotation_steps import Use
+from kubeboot.components.rotation import rotation_steps
+from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.stages import ClusterRotation
-from kubeboot.fleet.staged_run import node_of, plan_tasks
+from kubeboot.fleet.runs.staged_run import node_of, plan_tasks
 from kubeboot.pki import build
 from kubeboot.plans import rotation
 from kubeboot.plans import rotation_etcd as plans

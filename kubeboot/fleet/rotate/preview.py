@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.components import rotation_steps
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, purpose, staged_run
+from kubeboot.fleet.access import login
 from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.stages import stages_left
-from kubeboot.kube.rotation_record import Rotation
+from kubeboot.fleet.runs import purpose, staged_run
+from kubeboot.kube.records.rotation_record import Rotation
 
 _RESTART = 45.0
 """Seconds for an API server to end and to be ready again, with the check of the cluster before it."""

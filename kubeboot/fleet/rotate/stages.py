@@ -8,18 +8,18 @@ import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from kubeboot.components import rotation_steps
-from kubeboot.components import service_account_tokens as tokens
-from kubeboot.components.rotation_steps import Pairs, Use
+from kubeboot.components.rotation import rotation_steps
+from kubeboot.components.rotation import service_account_tokens as tokens
+from kubeboot.components.rotation.rotation_steps import Pairs, Use
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.checks import Problem
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.names import full_name
-from kubeboot.kube.rbac import KUBE_SYSTEM
-from kubeboot.kube.rotation_record import STAGES, Rotation, StageName
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.objects.names import full_name
+from kubeboot.kube.records.rotation_record import STAGES, Rotation, StageName
 from kubeboot.pki import build
 from kubeboot.plans import rotation as plans
 

@@ -6,11 +6,12 @@ from collections.abc import Callable
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, staged_run
-from kubeboot.fleet.locks import Locks
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.options import FleetResult, UpgradeOptions
-from kubeboot.fleet.purpose import UPGRADE, UPGRADE_ROLLBACK, Purpose
-from kubeboot.fleet.run import FleetRun
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.purpose import UPGRADE, UPGRADE_ROLLBACK, Purpose
+from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.upgrade import begin
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade

@@ -8,16 +8,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from kubeboot import errors
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components import upgrade_steps
+from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import versions
 from kubeboot.config.versions import Version
-from kubeboot.fleet import record as fleet_record
-from kubeboot.fleet.discover import Cluster
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import require_cluster, use_version
+from kubeboot.fleet.discovery import record as fleet_record
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import require_cluster, use_version
 from kubeboot.fleet.upgrade import kubelet_stops, later_minors
-from kubeboot.kube.change_record import started_now
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.records.change_record import started_now
+from kubeboot.kube.records.upgrade_record import Upgrade
 
 
 @dataclasses.dataclass(frozen=True)

@@ -7,30 +7,34 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator
 
 from kubeboot import render
-from kubeboot.actions import preflight, status
-from kubeboot.components.addons import WORKLOADS
-from kubeboot.components.data_locations import KeepDataLocations
+from kubeboot.actions.health import status
+from kubeboot.actions.setup import preflight
+from kubeboot.components.cluster.addons import WORKLOADS
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.node.data_locations import KeepDataLocations
 from kubeboot.components.optional_addons.enabled_addons import RequireImages
-from kubeboot.components.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.last_working import staged_path
 from kubeboot.engine.step import Blocked, Check, View
 from kubeboot.engine.values import Values
-from kubeboot.fleet import connect, edited_manifests, health, owners_parts
-from kubeboot.fleet.discover import Cluster
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.discovery import owners_parts
+from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import edited_manifests
 from kubeboot.fleet.upgrade import kept_containerd, later_minors, snapshot_place
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube import configmaps, edited_fields
-from kubeboot.kube.api import describe_object
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import describe_object
+from kubeboot.kube.objects import configmaps, edited_fields
 from kubeboot.pki import build
 from kubeboot.preflight import component_flags, kubelet_settings
 from kubeboot.preflight import upgrade as checks

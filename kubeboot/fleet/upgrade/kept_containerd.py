@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kubeboot.components.kept_containerd import config, unit
+from kubeboot.components.runtime.kept_containerd import config, unit
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.last_working import staged_path
 from kubeboot.engine.plan import Plan

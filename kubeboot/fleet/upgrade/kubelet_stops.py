@@ -10,10 +10,10 @@ import dataclasses
 from collections.abc import Iterable, Sequence
 
 from kubeboot.config import versions
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import require_cluster
-from kubeboot.kube.cluster import kubelet_version
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import require_cluster
+from kubeboot.kube.objects.cluster import kubelet_version
+from kubeboot.kube.records.upgrade_record import Upgrade
 
 
 def find_first(run: FleetRun, source: str, later: Sequence[str]) -> str:

@@ -10,9 +10,9 @@ from kubeboot import errors
 from kubeboot.components.etcd import etcd_version
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.delivery import ArtifactSources
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import require_cluster
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import require_cluster
 from kubeboot.preflight import component_flags
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.component_flags import Change

@@ -8,15 +8,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config import versions
 from kubeboot.engine.events import Emit
-from kubeboot.fleet import login, purpose, staged_run
+from kubeboot.fleet.access import login
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import purpose, staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade import begin, checks, kubelet_stops, later_minors
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
-from kubeboot.kube.api import ApiView, Object
-from kubeboot.kube.rbac import SYSTEM_NAMESPACES
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
 

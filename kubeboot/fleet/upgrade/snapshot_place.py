@@ -9,10 +9,10 @@ from kubeboot.components.etcd import etcd_version, local_member, snapshots, stac
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.config.spec import Snapshots
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube.etcd import EtcdView
+from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.plans import upgrade as plans
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.mounts import find_mount

@@ -11,27 +11,29 @@ import functools
 from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components import drain, upgrade_steps
 from kubeboot.components.etcd import v2_store
+from kubeboot.components.node import drain
+from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import endpoint, etcd_flags, versions
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
-from kubeboot.fleet import connect, execute
-from kubeboot.fleet.batches import worker_batches
-from kubeboot.fleet.connect import ConnectedMachine
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.staged_run import RunStopped, Stage, StagedRun, node_of
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs.batches import worker_batches
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade import begin, checks, kept_containerd
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
-from kubeboot.kube.api import Object
-from kubeboot.kube.cached import ReadCache
-from kubeboot.kube.cluster import kubelet_version
-from kubeboot.kube.names import shortened
-from kubeboot.kube.upgrade_record import held_until
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.objects.cluster import kubelet_version
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records.upgrade_record import held_until
 from kubeboot.plans import upgrade as plans
 from kubeboot.preflight.upgrade_context import UpgradeContext
 from kubeboot.steps import waits

@@ -17,7 +17,7 @@ from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 from tests.fakes.charts import an_object, use_chart
 
 VALUES = {

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from pytest import MonkeyPatch
 
 from kubeboot import errors
-from kubeboot.kube.api import Object
+from kubeboot.kube.clients.api import Object
 from tests.every import every
 from tests.fakes.charts import Values, a_deployment, an_object, import_shop, objects_of, use_chart
 

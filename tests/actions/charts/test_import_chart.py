@@ -16,7 +16,7 @@ from kubeboot.actions.charts.import_chart import ImportOptions
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
-from kubeboot.kube.addon_records import LABEL
+from kubeboot.kube.records.addon_records import LABEL
 
 CHART = "name: shop\nversion: 1.2.3\ndescription: sells things\n"
 RENDERED = """\

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components import kernel
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.node import kernel
 from kubeboot.config.patches import json_patch
 from tests.fakes.api import copied
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, UNIT, KubeadmSite

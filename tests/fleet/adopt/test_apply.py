@@ -12,12 +12,14 @@ from kubeboot import errors
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import Argument, ClusterSpec, Component, LoadBalancer
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet import discover, health, up
-from kubeboot.fleet.adopt import apply, begin, checks, give_back, kubelet_restarts, stages
-from kubeboot.fleet.adopt.give_back import MachineJournal
+from kubeboot.fleet.adopt import apply, begin, checks, kubelet_restarts, rollback, stages
+from kubeboot.fleet.adopt.rollback import MachineJournal
+from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.kube.adoption_record import Adoption
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.fleet.runs import health
+from kubeboot.fleet.up import apply as up_apply
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.kube.records.upgrade_record import Upgrade
 from tests.fakes.fleet import PLANES, World
 
 pytestmark = pytest.mark.sim
@@ -39,7 +41,7 @@ class _Plans:
 def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     """A cluster of kubeadm's, of which every machine still has to be changed."""
     world.members |= {*NAMES}
-    for module in (stages, give_back, kubelet_restarts):
+    for module in (stages, rollback, kubelet_restarts):
         monkeypatch.setattr(module, "plans", _Plans())
     monkeypatch.setattr(stages, "AdoptedMachine", lambda *_: _Plans())
     monkeypatch.setattr(stages.ClusterAdoption, "_first_steps", lambda *_: ())
@@ -56,7 +58,7 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(checks.report, "compare", lambda *_: checks.report.Comparison())
     monkeypatch.setattr(checks, "find_problems", lambda *_: ())
     monkeypatch.setattr(health, "_read_api_server", lambda machine, *, adopting: _Running(machine))
-    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(exists=True))
+    monkeypatch.setattr(rollback, "_read_journal", lambda task: MachineJournal(exists=True))
     return world
 
 
@@ -76,7 +78,7 @@ def be(monkeypatch: pytest.MonkeyPatch, world: World, adoption: Adoption | None,
         changed = dataclasses.replace(cluster.facts, adoption=adoption, **facts)
         return dataclasses.replace(cluster, facts=changed)
 
-    monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", answering)
+    monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", answering)
 
 
 def run(world: World, command: Callable[..., FleetResult], **fields: Any) -> FleetResult:
@@ -106,7 +108,7 @@ def test_a_failure_ends_it_before_the_next_machine(fleet: World, monkeypatch: py
         fleet.failing = {"w-1"} if stage == "replacing the kubelet" else set()
         return work(shift, task, stage)
 
-    monkeypatch.setattr("kubeboot.fleet.execute.TaskRunner.run", fail)
+    monkeypatch.setattr("kubeboot.fleet.runs.execute.TaskRunner.run", fail)
     states = fleet.states(run(fleet, apply.adopt))
     assert states.pop("w-1") == "failed" and set(states.values()) == {"skipped"}
     assert [name for name, stage in fleet.worked if stage == "replacing the kubelet"] == ["w-1"]
@@ -167,7 +169,7 @@ def test_a_cluster_of_kubeboot_is_not_adopted(fleet: World, monkeypatch: pytest.
 def test_up_names_the_command_that_continues(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, BEGUN)
     with pytest.raises(errors.Occupied, match=r"alice@ws1 started .* is still in progress") as told:
-        run(fleet, up.up)
+        run(fleet, up_apply.up)
     assert "`kubeboot adopt`" in str(told.value.hint) and fleet.worked == []
 
 
@@ -175,7 +177,7 @@ def test_the_way_back_ends_with_the_machine_that_has_the_record(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
-    run(fleet, give_back.undo)
+    run(fleet, rollback.undo)
     returned = [name for name, stage in fleet.worked if stage == "giving it back to kubeadm"]
     assert returned == ["w-1", "w-2", "w-3", "cp-3", "cp-2", "cp-1"]
 
@@ -195,10 +197,10 @@ def test_without_a_way_back_nothing_happens(
     upgrade: Upgrade | None,
     why: str,
 ) -> None:
-    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal())
+    monkeypatch.setattr(rollback, "_read_journal", lambda task: MachineJournal())
     be(monkeypatch, fleet, adoption, upgrade=upgrade and dataclasses.replace(upgrade, finished=True))
     with pytest.raises(errors.ConfigInvalid, match=why):
-        run(fleet, give_back.undo)
+        run(fleet, rollback.undo)
     assert fleet.worked == []
 
 
@@ -206,8 +208,8 @@ def test_machines_that_were_only_prepared_are_given_back(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, Adoption())
-    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(exists=task.name == "w-2"))
-    run(fleet, give_back.undo)
+    monkeypatch.setattr(rollback, "_read_journal", lambda task: MachineJournal(exists=task.name == "w-2"))
+    run(fleet, rollback.undo)
     assert [name for name, stage in fleet.worked if stage.startswith(("giving", "recording"))] == ["w-2"]
 
 
@@ -215,15 +217,15 @@ def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
-    monkeypatch.setattr(give_back, "_read_journal", lambda task: MachineJournal(True, (), task.name != "w-2"))
+    monkeypatch.setattr(rollback, "_read_journal", lambda task: MachineJournal(True, (), task.name != "w-2"))
     with pytest.raises(errors.ConfigInvalid, match="kubeboot has joined w-2 itself"):
-        run(fleet, give_back.undo)
+        run(fleet, rollback.undo)
     assert fleet.worked == []
 
 
 @pytest.mark.parametrize(
     ("command", "stage"),
-    [(apply.adopt, "replacing the kubelet"), (give_back.undo, "giving it back to kubeadm")],
+    [(apply.adopt, "replacing the kubelet"), (rollback.undo, "giving it back to kubeadm")],
 )
 def test_a_kubelet_that_was_left_stopped_comes_before_any_check_of_health(
     fleet: World, monkeypatch: pytest.MonkeyPatch, command: Callable[..., FleetResult], stage: str

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kubeboot.fleet.adopt import checks
-from kubeboot.kube.etcd import Member, MemberStatus
+from kubeboot.kube.etcd.etcd_api import Member, MemberStatus
 
 
 @dataclasses.dataclass(frozen=True)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from kubeboot import errors
-from kubeboot.components.foreign_cluster import ForeignCluster
-from kubeboot.fleet import discover
+from kubeboot.components.cluster.foreign_cluster import ForeignCluster
+from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
 from kubeboot.fleet.adopt import settings
-from kubeboot.fleet.connect import ConnectedMachine, ConnectResult
-from kubeboot.fleet.machine_state import ControlPlaneState
+from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.pki import sealed

@@ -8,12 +8,12 @@ import pytest
 
 from kubeboot import errors, render
 from kubeboot.cli.commands import adopt as command
-from kubeboot.components import packet_rules
 from kubeboot.components.kubelet import certificate, kubelet_service
-from kubeboot.components.node_registration import NO_EXTERNAL_BALANCER
-from kubeboot.fleet import record
+from kubeboot.components.network import packet_rules
+from kubeboot.components.node.node_registration import NO_EXTERNAL_BALANCER
 from kubeboot.fleet.adopt.comparison import requested
 from kubeboot.fleet.adopt.preview import AdoptionPlan
+from kubeboot.fleet.discovery import record
 from kubeboot.host.model import Process
 from tests.every import every
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, KubeadmSite

@@ -7,17 +7,18 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import addons, coredns
+from kubeboot.components.cluster import addons
+from kubeboot.components.network import coredns
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as graph
-from kubeboot.fleet import discover, owners_etcd, owners_parts
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.adopt import checks, settings
 from kubeboot.fleet.adopt.installers import cluster_configuration, recognition
-from kubeboot.fleet.connect import ConnectedMachine, Connector
+from kubeboot.fleet.discovery import discover, owners_etcd, owners_parts
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube import configmaps
+from kubeboot.kube.objects import configmaps
 from kubeboot.plans import init, node_settings
 from kubeboot.preflight.model import PreflightContext
 from tests.fakes.api import FakeApi

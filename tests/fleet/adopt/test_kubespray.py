@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings
@@ -76,7 +76,9 @@ def test_cluster_api_is_refused_whatever_is_ignored() -> None:
 def test_control_planes_may_have_different_client_certificates_for_etcd() -> None:
     files = {"certFile": f"{ETCD_SSL}/node-cp-1.pem", "keyFile": f"{ETCD_SSL}/node-cp-1-key.pem"}
     spec = existing_cluster.from_data({"etcd": {"external": {"endpoints": ["https://a:2379"], **files}}})
-    pod = control_plane.api_server_pod(spec, NodeSettings("cp-2", "192.0.2.12", "control_plane"), "image")
+    pod = control_plane_pods.api_server_pod(
+        spec, NodeSettings("cp-2", "192.0.2.12", "control_plane"), "image"
+    )
     same = static_pods.PodChange(pod, pod.render("").encode())
     other = dataclasses.replace(same, manifest=same.manifest.replace(b"node-cp-1", b"node-cp-2"))
     assert static_pods.read_settings(other) == static_pods.read_settings(same)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot.components.adopted_machine import KeptKubelet
+from kubeboot.components.adoption.adopted_machine import KeptKubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec, LoadBalancer, Networking
 from kubeboot.fleet.adopt import machine_checks

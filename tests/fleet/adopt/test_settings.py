@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import coredns, kernel
+from kubeboot.components.network import coredns
+from kubeboot.components.node import kernel
 from kubeboot.config import existing_cluster
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.adopt import network_addons, settings
-from kubeboot.kube.cluster import NOT_KUBEBOOT
+from kubeboot.kube.objects.cluster import NOT_KUBEBOOT
 from tests.fakes.api import FakeApi
 
 KUBEADM = {

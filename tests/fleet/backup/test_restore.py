@@ -15,20 +15,20 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.backup import contents
-from kubeboot.components import haproxy
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
-from kubeboot.components.rotation_steps import DIRECTORY, SIGNING_CERTIFICATE
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.rotation.rotation_steps import DIRECTORY, SIGNING_CERTIFICATE
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import failpoints
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
-from kubeboot.fleet import plan
 from kubeboot.fleet.backup import restore, settings, survey
 from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.up import plan
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube.cluster import NodeInfo, cluster_spec
+from kubeboot.kube.objects.cluster import NodeInfo, cluster_spec
 from kubeboot.preflight import configured_paths
 from tests.fakes import backups
 from tests.fakes.api import FakeApi

@@ -12,10 +12,10 @@ from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet import up
 from kubeboot.fleet.ipv6 import checks, stages
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.kube.ipv6_record import Ipv6Addition
+from kubeboot.fleet.up import apply as up_apply
+from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from tests.fakes.fleet import PLANES, World
 
 pytestmark = pytest.mark.sim
@@ -56,14 +56,14 @@ def be(monkeypatch: pytest.MonkeyPatch, world: World, record: Ipv6Addition | Non
         facts = dataclasses.replace(cluster.facts, ipv6=None if ended else record, spec=spec)
         return dataclasses.replace(cluster, facts=facts)
 
-    monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", answering)
+    monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", answering)
 
 
 def run(world: World, *, agrees: bool = True, **fields: Any) -> FleetResult:
     asked: FleetOptions = world.options(NAMES, ())
     spec = existing_cluster.merge(asked.spec, ClusterSpec(**fields))
     asked = dataclasses.replace(asked, spec=spec, confirm_ipv6=lambda: agrees)
-    return up.up(asked, world.told.append, world._open)
+    return up_apply.up(asked, world.told.append, world._open)
 
 
 def test_nodes_get_ranges_when_every_machine_has_ipv6(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,17 +10,18 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import status
+from kubeboot.actions.health import status
 from kubeboot.cli.commands import status as status_command
-from kubeboot.components import api_server_pause, maintenance_steps
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.node import os_update_steps
 from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Drift, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.fleet.maintenance import apply, reboots
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
-from kubeboot.fleet.results import failure
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.maintenance_record import Maintenance
+from kubeboot.fleet.runs.results import failure
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.records.maintenance_record import Maintenance
 from kubeboot.pki import build
 from kubeboot.steps import waits
 from tests.fleet.scenario import DEDICATED, HEALTH_CHECK, STACKED, Scenario, Work
@@ -195,5 +196,5 @@ def test_a_pod_status_from_before_the_reboot_does_not_count(running: str, works:
     )
     host, process = site.hosts["w-1"], mock.Mock(cgroup=f"/kubepods.slice/cri-containerd-{running}.scope")
     with site._stand_ins(), mock.patch.object(host, "processes", lambda: (process,)):
-        reason = maintenance_steps.NodeWorks("w-1").unmet_reason(View(host, site.api), Values())
+        reason = os_update_steps.NodeWorks("w-1").unmet_reason(View(host, site.api), Values())
     assert reason == (None if works else "kube-system/proxy is not Ready")

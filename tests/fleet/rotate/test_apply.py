@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
-from kubeboot.components import rotation_steps
-from kubeboot.components.rotation_steps import Pairs
+from kubeboot.components.rotation import rotation_steps
+from kubeboot.components.rotation.rotation_steps import Pairs
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.options import FleetResult, RotateOptions
 from kubeboot.fleet.rotate import apply, checks, preview
 from kubeboot.fleet.rotate import begin as rotate_begin
 from kubeboot.fleet.rotate import stages as rotate_stages
-from kubeboot.kube.rotation_record import STAGES, Rotation
+from kubeboot.kube.records.rotation_record import STAGES, Rotation
 from kubeboot.pki import build
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd
@@ -246,7 +246,7 @@ def test_up_plan_and_upgrade_name_the_command_that_continues(
         cluster = seen(states)
         return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, rotation=RECORD))
 
-    monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", rotating)
+    monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", rotating)
     for command in (world.up, world.plan):
         with pytest.raises(errors.Occupied, match="alice@ws1") as raised:
             command(*NAMES)

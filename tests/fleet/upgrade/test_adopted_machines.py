@@ -8,9 +8,9 @@ import random
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import containerd
 from kubeboot.components.etcd import upgrade_snapshot, v2_store
-from kubeboot.components.kept_containerd import unit
+from kubeboot.components.runtime import containerd
+from kubeboot.components.runtime.kept_containerd import unit
 from kubeboot.config.containerd import CONFIG, UNIT
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import Artifacts, ClusterSpec
@@ -19,7 +19,7 @@ from kubeboot.engine.step import Blocked, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.fleet.upgrade import kept_containerd
 from kubeboot.host import unit_files
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
 

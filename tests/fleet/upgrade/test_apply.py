@@ -13,19 +13,19 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import artifact_source
+from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts.api import Source
 from kubeboot.artifacts.http import HttpClient
 from kubeboot.config.spec import Artifacts
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet import execute, health, staged_run
-from kubeboot.fleet.delivery import ArtifactSources
 from kubeboot.fleet.options import FleetResult, UpgradeOptions
+from kubeboot.fleet.runs import execute, health, staged_run
+from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.upgrade import apply as upgrade
 from kubeboot.fleet.upgrade import begin, checks, kubelet_stops
 from kubeboot.fleet.upgrade import stages as upgrade_stages
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.records.upgrade_record import Upgrade
 from tests.fakes import internet
 from tests.fakes.api import FakeApi
 from tests.fakes.fleet import PLANES, World
@@ -147,7 +147,7 @@ def test_the_way_back_begins_with_etcds_data_and_ends_with_the_api_servers(
         return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, upgrade=record))
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr("kubeboot.fleet.discover.first_ready_api", upgraded)
+        patched.setattr("kubeboot.fleet.discovery.discover.first_ready_api", upgraded)
         upgrade.abort(asked, fleet.told.append, fleet._open)
     order = [stage for stage in stages(fleet) if stage.startswith(("preparing etcd", "replacing"))]
     assert order == ["preparing etcd", "replacing the kubelet", "replacing the API server"]
@@ -325,7 +325,7 @@ def test_an_upgrade_to_a_minor_on_the_way_is_continued(
         current = dataclasses.replace(record, finished=has_ended)
         return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, upgrade=current))
 
-    monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", upgrading)
+    monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", upgrading)
     if goes_on:
         upgrade.apply(made, asked, fleet.told.append, fleet._open)
         assert fleet.described.kubernetes_version == "v1.37.3"
@@ -397,7 +397,7 @@ def test_plan_and_up_say_that_an_upgrade_is_under_way(fleet: World, monkeypatch:
         cluster = seen(states)
         return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, upgrade=record))
 
-    monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", upgrading)
+    monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", upgrading)
     for command in (fleet.up, fleet.plan):
         with pytest.raises(errors.Occupied, match="alice@ws1") as raised:
             command(*NAMES)
@@ -489,7 +489,7 @@ def test_a_machine_that_was_off_is_named_and_gets_no_pods_without_services(
         held.extend([*nodes, version])
         return Plan("upgrade", "", ())
 
-    monkeypatch.setattr("kubeboot.fleet.discover.first_ready_api", answering)
+    monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", answering)
     monkeypatch.setattr(upgrade_stages.plans, "plan_hold", plan_hold, raising=False)
     made = dataclasses.replace(asked, fleet=dataclasses.replace(asked.fleet, spec=spec))
     upgrade.apply(made, "1.37", fleet.told.append, fleet._open)

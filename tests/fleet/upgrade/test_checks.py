@@ -10,24 +10,24 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
-from kubeboot.components import control_plane
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
-from kubeboot.fleet import edited_manifests
 from kubeboot.fleet.options import FleetOptions, UpgradeOptions
+from kubeboot.fleet.up import edited_manifests
 from kubeboot.fleet.upgrade import checks
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory
-from kubeboot.kube import configmaps
-from kubeboot.kube.api import NoApi
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.preflight.model import Finding
 from kubeboot.steps.objects import ensure_object
-from tests.components.test_control_plane import CATALOG, MANIFEST, NODE, machine
+from tests.components.control_plane.test_control_plane import CATALOG, MANIFEST, NODE, machine
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import File
 from tests.fakes.etcd import FakeEtcd, member
@@ -48,7 +48,7 @@ class Cluster:
         self.host = machine()
         self.host.free = 1 << 40
         self.api = FakeApi(node("cp-1", control_plane=True), node("w-1"))
-        self.steps = control_plane.steps(self.spec, NODE, CATALOG)
+        self.steps = control_plane_pods.steps(self.spec, NODE, CATALOG)
         for step in self.steps:
             if step.id in STEPS:
                 step.apply(Target(self.host, NoApi()), Values())

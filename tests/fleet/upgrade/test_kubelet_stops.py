@@ -17,11 +17,12 @@ from kubeboot.config import versions
 from kubeboot.config.spec import Artifacts
 from kubeboot.engine.events import HostFinished
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade import apply, checks, kubelet_stops, preview
-from kubeboot.kube import configmaps, unfinished_changes
-from kubeboot.kube.cluster import cluster_spec
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import cluster_spec
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records.upgrade_record import Upgrade
 from tests.fakes.source import FakeSource
 from tests.fleet.scenario import Scenario
 from tests.fleet.upgrade.test_apply import node

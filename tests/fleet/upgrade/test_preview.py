@@ -10,12 +10,12 @@ import pytest
 from kubeboot.cli.commands import upgrade as command
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.staged_run import Stage
+from kubeboot.fleet.runs.staged_run import Stage
 from kubeboot.fleet.upgrade import preview
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.preview import UpgradePlan, VersionChange
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
-from kubeboot.kube.upgrade_record import Upgrade
+from kubeboot.kube.records.upgrade_record import Upgrade
 
 
 @pytest.mark.parametrize(("target", "has_notes"), [("v1.37.3", True), ("v1.36.9", False)])

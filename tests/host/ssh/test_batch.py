@@ -21,8 +21,8 @@ from kubeboot.host.ssh import batch
 from kubeboot.host.ssh.batch import BatchView
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.login import Login
-from kubeboot.kube.api import ApiUnavailable, LazyApi
-from kubeboot.kube.cached import BackgroundReads, CachedApi, ReadCache
+from kubeboot.kube.clients.api import ApiUnavailable, LazyApi
+from kubeboot.kube.clients.cached import BackgroundReads, CachedApi, ReadCache
 from kubeboot.preflight import checks, identity, kernel, machine
 from kubeboot.preflight.model import PreflightContext
 from tests.fakes import sshd as servers

@@ -22,15 +22,15 @@ from kubeboot import errors
 from kubeboot.artifacts.api import Binary
 from kubeboot.engine.events import Event, HostStage
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.connect import ConnectedMachine
-from kubeboot.fleet.execute import TaskRunner
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.model import Facts
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Login
 from kubeboot.inventory.model import Machine
-from kubeboot.kube.api import NoApi
+from kubeboot.kube.clients.api import NoApi
 from tests.fakes.proxy import Fault
 from tests.fakes.ssh_trouble import DEADLINES, SUDO, Scene, a_plan
 from tests.fakes.sshd import Sshd

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot import errors
-from kubeboot.fleet import login
+from kubeboot.fleet.access import login
 from kubeboot.host.ssh import client_config
 from kubeboot.host.ssh.client_config import Settings, Source, resolve
 from kubeboot.host.ssh.connection import Connection

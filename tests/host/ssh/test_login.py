@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kubeboot.fleet import login
+from kubeboot.fleet.access import login
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.hop import hops
 from kubeboot.host.ssh.login import Login

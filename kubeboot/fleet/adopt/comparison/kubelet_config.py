@@ -6,7 +6,7 @@ import functools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot.actions import existing_settings
+from kubeboot.actions.setup import existing_settings
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import component_schema, derived
 from kubeboot.config.patches import json_patch

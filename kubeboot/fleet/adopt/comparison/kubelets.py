@@ -7,8 +7,8 @@ import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot.components import adopted_machine
-from kubeboot.components.adopted_machine import KeptKubelet
+from kubeboot.components.adoption import adopted_machine
+from kubeboot.components.adoption.adopted_machine import KeptKubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd
 from kubeboot.config.spec import ClusterSpec
@@ -16,7 +16,7 @@ from kubeboot.engine.step import Step
 from kubeboot.fleet.adopt.comparison import intended, kubelet_config, kubelet_unit
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule
 from kubeboot.fleet.adopt.comparison.kubelet_unit import Kubelet
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import Finding

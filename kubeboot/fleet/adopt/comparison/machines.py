@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot.actions.existing_settings import read_fields
-from kubeboot.components import adopted_pods, cni_config
+from kubeboot.actions.setup.existing_settings import read_fields
+from kubeboot.components.adoption import adopted_pods
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.components.node_registration import MarkNode
+from kubeboot.components.network import cni_config
+from kubeboot.components.node.node_registration import MarkNode
 from kubeboot.config.patches import json_patch
 from kubeboot.engine import dry_run
 from kubeboot.engine.events import Event, StepFinished
@@ -16,11 +17,11 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, View
 from kubeboot.fleet.adopt.comparison import intended
 from kubeboot.fleet.adopt.comparison.differences import Difference, Subject, between
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import Object
-from kubeboot.kube.cluster import node_addresses
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.preflight.model import Finding
 from kubeboot.steps.kernel import EnsureSysctl
 from kubeboot.steps.restarts import MANIFEST_DIR

@@ -8,19 +8,19 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components import flannel
-from kubeboot.components.addons import WORKLOADS
-from kubeboot.components.cluster_info import EnsureClusterInfo
+from kubeboot.components.cluster.addons import WORKLOADS
+from kubeboot.components.cluster.cluster_info import EnsureClusterInfo
+from kubeboot.components.network import flannel
 from kubeboot.config import component_schema, derived
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.edits import places
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.adopt.comparison import component_config, documents, images, intended
 from kubeboot.fleet.adopt.comparison.differences import Difference, Subject, between
-from kubeboot.fleet.discover import Cluster
-from kubeboot.kube import configmaps
-from kubeboot.kube.api import ApiAccessDenied, ApiError, Object, describe_object
-from kubeboot.kube.client import Client
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, Object, describe_object
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.objects import configmaps
 from kubeboot.steps.objects import EnsureObject, comparable, object_key
 
 _NEW = Subject(

@@ -5,17 +5,18 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.components import adopted_machine, adopted_pods
+from kubeboot.components.adoption import adopted_machine, adopted_pods
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet import connect, staged_run
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.comparison import file_owners, intended, machines, objects, requested, static_pods
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, find_rule
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
-from kubeboot.kube.api import Object
-from kubeboot.kube.cluster import without_images
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.cluster import without_images
 from kubeboot.preflight.model import Finding
 
 _VERIFICATION = "kubelet-certificate-authority"

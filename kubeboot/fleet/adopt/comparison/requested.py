@@ -10,12 +10,12 @@ from kubeboot import render
 from kubeboot.config import derived, security
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Component, Patch
-from kubeboot.fleet import staged_run
 from kubeboot.fleet.adopt.comparison import documents, intended
 from kubeboot.fleet.adopt.comparison.component_config import value_at, without_zeros
 from kubeboot.fleet.adopt.comparison.differences import Condition, Difference, Path, Rule, always, field_name
-from kubeboot.fleet.run import FleetRun
-from kubeboot.fleet.tasks import Task
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.plans import up
 
 REASON = "your configuration or inventory sets it"

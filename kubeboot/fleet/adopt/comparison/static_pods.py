@@ -9,9 +9,10 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components import adopted_pods, static_pod
-from kubeboot.components.adopted_pods import PodSettings
-from kubeboot.components.static_pod import EnsureStaticPod, StaticPod
+from kubeboot.components.adoption import adopted_pods
+from kubeboot.components.adoption.adopted_pods import PodSettings
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.config import etcd_flags
 from kubeboot.config.spec import ClusterSpec, Component, ExternalEtcd, Variable
 from kubeboot.engine.plan import Plan

@@ -20,9 +20,9 @@ from kubeboot.config.validate import validate
 from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube import cluster, configmaps
-from kubeboot.kube.api import ApiView
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, read_each
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from kubeboot.components import coredns
+from kubeboot.components.network import coredns
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec, Dns
 from kubeboot.fleet.adopt.installers import cluster_configuration
-from kubeboot.kube.api import ApiView
-from kubeboot.kube.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
 
 
 def difference(api: ApiView, spec: ClusterSpec) -> str | None:

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube.api import Object
-from kubeboot.kube.names import shortened
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding, PreflightContext, read_each
 
 CLUSTER_API = "ClusterAPI"

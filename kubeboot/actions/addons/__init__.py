@@ -1,0 +1,1 @@
+"""`kubeboot addon` and `open`."""

@@ -1,0 +1,222 @@
+"""`kubeboot addon`: what can be enabled, what is, and the change of it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.actions.machine import artifact_source, membership
+from kubeboot.actions.machine.run_plan import dry_run, run_plan
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.removal.remove_node import local_api_or_endpoint
+from kubeboot.components.optional_addons import apply, enabled_addons, removal
+from kubeboot.components.optional_addons.health_check import AddonWorks
+from kubeboot.config import addons, derived, existing_cluster
+from kubeboot.config.addons import Addon
+from kubeboot.config.problems import ConfigProblems
+from kubeboot.config.rules import all_rules
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Blocked, View
+from kubeboot.engine.values import Values
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.service_addresses import outside_addresses
+from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import Record
+from kubeboot.plans import addon as plans
+
+_OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
+
+
+@dataclasses.dataclass(frozen=True)
+class AddonOptions:
+    """`spec`: this machine's artifact sources and the user's own templates. `values`: the addon's options."""
+
+    name: str
+    spec: ClusterSpec
+    values: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    kubeconfig: str = ADMIN_CONF
+    delete_volumes: bool = False
+    dry_run: bool = False
+    timeout_scale: float = 1.0
+
+
+@dataclasses.dataclass(frozen=True)
+class AddonResult:
+    """`volumes`: how many volumes stay. `addresses`: where clients outside the cluster reach the addon."""
+
+    name: str
+    changed: int
+    ok: int
+    seconds: float
+    volumes: int = 0
+    addresses: tuple[str, ...] = ()
+
+
+@dataclasses.dataclass(frozen=True)
+class AddonState:
+    """An addon, and the cluster's record if it is enabled; `problem`: why it does not work.
+
+    `addresses`: where clients outside the cluster reach it.
+    """
+
+    addon: Addon
+    record: Record | None = None
+    problem: str | None = None
+    addresses: tuple[str, ...] = ()
+
+
+def enable(options: AddonOptions, emit: Emit) -> AddonResult:
+    """Give the cluster an addon, or other options to one that it has."""
+    host, api = LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
+    existing = cluster.cluster_spec(api)
+    options = _with_full_name(options, existing)
+    spec = _merge(existing, options)
+    addon = addons.find(spec, options.name)
+    source = None
+    if spec.artifacts.is_offline:
+        source = artifact_source.select(spec, host.facts().arch, emit, dry=options.dry_run)
+    member = membership.find(host)
+    node = (member.node if member else None) or host.name
+    plan = plans.plan_enable(host.name, node, addon, spec, source, host.cri_socket() if source else "")
+    for remark in apply.remarks(plan.steps, api):
+        emit(Notice("info", remark))
+    if _OPTIONS_IN_ANNOTATIONS in addon.template:
+        message = f"an earlier version imported {addon.name}, so its options are in annotations of its pods"
+        emit(Notice("warning", f"{message}: if one is secret, import the chart again with --replace"))
+    result = _run(plan, options, host, api, emit)
+    return result if options.dry_run else dataclasses.replace(result, addresses=_addresses(api, addon))
+
+
+def _with_full_name(options: AddonOptions, existing: ClusterSpec) -> AddonOptions:
+    return dataclasses.replace(options, name=addons.resolve_alias(options.name, existing, options.spec))
+
+
+def _addresses(api: ApiView, addon: Addon) -> tuple[str, ...]:
+    """Where clients outside the cluster reach the addon."""
+    namespace, _, name = addon.description.service.partition("/")
+    return outside_addresses(api, namespace, name) if name else ()
+
+
+def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
+    """The cluster's spec with the addon; ConfigProblems for what is wrong with its options."""
+    name, requested = options.name, options.spec
+    spec = existing_cluster.joining_spec(existing, requested)
+    own = {**existing.addon_templates.inline, **requested.addon_templates.inline}
+    templates = existing.addon_templates.model_copy(update={"inline": own})
+    spec = spec.model_copy(update={"addon_templates": templates})
+    typed = addons.find(spec, name).typed_values(options.values)
+    given: dict[str, Any] = {}
+    kept = existing_cluster.without_removed(existing, requested)
+    for layer in (kept.addons.get(name, {}), requested.addons.get(name, {}), typed):
+        given = derived.deep_merge(given, dict(layer))
+    given.pop(addons.ENABLED, None)
+    spec = spec.model_copy(update={"addons": {**existing.addons, name: given}})
+    if missing := [needed for needed in addons.find(spec, name).needs(given) if needed not in spec.addons]:
+        raise errors.UsageProblem(
+            f"{name} needs {', '.join(missing)}: nothing was changed",
+            hint=f"first run `kubeboot addon enable {missing[0]}`",
+            reason="KB_ADDON",
+        )
+    problems = [problem for problem in all_rules.check(spec) if problem.path[:2] == ("addons", name)]
+    if problems:
+        hint = f"`--set OPTION=VALUE` sets an option, and `kubeboot addon show {name}` describes them all"
+        raise ConfigProblems(problems, hint)
+    return spec
+
+
+def disable(options: AddonOptions, emit: Emit) -> AddonResult:
+    """Take an addon out of the cluster. Volumes and their data stay, unless `delete_volumes`."""
+    host, api = LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
+    existing = cluster.cluster_spec(api)
+    options = _with_full_name(options, existing)
+    record = addon_records.read(api, options.name)
+    if record is None:
+        addons.find(options.spec, options.name)
+        emit(Notice("info", f"{options.name} is not enabled"))
+        return AddonResult(options.name, 0, 0, 0.0)
+    _require_unused(existing, options.name)
+    for key, reason in removal.leftovers(api, record, volumes=options.delete_volumes):
+        emit(Notice("info", f"{key} stays: {reason}"))
+    volumes = 0 if options.delete_volumes else removal.count_volumes(api, record)
+    plan = plans.plan_disable(host.name, options.name, delete_volumes=options.delete_volumes)
+    return dataclasses.replace(_run(plan, options, host, api, emit), volumes=volumes)
+
+
+def _require_unused(spec: ClusterSpec, name: str) -> None:
+    users = [addon.name for addon in addons.enabled(spec) if name in addon.needs(spec.addons[addon.name])]
+    if users:
+        raise errors.UsageProblem(
+            f"{', '.join(users)} needs {name}: nothing was changed",
+            hint=f"first run `kubeboot addon disable {users[0]}`",
+            reason="KB_ADDON",
+        )
+
+
+def _connect(kubeconfig: str) -> Api:
+    return local_api_or_endpoint(LocalView(), kubeconfig)
+
+
+def _run(plan: Plan, options: AddonOptions, host: LocalView, api: Api, emit: Emit) -> AddonResult:
+    if options.dry_run:
+        dry_run(plan, host.name, host, api, emit)
+        return AddonResult(options.name, 0, 0, 0.0)
+    _raise_if_blocked(plan, View(host, api))
+    scale = options.timeout_scale
+    outcome = run_plan(plan, LocalHost(host.name, scale), api, emit, timeout_scale=scale)
+    return AddonResult(options.name, outcome.changed, outcome.ok, outcome.seconds)
+
+
+def _raise_if_blocked(plan: Plan, view: View) -> None:
+    """Raise before any change what would keep the addon from running, or its volumes from being deleted."""
+    for step in plan.steps:
+        if isinstance(step, enabled_addons.RequireImages | apply.RequireApplicable | removal.DeleteVolumes):
+            check = step.check(view, Values())
+            if isinstance(check, Blocked):
+                raise errors.PreflightFailed(
+                    f"{check.message}: nothing was changed", hint=check.hint, reason=check.reason
+                )
+
+
+def list_addons(spec: ClusterSpec, kubeconfig: str) -> tuple[AddonState, ...]:
+    """All addons, with their records if the cluster can be asked."""
+    api = _connect_if_possible(kubeconfig)
+    found = {record.name: record for record in addon_records.read_all(api) if record.enabled} if api else {}
+    known = addons.available(_with_own(spec, found))
+    return tuple(AddonState(addon, found.get(name)) for name, addon in sorted(known.items()))
+
+
+def show(spec: ClusterSpec, name: str, kubeconfig: str) -> AddonState:
+    """An addon, and whether it works where it is enabled."""
+    api = _connect_if_possible(kubeconfig)
+    existing = addon_records.with_enabled(spec, api) if api else spec
+    name = addons.resolve_alias(name, existing, spec)
+    record = addon_records.read(api, name) if api else None
+    addon = addons.find(_with_own(spec, {name: record} if record else {}), name)
+    if api is None or record is None or not record.enabled:
+        return AddonState(addon)
+    problem = AddonWorks.of(addon, record.objects).problem(api)
+    return AddonState(addon, record, problem, _addresses(api, addon))
+
+
+def _with_own(spec: ClusterSpec, found: Mapping[str, Record]) -> ClusterSpec:
+    """The spec with the templates that the cluster has; those given now take precedence."""
+    stored = {name: record.own for name, record in found.items() if record.own is not None}
+    templates = spec.addon_templates
+    own = {**stored, **templates.inline}
+    return spec.model_copy(update={"addon_templates": templates.model_copy(update={"inline": own})})
+
+
+def _connect_if_possible(kubeconfig: str) -> ApiView | None:
+    """None on a machine without the default kubeconfig: addons can be looked at without a cluster."""
+    try:
+        return _connect(kubeconfig)
+    except errors.ConfigInvalid:
+        if kubeconfig != ADMIN_CONF:
+            raise
+        return None

@@ -1,0 +1,270 @@
+"""`kubeboot open`: an addon's page in the browser, through the API server and with its credentials.
+
+A server on the loopback address passes requests on to the Service, and answers only the browser with the key
+of this run. A page with a login of its own gets whole connections. Nothing is published to the network.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import http.server
+import secrets
+import socket
+import socketserver
+from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager
+from http import HTTPStatus
+from http.cookies import CookieError, SimpleCookie
+from typing import Protocol
+from urllib.parse import unquote
+
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access
+from kubeboot.config import addons
+from kubeboot.config.addons import Addon
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients import port_forward
+from kubeboot.kube.clients.api import Api
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.clients.http import Stream
+from kubeboot.kube.records import addon_records
+
+COOKIE = "kubeboot-open"
+ENTRANCE = "/kubeboot-open/"
+LOGIN_HOURS = 8
+_PASSED_ON = ("accept", "accept-language", "content-type", "range", "if-none-match", "if-modified-since")
+"""Headers of a request that reach the addon. Its cookies would show the key."""
+_RETURNED = (
+    "content-type",
+    "content-length",
+    "cache-control",
+    "etag",
+    "last-modified",
+    "location",
+    "content-range",
+    "vary",
+)
+_WITHOUT_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+_MAX_BODY = 16 << 20
+
+
+class Forwarder(Protocol):
+    """Sends a request to the API server, whose answer is for `reader`."""
+
+    def forward(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], reader: socket.socket
+    ) -> AbstractContextManager[Stream]: ...
+
+
+@dataclasses.dataclass(frozen=True)
+class Page:
+    """`path`: the page's path on the API server, of which `root` is the Service's own root."""
+
+    path: str
+    root: str
+
+    @classmethod
+    def of(cls, path: str) -> Page:
+        """A page from the path in an addon's description."""
+        root, proxy, _ = path.partition("/proxy/")
+        return cls(path, f"{root}{proxy.rstrip('/')}")
+
+    def target(self, path: str) -> str:
+        """Where a request for `path` goes: the API server writes its own paths into a page's links.
+
+        ValueError for a path that would lead out of the Service, to the API with an administrator's rights.
+        """
+        if ".." in unquote(path.partition("?")[0]).split("/") or not path.startswith("/"):
+            raise ValueError(path)
+        return path if path.startswith(f"{self.root}/") else f"{self.root}{path}"
+
+    @property
+    def service(self) -> tuple[str, str, str]:
+        """Its namespace, its name and its port."""
+        parts = self.root.split("/")
+        name, _, port = parts[parts.index("services") + 1].partition(":")
+        return parts[parts.index("namespaces") + 1], name, port
+
+    @property
+    def start(self) -> str:
+        """The first path to show."""
+        return self.path.removeprefix(self.root) or "/"
+
+
+class PageServer(http.server.ThreadingHTTPServer):
+    """Answers the one browser that has come through `url`."""
+
+    daemon_threads = True
+
+    def __init__(self, page: Page, api: Forwarder, port: int = 0) -> None:
+        super().__init__(("127.0.0.1", port), _Handler)
+        self.page, self.api, self.key = page, api, secrets.token_urlsafe(24)
+
+    @property
+    def url(self) -> str:
+        """The address to open. It gives access until the server ends."""
+        return f"http://127.0.0.1:{self.server_port}{ENTRANCE}{self.key}"
+
+
+class _Handler(http.server.BaseHTTPRequestHandler):
+    server: PageServer
+    protocol_version = "HTTP/1.1"
+
+    def handle(self) -> None:
+        """A browser may leave at any time."""
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
+    def do_GET(self) -> None:
+        self._answer()
+
+    def do_HEAD(self) -> None:
+        self._answer()
+
+    def do_POST(self) -> None:
+        self._answer()
+
+    def log_message(self, format: str, *args: object) -> None:
+        """Requests are not logged: their queries are the user's own."""
+
+    def _answer(self) -> None:
+        if self.headers.get("Host") != f"127.0.0.1:{self.server.server_port}":
+            self._send(HTTPStatus.FORBIDDEN, b"open the address that kubeboot has printed\n")
+        elif self.path.startswith(ENTRANCE) and self._is_key(self.path.removeprefix(ENTRANCE)):
+            cookie = f"{COOKIE}={self.server.key}; HttpOnly; SameSite=Strict; Path=/"
+            headers = {"Set-Cookie": cookie, "Location": self.server.page.start}
+            self._send(HTTPStatus.SEE_OTHER, b"", headers)
+        elif not self._is_key(self._cookie()):
+            self._send(HTTPStatus.FORBIDDEN, b"open the address that kubeboot has printed\n")
+        else:
+            self._forward()
+
+    def _is_key(self, text: str) -> bool:
+        return secrets.compare_digest(text.encode(), self.server.key.encode())
+
+    def _cookie(self) -> str:
+        try:
+            found = SimpleCookie(self.headers.get("Cookie", "")).get(COOKIE)
+        except CookieError:
+            return ""
+        return found.value if found else ""
+
+    def _forward(self) -> None:
+        length = self.headers.get("Content-Length", "0")
+        if not length.isdigit() or int(length) > _MAX_BODY:
+            self.close_connection = True
+            self._send(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, b"too large\n")
+            return
+        body = self.rfile.read(int(length)) if self.command == "POST" else None
+        headers = {name: self.headers[name] for name in _PASSED_ON if name in self.headers}
+        try:
+            target = self.server.page.target(self.path)
+        except ValueError:
+            self._send(HTTPStatus.BAD_REQUEST, b"no such path\n")
+            return
+        try:
+            with self.server.api.forward(self.command, target, body, headers, self.connection) as answer:
+                self._pass_on(answer)
+        except errors.KubebootError as error:
+            self._send(HTTPStatus.BAD_GATEWAY, f"{error.message}\n".encode())
+
+    def _pass_on(self, answer: Stream) -> None:
+        """Each part as it arrives. If the answer breaks off, so does the connection: the browser sees it."""
+        headers = {name.decode().lower(): value.decode("latin-1") for name, value in answer.headers}
+        has_body = self.command != "HEAD" and answer.status not in _WITHOUT_BODY
+        chunked = has_body and "content-length" not in headers
+        self.send_response(answer.status)
+        for name in _RETURNED:
+            if name in headers:
+                self.send_header(name, headers[name])
+        if chunked:
+            self.send_header("Transfer-Encoding", "chunked")
+        self.end_headers()
+        try:
+            for part in filter(None, answer.chunks):
+                self.wfile.write(b"%x\r\n%b\r\n" % (len(part), part) if chunked else part)
+            if chunked:
+                self.wfile.write(b"0\r\n\r\n")
+        except (errors.KubebootError, OSError):
+            self.close_connection = True
+
+    def _send(self, status: int, body: bytes, headers: Mapping[str, str] | None = None) -> None:
+        self.send_response(status)
+        for name, value in (headers or {}).items():
+            self.send_header(name, value)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body)
+
+
+class PortServer(socketserver.ThreadingTCPServer):
+    """Passes whole connections on to a pod of the Service, whose page has a login of its own."""
+
+    daemon_threads = True
+    allow_reuse_address = True  # as an HTTPServer: the next run may want the same --port
+
+    def __init__(self, page: Page, api: Client, port: int = 0) -> None:
+        super().__init__(("127.0.0.1", port), _Connection)
+        self.page, self.api = page, api
+
+    @property
+    def url(self) -> str:
+        """The address to open."""
+        return f"http://127.0.0.1:{self.server_address[1]}{self.page.start}"
+
+
+class _Connection(socketserver.BaseRequestHandler):
+    server: PortServer
+
+    def handle(self) -> None:
+        namespace, service, port = self.server.page.service
+        try:
+            place = port_forward.find_pod(self.server.api, namespace, service, port)
+            self.server.api.forward_port(place, self.request)
+        except errors.KubebootError as error:
+            body = f"{error.message}\n".encode()
+            head = f"HTTP/1.1 502 Bad Gateway\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n"
+            with contextlib.suppress(OSError):
+                self.request.sendall(head.encode() + body)
+
+
+def open_page(
+    name: str, spec: ClusterSpec, kubeconfig: str, show: Callable[[str, str], None], port: int = 0
+) -> None:
+    """Serve an addon's page until the user stops this; `show` gets its address, and a token for its login."""
+    api = cluster_access.connect_with_kubeconfig(kubeconfig)
+    enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
+    addon = find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
+    page, account = Page.of(addon.description.page), addon.description.login
+    server = PortServer(page, api, port) if account else PageServer(page, api, port)
+    with server:
+        show(server.url, _new_token(api, account) if account else "")
+        with contextlib.suppress(KeyboardInterrupt):
+            server.serve_forever()
+
+
+def _new_token(api: Api, account: str) -> str:
+    """A token of a ServiceAccount, for a page that has its own login."""
+    namespace, _, name = account.partition("/")
+    request = rbac.token_request(name, namespace, seconds=LOGIN_HOURS * 3600)
+    return str(api.create(request)["status"]["token"])
+
+
+def find_page(known: Mapping[str, Addon], enabled: Collection[str], name: str) -> Addon:
+    """The enabled addon with a page and this name or alias; UsageProblem if there is none."""
+    with_page = [addon for addon in known.values() if addon.description.page]
+    found = [addon for addon in with_page if name in (addon.name, addon.description.alias)]
+    if not found:
+        pages = ", ".join(addon.description.alias or addon.name for addon in with_page)
+        raise errors.UsageProblem(f"{name} has no page", hint=f"these have one: {pages}", reason="KB_ADDON")
+    for addon in found:
+        if addon.name in enabled:
+            return addon
+    raise errors.UsageProblem(
+        f"{found[0].name} is not enabled",
+        hint=f"run `kubeboot addon enable {found[0].name}` on a control plane",
+        reason="KB_ADDON",
+    )

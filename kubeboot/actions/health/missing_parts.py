@@ -1,0 +1,100 @@
+"""The parts that a cluster's configuration describes, and that the cluster lacks."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from collections.abc import Container, Iterable, Iterator
+
+from kubeboot import errors
+from kubeboot.artifacts.api import LATER_IMAGES
+from kubeboot.components.cluster import addons
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.kube.records import addon_records
+from kubeboot.steps.objects import object_key
+
+Key = tuple[str, str, str, str | None]
+
+_SETTINGS: Key = ("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM)
+_KUBEADM: Key = ("v1", "ConfigMap", configmaps.KUBEADM, KUBE_SYSTEM)
+_FOR_JOINING: tuple[Key, ...] = (
+    _KUBEADM,
+    ("v1", "ConfigMap", configmaps.KUBELET, KUBE_SYSTEM),
+    ("v1", "ConfigMap", configmaps.CLUSTER_INFO, KUBE_PUBLIC),
+)
+_ADDON_KINDS = (*addons.WORKLOADS, "StatefulSet", "Service")
+_MIRROR_DELAY = datetime.timedelta(minutes=2)
+"""A static pod that started before the API server gets its mirror pod only at the kubelet's next resync."""
+
+
+@dataclasses.dataclass(frozen=True)
+class MissingPart:
+    """An object that does not exist, or a workload without pods."""
+
+    kind: str
+    name: str
+    problem: str
+    hint: str = "run `sudo kubeboot init` on a control plane, or `kubeboot up`"
+
+
+def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[MissingPart, ...]:
+    """All missing parts; none if the configuration cannot be read. `pods`: the names of the system's pods."""
+    try:
+        settings = api.get(*_SETTINGS)
+        if settings is None:
+            return tuple(_absent(api, [_SETTINGS])) if api.get(*_KUBEADM) else ()
+        spec = cluster.parse_spec((settings.get("data") or {}).get(configmaps.KUBEBOOT_KEY, ""), _SETTINGS[2])
+        keys = (*_FOR_JOINING, *_system_objects(api, spec), *_addon_objects(api))
+        return (*_absent(api, keys), *_static_pods(api, spec, pods, at))
+    except (ApiAccessDenied, errors.ConfigInvalid):
+        return ()
+
+
+def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
+    """A cluster from the bundle of an earlier kubeboot has no object of the addons that came later."""
+    for addon in addons.ADDONS:
+        keys = [object_key(obj) for obj in addon.objects(spec, "")] if addon.is_used(spec) else []
+        if addon.image not in LATER_IMAGES or any(api.get(*key) for key in keys):
+            yield from keys
+
+
+def _addon_objects(api: ApiView) -> Iterator[Key]:
+    enabled = (record for record in addon_records.read_all(api) if record.enabled)
+    return (key for record in enabled for key in record.objects if key.kind in _ADDON_KINDS)
+
+
+def _absent(api: ApiView, keys: Iterable[Key]) -> Iterator[MissingPart]:
+    for key in keys:
+        _, kind, name, namespace = key
+        live, subject = api.get(*key), f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
+        if live is None:
+            yield MissingPart(kind, name, f"{subject} does not exist")
+        elif (kind, name) == ("Deployment", "coredns") and live["spec"].get("replicas") == 0:
+            yield MissingPart(kind, name, f"{subject} is scaled to zero")
+
+
+def _static_pods(
+    api: ApiView, spec: ClusterSpec, pods: Container[str], at: datetime.datetime
+) -> Iterator[MissingPart]:
+    early = ("kube-apiserver", *(("etcd",) if spec.etcd.external is None else ()))
+    for node in api.list("v1", "Node", labels=cluster.CONTROL_PLANE_LABEL, keep=cluster.without_images):
+        name, since = node["metadata"]["name"], _ready_since(node)
+        if since is None:
+            continue
+        for pod in (
+            "kube-controller-manager",
+            "kube-scheduler",
+            *(early if at - since > _MIRROR_DELAY else ()),
+        ):
+            if f"{pod}-{name}" not in pods:
+                hint = f"run `sudo kubeboot init` on {name}, or `kubeboot up`"
+                yield MissingPart("Pod", f"{pod}-{name}", f"the control plane {name} has no {pod} pod", hint)
+
+
+def _ready_since(node: Object) -> datetime.datetime | None:
+    conditions = node["status"].get("conditions") or ()
+    times = (c.get("lastTransitionTime") for c in conditions if (c["type"], c["status"]) == ("Ready", "True"))
+    return next(map(datetime.datetime.fromisoformat, filter(None, times)), None)

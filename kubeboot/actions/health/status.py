@@ -1,0 +1,352 @@
+"""`kubeboot status`: the cluster's Nodes and system pods, and this machine's certificates."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import functools
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.actions.etcd import scheduled
+from kubeboot.actions.etcd.scheduled import SnapshotStatus
+from kubeboot.actions.health import missing_parts
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.components.credentials import renewal
+from kubeboot.components.etcd import data
+from kubeboot.components.etcd.data import MissingData
+from kubeboot.components.network import other_pod_network
+from kubeboot.config import versions
+from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.objects import configmaps, serving_requests
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
+from kubeboot.kube.objects.serving_requests import ServingRequest
+from kubeboot.kube.records import maintenance_record, unfinished_changes
+from kubeboot.kube.records.upgrade_record import Upgrade
+from kubeboot.pki import inspect
+from kubeboot.preflight.model import Level
+
+KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
+_KUBELET = "/var/lib/kubelet/pki/kubelet-client-current.pem"
+_STARTS_WITHIN = datetime.timedelta(minutes=1)
+_STARTING = frozenset(
+    {"ContainerCreating", "CreateContainerConfigError", "Pending", "PodInitializing", "Running"}
+)
+"""States of every new pod. A kubelet that has just started does not know the Services for some seconds."""
+
+
+@dataclasses.dataclass(frozen=True)
+class NodeStatus:
+    """A Node. `cordoned`: it is marked unschedulable.
+
+    `behind`: the cluster's version, if an upgrade has left out this machine.
+    """
+
+    name: str
+    role: str
+    ready: bool
+    version: str
+    address: str
+    runtime: str
+    cordoned: bool = False
+    behind: str = ""
+    reboot: tuple[str, ...] = ()
+    """Why its machine needs a reboot."""
+
+
+@dataclasses.dataclass(frozen=True)
+class PodStatus:
+    """A system pod. `detail`: its phase, or the reason why it is not ready.
+
+    `starting`: it is not ready yet, and began less than a minute ago.
+    """
+
+    namespace: str
+    name: str
+    node: str
+    ready: bool
+    restarts: int
+    detail: str = ""
+    starting: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class CertificateStatus:
+    """A certificate on this machine. `authority`: it is a CA.
+
+    `days_left` None: the file is damaged. With `warning_days` or `error_days` left somebody must act.
+    """
+
+    path: str
+    days_left: float | None
+    authority: bool = False
+    name: str = ""
+    signer: str = ""
+    expires: datetime.datetime | None = None
+    renewer: renewal.Renewer = "nobody"
+    warning_days: float = 60
+    error_days: float = 7
+    starts: datetime.datetime | None = None
+    is_early: bool = False
+    """It is not valid yet."""
+
+    @property
+    def level(self) -> Level | None:
+        """How urgent it is to act; None if nobody needs to."""
+        if self.days_left is None or self.is_early or self.days_left <= self.error_days:
+            return "error"
+        return "warning" if self.days_left <= self.warning_days else None
+
+
+@dataclasses.dataclass(frozen=True)
+class UnfinishedChange:
+    """`hint`: the command that continues it."""
+
+    sentence: str
+    hint: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Status:
+    """The whole status. `problem`: why the API does not answer."""
+
+    nodes: tuple[NodeStatus, ...] = ()
+    pods: tuple[PodStatus, ...] = ()
+    certificates: tuple[CertificateStatus, ...] = ()
+    problem: str | None = None
+    snapshot: SnapshotStatus | None = None
+    """The newest snapshot that this machine's timer has made; None on machines without etcd."""
+    change: UnfinishedChange | None = None
+    """An upgrade, or the change of an authority, that is under way."""
+    requests: tuple[ServingRequest, ...] = ()
+    """Kubelets that have no serving certificate yet."""
+    missing_data: MissingData | None = None
+    """Why etcd does not start on this machine."""
+    is_by_kubeadm: bool = False
+    """kubeadm made the cluster, not kubeboot."""
+    missing: tuple[missing_parts.MissingPart, ...] = ()
+    reboot: tuple[str, ...] = ()
+    """Why this machine needs a reboot."""
+
+    @property
+    def healthy(self) -> bool:
+        """Nothing is missing, Nodes and pods are ready, certificates are valid, and snapshots are current."""
+        parts: Iterable[bool] = (
+            *(node.ready for node in self.nodes),
+            *(pod.ready for pod in self.pods),
+            *(certificate.level != "error" for certificate in self.certificates),
+            self.snapshot is None or self.snapshot.problem is None,
+            *(not request.refusal for request in self.requests),
+            self.missing_data is None,
+            not self.missing,
+        )
+        return self.problem is None and all(parts)
+
+
+def kubeconfig_paths(host: HostView, path: str) -> tuple[str, ...]:
+    """The kubeconfigs to try. One that the user named is the only one: it may be another cluster's."""
+    if path == ADMIN_CONF:
+        return (path, KUBELET_CONF)
+    if host.read(path) is None:
+        raise errors.ConfigInvalid(
+            f"there is no {path} on this machine",
+            hint="name an existing kubeconfig, or leave --kubeconfig out for this machine's cluster",
+            reason="KB_KUBECONFIG",
+        )
+    return (path,)
+
+
+def read_status(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
+    """Read this machine's certificates, snapshots and etcd's data, and Nodes and pods from the API.
+
+    An API that is down is a `problem`.
+    """
+    return dataclasses.replace(
+        _read_cluster(host, api, at), missing_data=_find_missing_data(host), reboot=host.reboot_reasons()
+    )
+
+
+def _find_missing_data(host: HostView) -> MissingData | None:
+    """None where only root may look for it."""
+    try:
+        return data.find_missing(host)
+    except CommandFailed:
+        return None
+
+
+def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
+    """A worker has only its kubelet's credentials, with which it reads its own Node."""
+    certificates = read_certificates(host, at)
+    problem = api.readiness_problem()
+    if problem is not None:
+        snapshot = scheduled.read_status(host, at)
+        return Status(certificates=certificates, problem=problem, snapshot=snapshot)
+    settings = _read_settings(api)
+    try:
+        nodes = tuple(api.list("v1", "Node", keep=_node))
+        read_pod = functools.partial(_pod, at=at)
+        namespaces = _system_namespaces(api, settings)
+        found = (pod for namespace in namespaces for pod in api.list("v1", "Pod", namespace, keep=read_pod))
+        pods = tuple(pod for pod in found if pod is not None)
+    except ApiAccessDenied:
+        own_node = api.get("v1", "Node", inspect.node_name(host.read(_KUBELET) or b"") or host.name)
+        own = (_node(own_node),) if own_node else ()
+        return Status(_compare_versions(own, settings), (), certificates)
+    change, is_by_kubeadm = _read_change(settings), settings is None and _is_by_kubeadm(api)
+    return Status(
+        _compare_versions(nodes, settings),
+        pods,
+        certificates,
+        snapshot=scheduled.read_status(host, at, _read_uid(api)),
+        change=change or _read_maintenance(settings),
+        requests=serving_requests.read(api, {node.name for node in nodes}),
+        is_by_kubeadm=is_by_kubeadm,
+        missing=() if change or is_by_kubeadm else missing_parts.find(api, {pod.name for pod in pods}, at),
+    )
+
+
+def _system_namespaces(api: ApiView, settings: Object | None) -> Iterable[str]:
+    """The cluster's own, and those of a pod network that somebody else has installed."""
+    text = str(((settings or {}).get("data") or {}).get(configmaps.KUBEBOOT_KEY, ""))
+    if "podNetwork: none" not in text:
+        return SYSTEM_NAMESPACES
+    return dict.fromkeys((*SYSTEM_NAMESPACES, *sorted(other_pod_network.list_namespaces(api))))
+
+
+def _read_uid(api: ApiView) -> str:
+    """What tells this cluster from others."""
+    namespace = api.get("v1", "Namespace", KUBE_SYSTEM)
+    return str(namespace["metadata"].get("uid", "")) if namespace else ""
+
+
+def _read_settings(api: ApiView) -> Object | None:
+    try:
+        return api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM)
+    except errors.KubebootError:
+        return None
+
+
+def _is_by_kubeadm(api: ApiView) -> bool:
+    try:
+        return configmaps.is_by_kubeadm(api.get("v1", "ConfigMap", configmaps.KUBEADM, KUBE_SYSTEM))
+    except errors.KubebootError:
+        return False
+
+
+def _compare_versions(nodes: Iterable[NodeStatus], settings: Object | None) -> tuple[NodeStatus, ...]:
+    """The Nodes, of which those are marked that the last upgrade has left out."""
+    last = Upgrade.decode(settings)
+    wanted = versions.parse(last.destination) if last is not None and last.finished else None
+
+    def compare(node: NodeStatus) -> NodeStatus:
+        own = versions.parse(node.version)
+        return dataclasses.replace(node, behind=str(wanted)) if wanted and own and own < wanted else node
+
+    return tuple(map(compare, nodes))
+
+
+def _read_change(settings: Object | None) -> UnfinishedChange | None:
+    records = unfinished_changes.decode(settings)
+    return UnfinishedChange(records[0].progress, records[0].hint) if records else None
+
+
+def _read_maintenance(settings: Object | None) -> UnfinishedChange | None:
+    record = maintenance_record.Maintenance.decode(settings)
+    return UnfinishedChange(record.progress, record.hint) if record and not record.finished else None
+
+
+def read_requests(api: ApiView) -> tuple[ServingRequest, ...]:
+    """Kubelets that have no serving certificate yet; none if the API does not answer this machine."""
+    try:
+        return serving_requests.read(api, {node.name for node in api.list("v1", "Node", keep=_node)})
+    except errors.Unreachable:
+        return ()
+
+
+def _node(node: Object) -> NodeStatus:
+    status: Mapping[str, Any] = node.get("status", {})
+    info = status.get("nodeInfo", {})
+    addresses = {a["type"]: a["address"] for a in status.get("addresses", ())}
+    return NodeStatus(
+        name=node["metadata"]["name"],
+        role="control-plane" if CONTROL_PLANE_LABEL in node["metadata"].get("labels", {}) else "worker",
+        ready=_condition(status, "Ready"),
+        version=info.get("kubeletVersion", ""),
+        address=addresses.get("InternalIP", ""),
+        runtime=info.get("containerRuntimeVersion", ""),
+        cordoned=bool(node.get("spec", {}).get("unschedulable")),
+        reboot=maintenance_record.reboot_reasons(node),
+    )
+
+
+def _is_over(pod: Object) -> bool:
+    """Whether it has completed, or failed and was replaced. Nothing replaces a Node's static pod."""
+    phase, owners = pod.get("status", {}).get("phase"), pod["metadata"].get("ownerReferences") or ()
+    replaced = any(owner.get("controller") and owner.get("kind") != "Node" for owner in owners)
+    return phase == "Succeeded" or (phase == "Failed" and replaced)
+
+
+def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
+    """Its status; None if it is over."""
+    if _is_over(pod):
+        return None
+    status: Mapping[str, Any] = pod.get("status", {})
+    containers = status.get("containerStatuses", ())
+    # A mirror pod has no status for its first seconds, although its static pod runs.
+    began = status.get("startTime") or pod["metadata"].get("creationTimestamp")
+    is_new = began is not None and at - datetime.datetime.fromisoformat(began) < _STARTS_WITHIN
+    ready, detail = _condition(status, "Ready"), _detail(pod, status)
+    return PodStatus(
+        namespace=pod["metadata"]["namespace"],
+        name=pod["metadata"]["name"],
+        node=pod.get("spec", {}).get("nodeName", ""),
+        ready=ready,
+        restarts=sum(c.get("restartCount", 0) for c in containers),
+        detail=detail,
+        starting=is_new and not ready and detail in _STARTING,
+    )
+
+
+def _detail(pod: Object, status: Mapping[str, Any]) -> str:
+    """The reason why it is not ready, as kubectl shows it, else its phase."""
+    if "deletionTimestamp" in pod["metadata"]:
+        return "Terminating"
+    containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
+    waiting = [c.get("state", {}).get("waiting", {}).get("reason") for c in containers]
+    conditions = {c["type"]: c for c in status.get("conditions", ())}
+    scheduled = conditions.get("PodScheduled", {})
+    unscheduled = scheduled.get("reason") if scheduled.get("status") == "False" else None
+    problems = (reason for reason in waiting if reason != "PodInitializing")
+    reasons = (*problems, status.get("reason"), unscheduled, *waiting)
+    return next((str(reason) for reason in reasons if reason), str(status.get("phase", "")))
+
+
+def _condition(status: Mapping[str, Any], kind: str) -> bool:
+    return any(c["type"] == kind and c["status"] == "True" for c in status.get("conditions", ()))
+
+
+def read_certificates(host: HostView, at: datetime.datetime) -> tuple[CertificateStatus, ...]:
+    """The certificates on this machine; this needs no API."""
+    return tuple(_certificate(certificate, at) for certificate in renewal.read_certificates(host))
+
+
+def _certificate(certificate: renewal.MachineCertificate, at: datetime.datetime) -> CertificateStatus:
+    remaining = renewal.remaining(certificate, at)
+    if remaining is None:
+        return CertificateStatus(certificate.path, None, certificate.is_authority, certificate.name)
+    return CertificateStatus(
+        certificate.path,
+        remaining.days,
+        certificate.is_authority,
+        certificate.name,
+        certificate.signer,
+        remaining.expires,
+        certificate.renewer,
+        remaining.warning,
+        remaining.error,
+        remaining.starts,
+        at < remaining.starts,
+    )

@@ -1,0 +1,69 @@
+"""The source of this machine's binaries and images."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+from kubeboot.artifacts import download, sources
+from kubeboot.artifacts.api import Binary, Catalog, Image, Source
+from kubeboot.artifacts.bundle import Bundle
+from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.components.runtime import containerd
+from kubeboot.config.node import Role
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.host.transfer import AssembledOnMachine, FileSlice
+
+_NO_IMAGE = (
+    "the source of images is from an earlier kubeboot and lacks it; `kubeboot bundle create` makes a new one"
+)
+
+
+@dataclasses.dataclass(frozen=True)
+class OnThisMachine:
+    """A source on this machine, whose images say in which files they are."""
+
+    source: Bundle | ReleaseSource
+
+    def catalog(self) -> Catalog:
+        return self.source.catalog()
+
+    def binary(self, binary: Binary) -> Iterable[bytes]:
+        return self.source.binary(binary)
+
+    def image(self, image: Image) -> Iterable[bytes]:
+        parts = self.source.image_parts(image)
+        places = (part if isinstance(part, bytes) else FileSlice(*part) for part in parts)
+        return AssembledOnMachine(tuple(places), lambda: self.source.image(image))
+
+    def identity(self) -> str:
+        return self.source.identity()
+
+    def verify(self) -> None:
+        self.source.verify()
+
+
+def select(
+    spec: ClusterSpec, arch: str, emit: Emit, *, role: Role = "control_plane", dry: bool = False
+) -> Source:
+    """The source of this machine's binaries and images; downloads are reported as notices.
+
+    Images that a machine of this role does not run are neither resolved nor downloaded.
+    """
+    source = open_source(spec, arch, emit, dry=dry)
+    if isinstance(source, ReleaseSource):
+        source = source.with_images(lambda component: containerd.runs_image(spec, role, component))
+    return OnThisMachine(source)
+
+
+def open_source(
+    spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False, stored: Catalog | None = None
+) -> Bundle | ReleaseSource:
+    """The source of binaries and images for any machine. `stored`: the catalog whose versions are wanted."""
+    progress = download.text_progress(lambda text: emit(Notice("info", text)))
+    selected = sources.select_source(spec, arch, progress=progress, offline=dry, stored=stored)
+    missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()
+    for name in sorted(missing):
+        emit(Notice("warning", f"{name} is not installed: {_NO_IMAGE}"))
+    return selected

@@ -1,0 +1,282 @@
+"""Administrator access to the API and to etcd, and the certificates that control planes share."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
+
+from kubeboot import errors, user_files
+from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.credentials import shared_certs
+from kubeboot.components.etcd import external_etcd
+from kubeboot.config.spec import ExternalEtcd
+from kubeboot.engine.values import Secret
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.kube.bootstrap import bootstrap_tokens, uploaded_certs
+from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
+from kubeboot.kube.clients.api import Api, ApiView, LazyApi
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.etcd import etcd_client, lease
+from kubeboot.kube.objects import cluster
+from kubeboot.pki import build, inspect, pem, profiles, sealed, tokens
+from kubeboot.pki import kubeconfig as pki_kubeconfig
+from kubeboot.pki.tokens import BootstrapToken
+
+MAX_KUBECONFIG = 1 << 20
+_SUPER_ADMIN = next(identity for identity in profiles.IDENTITIES if identity.name == "super-admin")
+
+
+def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Client:
+    """A client for the API with a kubeconfig's credentials, at its server or at `server`."""
+    data = _read(path)
+    with kube_kubeconfig.errors_with_path(path):
+        return client.from_kubeconfig(
+            data, read=kube_kubeconfig.relative_to(path, _credential), server=server, retry_connection=True
+        )
+
+
+def _credential(path: str) -> bytes:
+    """The bytes of a certificate, key or token file that the kubeconfig names."""
+    try:
+        return user_files.read(path, MAX_KUBECONFIG)
+    except OSError as error:
+        raise errors.ConfigInvalid(
+            f"{path}, which the kubeconfig names, cannot be read: {(error.strerror or str(error)).lower()}",
+            hint="`kubectl config view` shows what it says; name another one with --kubeconfig"
+            if isinstance(error, FileNotFoundError)
+            else "run the same command with sudo",
+            reason="KB_CREDENTIALS",
+        ) from None
+
+
+def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
+    """The text of a kubeconfig, with another server if one is given."""
+    data = _read(path)
+    try:
+        config = pki_kubeconfig.decode(data)
+        if server is None:
+            return Secret(data.decode())
+    except ValueError as error:
+        raise errors.ConfigInvalid(
+            f"{path}: {error}",
+            hint="`sudo kubeboot init` on a control plane creates its /etc/kubernetes/admin.conf again",
+            reason="KB_KUBECONFIG",
+        ) from None
+    return Secret(pki_kubeconfig.encode(dataclasses.replace(config, server=server)).decode())
+
+
+def _read(path: str) -> bytes:
+    try:
+        return user_files.read(path, MAX_KUBECONFIG)
+    except FileNotFoundError:
+        raise errors.ConfigInvalid(
+            f"there is no {path} on this machine",
+            hint="run this on a control plane, or name a kubeconfig with --kubeconfig",
+            reason="KB_KUBECONFIG",
+        ) from None
+    except OSError as error:
+        raise errors.ConfigInvalid(
+            f"{path} cannot be read: {error.strerror}",
+            hint="run the same command with sudo",
+            reason="KB_KUBECONFIG",
+        ) from None
+
+
+def create_token(api: Api, options: TokenCreateOptions) -> TokenCreateResult:
+    """Create a bootstrap token; returns when machines can join with it."""
+    cluster.require_own(api)
+    token = tokens.parse(options.token.reveal()) if options.token else tokens.generate()
+    expires = bootstrap_tokens.utc_now() + options.ttl if options.ttl else None
+    usages, groups = options.usages or bootstrap_tokens.USAGES, options.groups or (tokens.BOOTSTRAP_GROUP,)
+    bootstrap_tokens.create(
+        api, bootstrap_tokens.StoredToken(token, expires, options.description, usages, groups)
+    )
+    if "signing" in usages:
+        bootstrap_tokens.wait_until_signed(api, token)
+    return TokenCreateResult(Secret(token.text), expires, _join_command(api, token, options))
+
+
+def _join_command(api: Api, token: BootstrapToken, options: TokenCreateOptions) -> Secret[str] | None:
+    if not options.join_command:
+        return None
+    key = options.certificate_key.reveal() if options.certificate_key else ""
+    return Secret(" ".join(bootstrap_tokens.join_command(api, token, key)))
+
+
+# Files that all control planes share: the authorities, the ServiceAccount keys and the encryption key.
+
+
+def shared_file_paths(external: ExternalEtcd | None) -> dict[str, str]:
+    """The path of each shared file on a control plane, by its name."""
+    etcd_paths = external_etcd.certificate_files(external) if external else {}
+    names = (*sealed.shared_files(external is not None), sealed.ENCRYPTION_CONFIG)
+    return {name: etcd_paths.get(name, f"{profiles.PKI_DIRECTORY}/{name}") for name in names}
+
+
+def read_shared_files(host: HostView, external: ExternalEtcd | None = None) -> dict[str, bytes]:
+    """The shared files that this machine has, by name."""
+    paths = shared_file_paths(external)
+    contents = batch_reads.read_together(functools.partial(host.read, path) for path in paths.values())
+    return {name: data for name, data in zip(paths, contents, strict=True) if data is not None}
+
+
+def has_all_shared_files(shared_files: Mapping[str, bytes], external: ExternalEtcd | None) -> bool:
+    """Whether no certificate or key is missing that every control plane needs."""
+    return set(shared_files) >= set(sealed.shared_files(external is not None))
+
+
+def upload_shared_files(api: Api, host: HostView, key: str) -> None:
+    """Upload this control plane's shared files, encrypted with `key`; they expire after two hours."""
+    foreign_cluster.require_none(
+        host, hint="`kubeadm init phase upload-certs --upload-certs` does this there"
+    )
+    external = external_etcd.read_manifest(host)
+    files, paths = read_shared_files(host, external), shared_file_paths(external)
+    missing = [paths[name] for name in sealed.shared_files(external is not None) if name not in files]
+    if missing:
+        raise errors.KubebootError(
+            f"this machine lacks {', '.join(missing)}",
+            hint="run this on a control plane",
+            reason="KB_NO_CERTIFICATES",
+        )
+    uploaded_certs.upload(api, files, key)
+
+
+def obtain_shared_files(
+    api: ApiView, host: HostView, key: Secret[str] | None, authority: bytes, external: ExternalEtcd | None
+) -> Mapping[str, bytes]:
+    """Download the shared files with the certificate key; without one, use those on this machine."""
+    names = sealed.shared_files(external is not None)
+    files = (
+        read_shared_files(host, external)
+        if key is None
+        else uploaded_certs.download(api, key.reveal(), names)
+    )
+    if not has_all_shared_files(files, external):
+        raise errors.UsageProblem(
+            "a control plane needs --certificate-key or --certificate-key-file",
+            hint="`kubeboot certs upload` on a control plane prints a key",
+            reason="KB_CERTIFICATE_KEY",
+        )
+    mismatched = shared_certs.mismatched_pairs(files)
+    wrong_files = ", ".join(mismatched) or "ca.crt is another authority"
+    if mismatched or set(pem.certificates(files["ca.crt"])).isdisjoint(pem.certificates(authority)):
+        raise errors.KubebootError(
+            f"these are not this cluster's certificates: {wrong_files}",
+            hint="`kubeboot certs upload` on a control plane uploads the right ones",
+            reason="KB_OTHER_CLUSTER",
+        )
+    return files
+
+
+def _certificate_authority(shared_files: Mapping[str, bytes], name: str) -> build.KeyPair:
+    """The certificate authority `name`; KubebootError (KB_CA_DAMAGED) if its files cannot be used."""
+    pair = build.KeyPair(shared_files.get(f"{name}.crt", b""), shared_files.get(f"{name}.key", b""))
+    damaged = shared_certs.unreadable_half(pair)
+    if damaged is None:
+        return pair
+    raise errors.KubebootError(
+        f"{profiles.PKI_DIRECTORY}/{name}.{damaged} is damaged, so no certificate can be signed with it",
+        hint="restore it from another control plane or a backup, then run the same command again; "
+        "`sudo kubeboot reset --force` removes kubeboot from a machine without updating the cluster",
+        reason="KB_CA_DAMAGED",
+    )
+
+
+def _sign_administrator(authority: build.KeyPair) -> build.KeyPair:
+    """A certificate for one day in the group system:masters, whose permissions depend on no RBAC object."""
+    key = build.new_key()
+    certificate = build.certificate(
+        _SUPER_ADMIN.profile, key.public_key(), authority, days=1, at=build.utc_now()
+    )
+    return build.KeyPair(certificate, pem.encode_key(key))
+
+
+def connect_with_ca_key(
+    shared_files: Mapping[str, bytes],
+    server: str,
+    timeout_scale: float = 1.0,
+    dialler: http.Dialler = http.dial_directly,
+    *,
+    known: bool = False,
+) -> client.Client:
+    """A client for an API server, with a new administrator certificate that is kept in memory only.
+
+    `known`: the server has answered before.
+    """
+    pair = _sign_administrator(_certificate_authority(shared_files, "ca"))
+    admin = Endpoint(
+        server, shared_files["ca.crt"], pair.certificate, pair.key, tls_server_name=profiles.SERVER_NAME
+    )
+    return client.connect(admin, dialler, timeout_scale, retry_connection=known)
+
+
+def connect_etcd(
+    shared_files: Mapping[str, bytes],
+    hosts: Iterable[str],
+    api: Api | None = None,
+    holder: str = "",
+    timeout_scale: float = 1.0,
+    dialler: http.Dialler = http.dial_directly,
+    tell: Callable[[str], None] = lambda text: None,
+) -> etcd_client.Client:
+    """A client for etcd's members on these hosts.
+
+    With `api`, membership changes hold a Lease in the name of `holder`; `tell` reports whom it waits for.
+    """
+    identity = etcd_client.issue_credentials(_certificate_authority(shared_files, "etcd/ca"))
+
+    def lock() -> AbstractContextManager[None]:
+        if api is None:
+            return contextlib.nullcontext()
+        return lease.held(api, holder, lease.Wait(lease.TIMEOUT * timeout_scale, tell))
+
+    return etcd_client.Client(identity, etcd_client.client_urls(hosts), lock, dialler, timeout_scale)
+
+
+def lazy_api(
+    host: HostView,
+    paths: Iterable[str],
+    server: str | None = None,
+    timeout_scale: float = 1.0,
+    dialler: http.Dialler = http.dial_directly,
+) -> LazyApi:
+    """A client for the API by the first of these kubeconfigs that exists when the API is first used.
+
+    If super-admin.conf is among them and does not exist, an equivalent is made in memory.
+    """
+
+    def connect() -> Api | None:
+        for path in paths:
+            data = host.read(path)
+            if data is None and path == _SUPER_ADMIN.path:
+                data = _temporary_super_admin(host)
+            if data is not None:
+                with kube_kubeconfig.errors_with_path(path):
+                    return client.from_kubeconfig(data, dialler, host.read, server, timeout_scale)
+        return None
+
+    return LazyApi(connect)
+
+
+def _temporary_super_admin(host: HostView) -> bytes | None:
+    """admin.conf with a new certificate for system:masters, or None if this machine cannot sign one.
+
+    Only the CA that issued admin.conf signs it: during a CA rotation API servers may not trust another yet.
+    """
+    try:
+        config = pki_kubeconfig.decode(host.read(ADMIN_CONF) or b"")
+    except ValueError:
+        return None
+    certificate, key = (host.read(f"{profiles.PKI_DIRECTORY}/{name}") or b"" for name in ("ca.crt", "ca.key"))
+    is_issuer = inspect.is_issued_by(config.certificate, certificate)
+    if not is_issuer or inspect.authority_problems(certificate, key, at=build.utc_now()):
+        return None
+    pair = _sign_administrator(build.KeyPair(certificate, key))
+    return pki_kubeconfig.encode(dataclasses.replace(config, certificate=pair.certificate, key=pair.key))

@@ -1,0 +1,128 @@
+"""Runs a plan on this machine, with lock and journal, or previews it."""
+
+from __future__ import annotations
+
+import dataclasses
+import getpass
+import os
+import platform
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+
+from kubeboot.engine import dry_run as engine_dry_run
+from kubeboot.engine import failpoints, journal
+from kubeboot.engine.events import Emit, Event, Notice, RunFinished, RunStarted, StepStarted
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.scheduler import HostContext, Outcome, run
+from kubeboot.engine.step import CLUSTER, Target, View
+from kubeboot.host.api import HostTarget, HostView
+from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.etcd.etcd_api import Etcd, NoEtcd
+
+
+@dataclasses.dataclass(frozen=True)
+class ClusterAccess:
+    """What the cluster's own steps use: another machine's API server, and etcd's members."""
+
+    api: Api | None = None
+    etcd: Etcd = dataclasses.field(default_factory=NoEtcd)
+
+
+def dry_run(
+    plan: Plan, name: str, host: HostView, api: ApiView, emit: Emit, *, cluster: ClusterAccess | None = None
+) -> bool:
+    """Report what the plan would change; True if that is nothing."""
+    access = cluster or ClusterAccess()
+    views = {
+        name: View(host, api, access.etcd),
+        CLUSTER: View(host, access.api or api, access.etcd),
+    }
+    return engine_dry_run.preview(plan, views, emit)
+
+
+def without_frame(emit: Emit) -> Emit:
+    """For a plan that is a part of a longer run, whose start and end are told by that."""
+
+    def emit_others(event: Event) -> None:
+        if not isinstance(event, RunStarted | RunFinished):
+            emit(event)
+
+    return emit_others
+
+
+def run_plan(
+    plan: Plan,
+    host: HostTarget,
+    api: Api,
+    emit: Emit,
+    *,
+    timeout_scale: float = 1.0,
+    cluster: ClusterAccess | None = None,
+) -> Outcome:
+    """Run the plan on this machine; raise the first failure, or Occupied if another run has the lock."""
+    outcome = run_and_report(plan, host, api, emit, timeout_scale=timeout_scale, cluster=cluster)
+    outcome.raise_for_failure()
+    return outcome
+
+
+def run_and_report(
+    plan: Plan,
+    host: HostTarget,
+    api: Api,
+    emit: Emit,
+    *,
+    timeout_scale: float = 1.0,
+    cluster: ClusterAccess | None = None,
+) -> Outcome:
+    """Run the plan on this machine; failures are in the outcome. Occupied if another run has the lock."""
+    if not plan.steps:
+        return run(plan, {}, emit)
+    watch = failpoints.create_hook(os.environ, {step.id for step in plan.steps})
+    with host.lock(journal.LOCK, describe_lock_holder(plan.command)), interruptible(emit) as stop:
+        host_journal = journal.Journal(host)
+        host_journal.begin(plan.command)
+        access = cluster or ClusterAccess()
+        sites = {
+            host.name: HostContext(Target(host, api, access.etcd), host_journal),
+            CLUSTER: HostContext(Target(host, access.api or api, access.etcd), host_journal),
+        }
+        progress = publish_progress(host, emit)
+        return run(plan, sites, progress, stop=stop, timeout_scale=timeout_scale, failpoints=watch)
+
+
+def describe_lock_holder(command: str) -> str:
+    """User, machine, process and command of the run that holds a lock, for those that wait for it."""
+    since = datetime.now().astimezone().strftime("%H:%M:%S")
+    return f"{getpass.getuser()}@{platform.node()} pid {os.getpid()} since {since}: kubeboot {command}"
+
+
+def publish_progress(host: HostTarget, emit: Emit) -> Emit:
+    """Emit events, and write the current step into the lock, where a second run reads it."""
+
+    def publish(event: Event) -> None:
+        if isinstance(event, StepStarted):
+            host.describe_lock_holder(journal.LOCK, f"at step {event.step}")
+        emit(event)
+
+    return publish
+
+
+@contextmanager
+def interruptible(emit: Emit) -> Iterator[threading.Event]:
+    """The first Ctrl-C sets the event, which ends a run after its current steps; the second exits at once."""
+    stop = threading.Event()
+
+    def interrupt(number: int, frame: object) -> None:
+        if stop.is_set():
+            os._exit(130)
+        stop.set()
+        emit(Notice("warning", "stopping after the current steps; press Ctrl-C again to stop at once"))
+
+    previous = signal.signal(signal.SIGINT, interrupt)
+    try:
+        yield stop
+    finally:
+        signal.signal(signal.SIGINT, previous)

@@ -1,0 +1,1 @@
+"""`kubeboot reset` and `node remove`."""

@@ -1,0 +1,166 @@
+"""How a control plane or an etcd machine leaves its cluster before it is reset."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Step
+from kubeboot.host.api import HostView
+from kubeboot.host.model import machine_addresses
+from kubeboot.kube.clients import http
+from kubeboot.kube.clients.api import Api, LazyApi
+from kubeboot.kube.etcd.etcd_api import EtcdView, Member
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.pki import addresses, kubeconfig, profiles
+from kubeboot.plans import leave
+
+Server = tuple[str, int]
+"""An API server: address and port."""
+
+
+@dataclasses.dataclass(frozen=True)
+class LeavePlan:
+    """The steps by which a machine leaves its cluster before a reset, and the access that they need."""
+
+    steps: tuple[Step, ...] = ()
+    access: ClusterAccess = dataclasses.field(default_factory=ClusterAccess)
+    remark: str = ""
+    """Why it does not leave, although it could."""
+
+
+def plan_leaving(host: HostView, dialler: http.Dialler = http.dial_directly) -> LeavePlan:
+    """How this machine leaves its cluster: no steps for a worker, or for the last control plane."""
+    if etcd_machine.read_description(host) is not None:
+        return _leave_etcd_machine(host, dialler)
+    external = external_etcd.read_manifest(host)
+    shared_files = cluster_access.read_shared_files(host, external)
+    if not cluster_access.has_all_shared_files(shared_files, external):
+        return LeavePlan()
+    own = machine_addresses(host.facts())
+    servers = [server for server in _api_servers(host, shared_files, own, dialler) if server[0] not in own]
+    others = _other_members(host, shared_files, own, dialler) if external is None else None
+    remaining = list(dict.fromkeys([*(address for address, _ in servers), *_hosts(others or (), own)]))
+    if others == () or not remaining:
+        return LeavePlan()
+    port = servers[0][1] if servers else 6443
+    urls = [addresses.url(address, port) for address in remaining]
+    api = LazyApi(lambda: _first_ready_api(shared_files, urls, dialler))
+    authority, node = shared_files["ca.crt"], node_name(host)
+    identity = dataclasses.replace(_identify(host, own), machine_id=host.facts().machine_id)
+    if external is not None:
+        leaving = leave.LeavingMachine(node, identity, remaining[0], authority, stacked=False)
+        return LeavePlan(leave.leave_steps("leave", leaving), ClusterAccess(api))
+    etcd = cluster_access.connect_etcd(shared_files, [*remaining, *own], api, host.name, dialler=dialler)
+    member = _find_member(identity, etcd)
+    if member is not None and identity.runs_elsewhere(etcd, member):
+        return _copy_of(member)
+    identity = dataclasses.replace(identity, addresses=(*own, *_hosts((member,) if member else (), own)))
+    successor = next((address for address in remaining if address not in identity.addresses), remaining[0])
+    leaving = leave.LeavingMachine(node, identity, successor, authority)
+    return LeavePlan(leave.leave_steps("leave", leaving), ClusterAccess(api, etcd))
+
+
+def node_name(host: HostView) -> str:
+    """The name of this machine's Node, which may differ from its host name."""
+    member, etcd = membership.find(host), local_member.find_member(host)
+    return (member.node if member else None) or (etcd.name if etcd else host.name)
+
+
+def _identify(host: HostView, own: tuple[str, ...]) -> MachineIdentity:
+    """Without etcd's manifest no member has this machine's name: one that has is another machine's."""
+    member = local_member.find_member(host)
+    return local_member.identify(host, member.name if member else "", own)
+
+
+def _find_member(identity: MachineIdentity, etcd: EtcdView) -> Member | None:
+    """None also where etcd does not answer: the steps report that."""
+    try:
+        return identity.find_member(etcd.members())
+    except errors.KubebootError:
+        return None
+
+
+def _copy_of(member: Member) -> LeavePlan:
+    """The cluster keeps the machine from which this one was copied."""
+    where = ", ".join(member.peer_urls)
+    return LeavePlan(remark=f"{member.label} runs at {where}, and this machine is a copy: the cluster stays")
+
+
+def _hosts(members: Iterable[Member], own: tuple[str, ...]) -> list[str]:
+    """Where etcd looks for these members, without this machine's own addresses."""
+    hosts = (local_member.host_of(url) for member in members for url in member.peer_urls)
+    return [host for host in hosts if host not in own]
+
+
+def _api_servers(
+    host: HostView, shared_files: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
+) -> tuple[Server, ...]:
+    """The cluster's API servers, read from the first one that answers: this machine's own, then the others.
+
+    If none answers, haproxy's list counts, which has a removed API server for an hour. A machine without
+    haproxy asks the endpoint in admin.conf.
+    """
+    known = haproxy.read_api_servers(host)
+    own_first = sorted(known, key=lambda server: server[0] not in own)
+    for url in [addresses.url(*server) for server in own_first] or _endpoint(host):
+        api = cluster_access.connect_with_ca_key(shared_files, url, dialler=dialler)
+        try:
+            # without etcd's quorum a read is slow and fails, so it needs a ready API server
+            servers = cluster.control_planes(api) if api.readiness_problem() is None else ()
+        except errors.KubebootError:
+            continue
+        if servers:
+            return servers
+    return known
+
+
+def _endpoint(host: HostView) -> list[str]:
+    try:
+        return [kubeconfig.decode(host.read(f"{profiles.KUBECONFIG_DIRECTORY}/admin.conf") or b"").server]
+    except ValueError:
+        return []
+
+
+def _leave_etcd_machine(host: HostView, dialler: http.Dialler) -> LeavePlan:
+    """A dedicated etcd machine leaves etcd only, and only if its member was ever started."""
+    names = {f"etcd/ca.{end}": host.read(f"{profiles.PKI_DIRECTORY}/etcd/ca.{end}") for end in ("crt", "key")}
+    shared_files = {name: data for name, data in names.items() if data}
+    spec = etcd_machine.read_description(host) or ClusterSpec()
+    if len(shared_files) < len(names) or host.stat(f"{spec.etcd.data_dir}/member") is None:
+        return LeavePlan()
+    own = machine_addresses(host.facts())
+    others = _hosts(_other_members(host, shared_files, own, dialler) or (), own)
+    hosts = dict.fromkeys((*others, *etcd_machine.initial_peers(host), *own))
+    etcd = cluster_access.connect_etcd(shared_files, hosts, dialler=dialler)
+    identity = _identify(host, own)
+    member = _find_member(identity, etcd)
+    if member is not None and identity.runs_elsewhere(etcd, member):
+        return _copy_of(member)
+    return LeavePlan((leave.leave_etcd("leave", host.name, identity),), ClusterAccess(etcd=etcd))
+
+
+def _other_members(
+    host: HostView, shared_files: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
+) -> tuple[Member, ...] | None:
+    """The other members, as this machine's own one knows them; None if it does not answer."""
+    try:
+        members = cluster_access.connect_etcd(shared_files, own, dialler=dialler).members()
+    except errors.KubebootError:
+        return None
+    mine = _identify(host, own).find_member(members)
+    return tuple(member for member in members if member != mine)
+
+
+def _first_ready_api(
+    shared_files: Mapping[str, bytes], urls: Iterable[str], dialler: http.Dialler
+) -> Api | None:
+    apis = (cluster_access.connect_with_ca_key(shared_files, url, dialler=dialler) for url in urls)
+    return next((api for api in apis if api.readiness_problem() is None), None)

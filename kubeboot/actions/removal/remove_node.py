@@ -1,0 +1,223 @@
+"""`kubeboot node remove`, on a control plane that remains."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Mapping
+
+from kubeboot import errors
+from kubeboot.actions.etcd import local as etcd_local
+from kubeboot.actions.etcd import member
+from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
+from kubeboot.actions.options import ADMIN_CONF, NodeRemoveOptions, NodeRemoveResult
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.etcd import external_etcd, local_member
+from kubeboot.components.node.local_volumes import claims_on
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Blocked, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.model import machine_addresses
+from kubeboot.kube.clients.api import Api, ApiView, Object
+from kubeboot.kube.etcd.etcd_api import Etcd, Member, NoEtcd
+from kubeboot.kube.objects import cluster, machine_identity
+from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.kube.objects.names import shortened
+from kubeboot.pki import addresses as pki_addresses
+from kubeboot.plans import leave
+from kubeboot.steps import waits
+
+
+def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
+    """Remove a machine from etcd and the API. `kubeboot reset` cleans the machine itself."""
+    cluster = _connect(options.kubeconfig, emit)
+    host, api, etcd = cluster.host, cluster.api, cluster.etcd
+    removed = find_removed_node(options.node, api, etcd.members() if cluster.stacked else ())
+    _require_another(removed, cluster)
+    if not removed.exists:
+        emit(Notice("info", f"there is no Node and no etcd member {options.node}"))
+    plan, access = _plan(options, cluster, removed), ClusterAccess(api, etcd)
+    if options.dry_run:
+        dry_run(plan, host.name, host, api, emit, cluster=access)
+        return NodeRemoveResult(0, 0, 0.0, 0)
+    _raise_if_blocked(plan, View(host, api, etcd))
+    lost = claims_on(api, removed.name)
+    outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
+    voters = member.warn_if_even(etcd, emit) if cluster.stacked else 0
+    if lost:
+        message = (
+            f"{removed.name} alone had the volumes of {shortened(lost)}: their pods wait until you delete"
+        )
+        emit(Notice("warning", f"{message} these claims, or the machine joins again"))
+    if removed.node is not None and waits.is_ready(removed.node):
+        emit(Notice("info", f"`kubeboot reset` on {removed.name} removes kubeboot from that machine"))
+    return NodeRemoveResult(outcome.changed, outcome.ok, outcome.seconds, voters)
+
+
+@dataclasses.dataclass(frozen=True)
+class _Cluster:
+    """The cluster, and how this control plane, `own_node`, reaches it. `authority`: its CA certificate."""
+
+    host: LocalView
+    own_node: str
+    own_addresses: tuple[str, ...]
+    authority: bytes
+    api: Api
+    etcd: Etcd
+    control_planes: tuple[str, ...]
+    stacked: bool
+
+
+_KUBEADMS_WAY = "`kubectl drain NODE`, then `kubectl delete node NODE`, remove a worker there"
+
+
+def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
+    host = LocalView()
+    foreign_cluster.require_none(host, hint=_KUBEADMS_WAY)
+    external = external_etcd.read_manifest(host)
+    shared_files, own_addresses = (
+        cluster_access.read_shared_files(host, external),
+        machine_addresses(host.facts()),
+    )
+    if not cluster_access.has_all_shared_files(shared_files, external):
+        raise errors.PreflightFailed(
+            "a node can only be removed from a control plane, and this machine is not one",
+            hint="run this on a control plane",
+        )
+    api, stacked = local_api_or_endpoint(host, kubeconfig), external is None
+    try:
+        control_planes = tuple(address for address, _ in cluster.control_planes(api))
+    except errors.KubebootError as error:
+        raise (_explain_silent_api(host, shared_files, error) if stacked else error) from error
+    etcd: Etcd = NoEtcd()
+    if stacked:
+        tell = lambda text: emit(Notice("info", text))  # noqa: E731
+        hosts = [*own_addresses, *control_planes]
+        etcd = cluster_access.connect_etcd(shared_files, hosts, api, host.name, tell=tell)
+    member = membership.find(host)
+    own_node = (member.node if member else None) or host.name
+    return _Cluster(host, own_node, own_addresses, shared_files["ca.crt"], api, etcd, control_planes, stacked)
+
+
+def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
+    """UsageProblem if it is this machine: `kubeboot reset` is for that, if another control plane remains."""
+    if removed.name != cluster.own_node:
+        return
+    if set(cluster.control_planes) <= set(cluster.own_addresses):
+        raise errors.UsageProblem(
+            f"{removed.name} is this machine, and no other control plane answers",
+            hint="the cluster would end: let another one join first (`kubeboot join --help`)",
+        )
+    raise errors.UsageProblem(
+        f"{removed.name} is this machine", hint="`kubeboot reset` removes it from the cluster"
+    )
+
+
+def _plan(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode) -> Plan:
+    own = cluster.own_addresses
+    successor = next((address for address in cluster.control_planes if address in own), own[0])
+    leaving = leave.LeavingMachine(
+        removed.name, removed.identity, successor, cluster.authority, cluster.stacked
+    )
+    drain_seconds = None if options.force else options.drain_timeout.total_seconds()
+    return leave.plan_removal(cluster.host.name, leaving, drain_seconds)
+
+
+def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Api:
+    """This machine's own API server if it is ready, because the endpoint may be the removed machine.
+
+    A kubeconfig that the user named is used as it is.
+    """
+    server = existing_settings.local_api_server(host) if kubeconfig == ADMIN_CONF else None
+    if server is not None:
+        own_api = cluster_access.connect_with_kubeconfig(kubeconfig, server)
+        if own_api.readiness_problem() is None:
+            return own_api
+    return cluster_access.connect_with_kubeconfig(kubeconfig)
+
+
+def _explain_silent_api(
+    host: HostView, shared_files: Mapping[str, bytes], error: errors.KubebootError
+) -> errors.KubebootError:
+    """The error of an API that does not answer; a better one if etcd has lost its quorum."""
+    own = local_member.find_member(host)
+    if own is None:
+        return error
+    if etcd_local.has_leader(cluster_access.connect_etcd(shared_files, (own.address,)), own) is not False:
+        return error
+    return errors.Unreachable(
+        "etcd has lost its quorum: the cluster accepts no changes",
+        hint="start the other control planes again; if they are lost, run `sudo kubeboot etcd recover` on one"
+        " that remains, then the same command again",
+        reason="KB_ETCD_UNAVAILABLE",
+    )
+
+
+def _raise_if_blocked(plan: Plan, view: View) -> None:
+    """Raise before anything changes what would stop the removal half-way."""
+    for step in plan.steps:
+        check = step.check(view, Values()) if step.id in (leave.LOCAL_VOLUMES, "remove/etcd") else None
+        if isinstance(check, Blocked):
+            raise errors.KubebootError(check.message, hint=check.hint, reason=check.reason)
+
+
+# Finding the machine that the user means: its Node, its etcd member or both may be left.
+
+
+@dataclasses.dataclass(frozen=True)
+class RemovedNode:
+    """The machine to remove, and its Node, if it has one. `exists`: it has a Node or an etcd member."""
+
+    name: str
+    node: Object | None
+    identity: MachineIdentity
+    exists: bool
+
+
+def find_removed_node(text: str, api: ApiView, members: Iterable[Member]) -> RemovedNode:
+    """The machine with this name, address, or ID of an etcd member.
+
+    UsageProblem (KB_WHICH_NODE) for an address that several machines have had. An address that another Node
+    or member has now is not the machine's any more.
+    """
+    nodes, members = api.list("v1", "Node", keep=cluster.without_images), tuple(members)
+    names = {str(node["metadata"]["name"]): node for node in nodes}
+    member = machine_identity.find_meant(text, members)
+    name = text if text in names or member is None else member.name
+    if name not in names and pki_addresses.is_ip(text):
+        name = _name_at(text, names, member) or name
+    member = next((m for m in members if m.name and m.name == name), member)
+    node = names.get(name)
+    others = {
+        *_hosts(m for m in members if m.name not in ("", name)),
+        *(address for other in names if other != name for address in cluster.node_addresses(names[other])),
+    }
+    known = (
+        *(cluster.node_addresses(node) if node else ()),
+        *_hosts((member,) if member else ()),
+        *((text,) if pki_addresses.is_ip(text) else ()),
+    )
+    addresses = tuple(address for address in dict.fromkeys(known) if address not in others)
+    identity = MachineIdentity(name, member.id if member else "", addresses=addresses)
+    return RemovedNode(name or text, node, identity, bool(node or member))
+
+
+def _name_at(address: str, nodes: Mapping[str, Object], member: Member | None) -> str:
+    """The name of the one machine at this address; empty if none has a name."""
+    names = [name for name, node in nodes.items() if address in cluster.node_addresses(node)]
+    names += [member.name] if member and member.name and member.name not in names else []
+    if len(names) > 1:
+        raise errors.UsageProblem(
+            f"{address} is, or was, the address of {' and of '.join(names)}",
+            hint=f"name the one that is to go: `sudo kubeboot node remove {names[0]}`",
+            reason="KB_WHICH_NODE",
+        )
+    return next(iter(names), "")
+
+
+def _hosts(members: Iterable[Member]) -> Iterator[str]:
+    return (local_member.host_of(url) for member in members for url in member.peer_urls)

@@ -1,0 +1,136 @@
+"""`kubeboot certs renew`: renews certificates on this machine, whenever they expire."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from kubeboot import errors, user_files
+from kubeboot.actions.machine.run_plan import dry_run, run_plan
+from kubeboot.actions.options import RenewOptions, RenewResult
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.credentials import renewal
+from kubeboot.components.credentials.renewal import MachineCertificate
+from kubeboot.components.etcd import etcd_machine
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.config.problems import did_you_mean
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.values import Secret
+from kubeboot.host.api import HostView
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.pki import build, inspect, profiles
+from kubeboot.preflight import clock
+
+ALL = "all"
+MAX_KEY = 1 << 16
+
+
+def renew(options: RenewOptions, emit: Emit) -> RenewResult:
+    """Renew the named certificates, or all whose authority's key is at hand. It needs no API and no etcd."""
+    host = LocalView()
+    facts = host.facts()
+    if facts.uid != 0:
+        raise errors.PreflightFailed(
+            "only root can read the authorities' keys", hint="run the same command with sudo"
+        )
+    foreign_cluster.require_none(host, hint="`kubeadm certs renew all` renews them there")
+    if problem := clock.find_problem(host, facts, haproxy.read_api_servers(host)):
+        raise errors.PreflightFailed(f"{problem}; nothing was changed", hint=clock.FIX)
+    chosen = choose(renewal.read_certificates(host), options.names)
+    signers = read_signers(host, options.ca_keys)
+    unsigned = [certificate for certificate in chosen if certificate.signer not in signers]
+    if unsigned and (options.names or len(unsigned) == len(chosen)):
+        raise _no_key(unsigned)
+    for certificate in unsigned:
+        emit(Notice("warning", f"{certificate.path} is not renewed: its authority's key is not at hand"))
+    renewed = tuple(certificate for certificate in chosen if certificate.signer in signers)
+    steps = _steps(host, renewed, signers)
+    plan = Plan("certs-renew", f"{host.name}: renew its certificates", steps, {host.name: "control_plane"})
+    if options.dry_run:
+        dry_run(plan, host.name, host, NoApi(), emit)
+        return RenewResult(())
+    run_plan(plan, LocalHost(host.name), NoApi(), emit)
+    return RenewResult(tuple(certificate.path for certificate in renewed))
+
+
+def choose(present: Iterable[MachineCertificate], names: tuple[str, ...]) -> tuple[MachineCertificate, ...]:
+    """The certificates with these names, or all that kubeboot renews; UsageProblem for an unknown name.
+
+    `scheduler.conf` stands for the scheduler's own certificate too, as in kubeadm.
+    """
+    known = {c.name: c for c in present if not c.is_authority and c.renewer != "kubelet"}
+    if not known:
+        raise errors.UsageProblem(
+            "there is no certificate on this machine that kubeboot renews",
+            hint="run it on a control plane or a dedicated etcd machine; kubelets renew their own",
+        )
+    if not names or ALL in names:
+        return tuple(known.values())
+    found = {name: known.get(name) or known.get(name.removesuffix(".conf")) for name in names}
+    for name, certificate in found.items():
+        if certificate is None:
+            hint = did_you_mean(name, known) or f"there are {', '.join(known)}"
+            raise errors.UsageProblem(f"there is no certificate `{name}` to renew on this machine", hint=hint)
+    own = (known.get(name.removesuffix(".conf")) for name in names)
+    return tuple(dict.fromkeys(certificate for certificate in (*found.values(), *own) if certificate))
+
+
+def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.KeyPair]:
+    """The authorities whose keys are on this machine or in `directory`, by name."""
+    signers = {}
+    for row in profiles.AUTHORITIES:
+        path = f"{profiles.PKI_DIRECTORY}/{row.file}"
+        certificate = host.read(f"{path}.crt")
+        key = _read_key(f"{directory}/{row.file}.key") if directory else None
+        key = key or host.read(f"{path}.key")
+        if certificate and key:
+            if problems := inspect.authority_problems(certificate, key, at=build.utc_now()):
+                raise errors.KubebootError(
+                    f"{path}.crt {' and '.join(problems)}",
+                    hint="give the key that belongs to this certificate",
+                    reason="KB_PKI",
+                )
+            signers[row.name] = build.KeyPair(certificate, key)
+    return signers
+
+
+def _read_key(path: str) -> bytes | None:
+    try:
+        return user_files.read(path, MAX_KEY)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise errors.UsageProblem(f"{path} cannot be read: {(error.strerror or '').lower()}") from None
+
+
+def _no_key(unsigned: Iterable[MachineCertificate]) -> errors.KubebootError:
+    paths = ", ".join(certificate.path for certificate in unsigned)
+    return errors.PreflightFailed(
+        f"the authority's key for {paths} is not on this machine; nothing was changed",
+        hint="name a directory that has it, as ca.key, front-proxy-ca.key or etcd/ca.key, with --ca-keys",
+        reason="KB_CA_KEY_MISSING",
+    )
+
+
+def _steps(
+    host: HostView, chosen: Iterable[MachineCertificate], signers: Mapping[str, build.KeyPair]
+) -> tuple[renewal.RenewCertificate, ...]:
+    spec = (
+        etcd_machine.read_description(host) or existing_settings.read_cluster_spec(host, ()) or ClusterSpec()
+    )
+    since = build.utc_now()
+    return tuple(
+        renewal.RenewCertificate(
+            id=f"renew/{certificate.name}",
+            title=f"Renew {certificate.path}",
+            on=host.name,
+            certificate=certificate,
+            signer=Secret(signers[certificate.signer]),
+            days=spec.certificates.validity_days,
+            since=since,
+        )
+        for certificate in chosen
+    )

@@ -1,0 +1,1 @@
+"""`kubeboot preflight`, `init` and `join` on this machine."""

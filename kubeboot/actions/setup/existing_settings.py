@@ -1,0 +1,193 @@
+"""The settings that a machine of a cluster has already: those of its cluster, and of its Node."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot import errors, render
+from kubeboot.actions.machine.membership import Member
+from kubeboot.components.cluster import cluster_description, foreign_cluster
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.etcd import external_etcd, local_member
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kubeadm_flags
+from kubeboot.components.load_balancer.haproxy import BASE_CONFIG, read_api_servers
+from kubeboot.config import existing_cluster, memory
+from kubeboot.config.spec import ClusterSpec, NodeOptions
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts
+from kubeboot.kube.clients.api import Api
+from kubeboot.kube.objects import cluster, own_node
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.pki import addresses, profiles
+from kubeboot.plans.settings import ExistingNode
+from kubeboot.steps import restarts
+
+_BIND = re.compile(rb"^\s*bind\s+\S*?:(\d+)(?:\s|$)", re.MULTILINE)
+
+
+def read_cluster_spec(host: HostView, apis: Iterable[Api]) -> ClusterSpec | None:
+    """The spec of this control plane's cluster; None if there is no cluster yet.
+
+    It comes from the first API server that is ready, else from the copy on this machine, else from the
+    arguments of the control plane's components.
+    """
+    for api in apis:
+        if api.readiness_problem() is None:
+            try:
+                return cluster.cluster_spec(api)
+            except errors.Unreachable as error:
+                if error.reason != cluster.NOT_KUBEBOOT or isinstance(error, cluster.MadeByKubeadm):
+                    raise
+    return batch_reads.fetch_and_read(
+        host, lambda: cluster_description.read_description(host) or _spec_from_manifests(host)
+    )
+
+
+def has_authority(host: HostView) -> bool:
+    """Whether the machine has the certificate of a cluster's authority."""
+    return host.stat(f"{profiles.PKI_DIRECTORY}/ca.crt") is not None
+
+
+def local_api_server(host: HostView) -> str | None:
+    """The URL of this machine's API server; None if it has none."""
+    manifest = batch_reads.fetch_and_read(host, lambda: local_member.read_manifest(host, "kube-apiserver"))
+    flags = local_member.manifest_flags(manifest) if manifest else {}
+    address, port = flags.get("advertise-address"), flags.get("secure-port", "6443")
+    return addresses.url(address, int(port)) if address else None
+
+
+def former_addresses(host: HostView, facts: Facts, nodes: Iterable[NodeInfo] = ()) -> frozenset[str]:
+    """Addresses of API servers in this control plane's files that are nobody's any more.
+
+    Its own former one is in the API server's manifest, and still in haproxy's list if a run was killed once
+    that had been written. The list counts only beside the cluster's `nodes`: it has other machines too.
+    """
+    others = own_node.others(nodes, facts)
+    current = _addresses(facts).union(*(node.addresses for node in others))
+    server = local_api_server(host)
+    announced = {addresses.host_of(server.partition("://")[2])} if server else set[str]()
+    listed = {address for address, _ in read_api_servers(host)} if nodes else set[str]()
+    return frozenset((announced | listed) - current)
+
+
+def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
+    """The settings that can be read from the arguments in the control plane's static pods."""
+    manifests = {name: local_member.read_manifest(host, name) for name in local_member.PODS}
+    flags = {
+        name: local_member.manifest_flags(manifest)
+        for name, manifest in manifests.items()
+        if manifest is not None
+    }
+    api_server, controller_manager = flags.get("kube-apiserver", {}), flags.get("kube-controller-manager", {})
+    if not flags:
+        return None
+    if not any(flags.values()):
+        raise errors.ConfigInvalid(
+            f"the cluster's settings are unknown: no API server answers, {cluster_description.PATH} does not "
+            f"exist, and the manifests in {restarts.MANIFEST_DIR} are damaged; nothing was changed",
+            hint=f"put {cluster_description.PATH} back, from another control plane or a backup",
+            reason="KB_CLUSTER_CONFIG",
+        )
+    external = external_etcd.read_manifest(host)
+    has_ranges = not controller_manager or "cluster-cidr" in controller_manager
+    data: dict[str, Any] = {
+        "clusterName": controller_manager.get("cluster-name"),
+        "profile": _profile(api_server),
+        "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b"") or None,
+        "networking": {
+            "podNetwork": None if has_ranges else "none",
+            "podSubnet": controller_manager.get("cluster-cidr"),
+            "serviceSubnet": api_server.get("service-cluster-ip-range"),
+            "dnsDomain": _kubelet_config(host).get("clusterDomain"),
+        },
+        "apiServer": {
+            "bindPort": int(api_server["secure-port"]) if "secure-port" in api_server else None,
+            "encryptSecrets": "encryption-provider-config" in api_server or None,
+            "verifyKubelets": "kubelet-certificate-authority" in api_server or None,
+        },
+        "etcd": {
+            "dataDir": flags.get("etcd", {}).get("data-dir"),
+            "external": external.model_dump(mode="json", by_alias=True) if external else None,
+        },
+        "loadBalancer": {"port": _balancer_port(host)},
+        "kubernetesVersion": _version(manifests["kube-apiserver"]),
+    }
+    return existing_cluster.from_data(data)
+
+
+def _profile(api_server: Mapping[str, str]) -> str:
+    """The security profile that these flags of the API server come from."""
+    if "EventRateLimit" in api_server.get("enable-admission-plugins", ""):
+        return "hardened"
+    return "default" if "service-account-extend-token-expiration" in api_server else "kubeadm"
+
+
+def _kubelet_config(host: HostView) -> Mapping[str, Any]:
+    return read_fields(host.read(kubelet_service.CONFIG))
+
+
+def read_fields(data: bytes | None) -> Mapping[str, Any]:
+    """A YAML document; empty if the file is missing or damaged."""
+    try:
+        return dict(render.load_untrusted(data or b"") or {})
+    except (ValueError, TypeError):
+        return {}
+
+
+def _balancer_port(host: HostView) -> int | None:
+    match = _BIND.search(host.read(BASE_CONFIG) or b"")
+    return int(match[1]) if match else None
+
+
+def _version(manifest: bytes | None) -> str | None:
+    image = str(static_pod.read_container(manifest).get("image", ""))
+    tag = image.partition("@")[0].rpartition(":")[2]
+    return tag if re.fullmatch(r"v\d+\.\d+\.\d+", tag) else None
+
+
+def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] = ()) -> ExistingNode | None:
+    """The Node that this machine is, with its kubelet's options; None before it has joined."""
+    if member is None or not member.node:
+        return None
+    options = batch_reads.fetch_and_read(host, lambda: _node_options(host))
+    reported = next((node.addresses for node in nodes if node.name == member.node), ())
+    applied = None
+    if member.role == "control_plane":
+        with contextlib.suppress(errors.ConfigInvalid, UnicodeDecodeError):  # the run repairs a damaged file
+            applied = batch_reads.fetch_and_read(host, lambda: cluster_description.read_description(host))
+    return ExistingNode(member.node, member.role, options, reported, applied)
+
+
+def _addresses(facts: Facts) -> frozenset[str]:
+    return frozenset(str(ipaddress.ip_interface(text).ip) for nic in facts.nics for text in nic.addresses)
+
+
+def _node_options(host: HostView) -> NodeOptions | None:
+    flags, config = batch_reads.read_together(
+        (lambda: host.read(kubelet_service.FLAGS), lambda: host.read(kubelet_service.NODE_CONFIG))
+    )
+    if flags is None:
+        return None
+    text = flags.decode(errors="replace")
+    if config is None and foreign_cluster.is_own(flags):
+        return None
+    own_flags, extra_flags = parse_flags(text) if config is not None else parse_kubeadm_flags(text)
+    labels = dict(pair.partition("=")[::2] for pair in own_flags.get("node-labels", "").split(",") if pair)
+    labels.pop(LOCAL_LB[0], None)
+    drop_in = read_fields(config)
+    return NodeOptions.model_validate(
+        {
+            "name": own_flags.get("hostname-override"),
+            "advertiseAddress": own_flags.get("node-ip"),
+            "ipv6Address": own_flags.get("ipv6-node-ip"),
+            "labels": labels,
+            "taints": tuple(drop_in.get("registerWithTaints") or ()) if "kind" in drop_in else None,
+            "kubeletExtraArgs": tuple({"name": name, "value": value} for name, value in extra_flags),
+        }
+    )

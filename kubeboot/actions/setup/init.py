@@ -1,0 +1,202 @@
+"""`kubeboot init` on this machine."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Iterable, Iterator, Mapping
+
+from kubeboot import errors
+from kubeboot.actions.etcd import local as etcd_local
+from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
+from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
+from kubeboot.actions.setup import (
+    existing_settings,
+    joined_control_plane,
+    kubelet_verification,
+    moved_machine,
+    packages,
+    preflight,
+)
+from kubeboot.artifacts import sources
+from kubeboot.artifacts.api import Source
+from kubeboot.components.credentials import bootstrap_token
+from kubeboot.components.etcd import local_member
+from kubeboot.components.network import other_pod_network
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.scheduler import Outcome
+from kubeboot.engine.step import Step
+from kubeboot.engine.values import Secret
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.model import Facts
+from kubeboot.kube.bootstrap import bootstrap_tokens
+from kubeboot.kube.clients.api import Api
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.pki import addresses, sealed, tokens
+from kubeboot.plans import first_start, settings
+from kubeboot.plans import init as init_plan
+from kubeboot.preflight.model import PreflightContext
+from kubeboot.steps import restarts
+
+ADMIN_KUBECONFIGS = ("/etc/kubernetes/super-admin.conf", ADMIN_CONF)
+"""The first one is authorised before the API server has its RBAC roles."""
+
+
+def init(options: InitOptions, emit: Emit) -> InitResult:
+    """All phases of `kubeboot init`, in order: it creates a cluster, or changes settings of this machine's.
+
+    Raises before any change if this machine or its cluster cannot become what the options say.
+    """
+    sources.require_paths(options.spec.artifacts)
+    scale = options.timeout_scale
+    host = LocalView(timeout_scale=scale)
+    facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
+    spec, node = _resolve_settings(options, host, facts, emit)
+    options = dataclasses.replace(options, spec=spec)
+    source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
+    installation = _run_preflight(options, node, host, facts, emit)
+    own_server = addresses.url(node.address, spec.api_server.bind_port)
+    api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server, scale)
+    plan, access = _plan(options, node, source, host, facts, api)
+    plan = packages.with_installation(plan, installation)
+    if options.dry_run:
+        dry_run(plan, node.name, host, api, emit, cluster=access)
+        return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
+    target = LocalHost(node.name, scale)
+    outcome = run_plan(plan, target, api, emit, timeout_scale=scale, cluster=access)
+    if options.certificate_key is not None:
+        cluster_access.upload_shared_files(api, target, options.certificate_key.reveal())
+    return _result(options, node, outcome, api)
+
+
+def _connect_member(host: LocalView, facts: Facts, api: Api, scale: float) -> ClusterAccess | None:
+    """Access to etcd, if this machine is a member already and has the key of etcd's authority."""
+    if facts.uid != 0 or local_member.find_member(host) is None:
+        return None
+    try:
+        return ClusterAccess(etcd=etcd_local.connect(host, api, scale))
+    except errors.KubebootError:
+        return None
+
+
+def _resolve_settings(
+    options: InitOptions, host: LocalView, facts: Facts, emit: Emit
+) -> tuple[ClusterSpec, NodeSettings]:
+    """The requested settings on top of those that this machine and its cluster have."""
+    request = settings.Request(options.spec, options.skip, options.doubts)
+    if facts.uid != 0:  # only root can read either; preflight reports that
+        spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
+        return settings.resolve_machine(spec, settings.Machine(facts, "control_plane"))
+    etcd_local.require_data(host)
+    member = membership.find(host)
+    membership.require_init_allowed(member)
+    own_server = existing_settings.local_api_server(host)
+    servers = (own_server, None) if own_server else (None,) if member else ()
+    apis = [
+        cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, options.timeout_scale) for server in servers
+    ]
+    existing = existing_settings.read_cluster_spec(host, apis)
+    nodes: tuple[NodeInfo, ...] = ()
+    if existing:
+        for api in _ready(apis):
+            unfinished_changes.require_allowed("init", unfinished_changes.read(api))
+        nodes = _nodes(apis)
+        former = existing_settings.former_addresses(host, facts, nodes)
+        if member is not None and member.node:
+            moved_machine.require_original(host, member.node, former, member.authority)
+        spec = settings.resolve_cluster(
+            request, settings.ExistingCluster(existing, nodes, dict.fromkeys(former))
+        )
+        own_node = member.node if member else None
+        spec = kubelet_verification.decide(spec, host, own_node, nodes, emit)
+    else:
+        spec = settings.resolve_cluster(request, settings.NoCluster(existing_settings.has_authority(host)))
+    membership.require_same_name(member, options.spec.node.name)
+    node = existing_settings.read_node(host, member, nodes)
+    machine = settings.Machine(facts, "control_plane", node, is_running=bool(nodes))
+    return settings.resolve_machine(spec, machine, stored=existing, timeout_scale=options.timeout_scale)
+
+
+def _nodes(apis: Iterable[Api]) -> tuple[NodeInfo, ...]:
+    """The cluster's Nodes, from the first API server that is ready."""
+    return next(map(cluster.list_nodes, _ready(apis)), ())
+
+
+def _ready(apis: Iterable[Api]) -> Iterator[Api]:
+    return (api for api in apis if api.readiness_problem() is None)
+
+
+def _run_preflight(
+    options: InitOptions, node: NodeSettings, host: LocalView, facts: Facts, emit: Emit
+) -> Step | None:
+    """PreflightFailed if this machine cannot become a control plane; see `preflight.require_ready`."""
+    paths = cluster_access.shared_file_paths(options.spec.etcd.external)
+    files = {paths[name]: data for name, data in _etcd_client_files(options).items()}
+    context = PreflightContext(options.spec, node, facts, host, environ=os.environ, new_files=files)
+    return preflight.require_ready(context, options, emit)
+
+
+def _etcd_client_files(options: InitOptions) -> Mapping[str, bytes]:
+    """The certificate and key for an external etcd, by name, where the user gave them with its endpoints."""
+    return dict(zip(sealed.EXTERNAL_ETCD_FILES, options.etcd.files, strict=True)) if options.etcd else {}
+
+
+def _plan(
+    options: InitOptions, node: NodeSettings, source: Source, host: LocalView, facts: Facts, api: Api
+) -> tuple[Plan, ClusterAccess | None]:
+    """For a new cluster, for its first control plane, or for a control plane that joined."""
+    spec, scale = options.spec, options.timeout_scale
+    token = Secret(tokens.parse(options.token.reveal())) if options.token else None
+    token_steps = bootstrap_token.steps(node, token, options.token_ttl)
+    member = membership.find(host) if facts.uid == 0 else None
+    if member is not None and not member.founded:
+        balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, None, scale)
+        any_server = next(_ready((balanced,)), api)
+        plan, others = joined_control_plane.plan(spec, node, source, host, any_server, scale)
+        plan = dataclasses.replace(plan, steps=(*plan.steps, *token_steps))
+        return plan.without(options.skip, strict=True), others
+    plan = init_plan.plan(spec, node, source, token_steps, _etcd_client_files(options))
+    plan = plan.without(options.skip, strict=True)
+    if (access := _connect_member(host, facts, api, scale)) is not None:
+        return init_plan.with_member(plan, node), access
+    is_new = facts.uid == 0 and host.stat(restarts.API_SERVER) is None
+    return first_start.reorder(plan) if is_new else plan, None
+
+
+def _result(options: InitOptions, node: NodeSettings, outcome: Outcome, api: Api) -> InitResult:
+    """With the commands for the other machines, unless the token was skipped."""
+    spec, key = options.spec, options.certificate_key
+    result = InitResult(
+        outcome.changed,
+        outcome.ok,
+        outcome.seconds,
+        endpoint=endpoint.control_plane_endpoint(spec, node.address),
+        single=spec.single,
+        lacks_pod_network=other_pod_network.is_missing(api, spec, node.name),
+    )
+    created = outcome.values.get(bootstrap_token.TOKEN)
+    if created is None:
+        return result
+    token = created.reveal()
+
+    def command(key: str = "", balancer_by: str = "") -> Secret[str]:
+        return Secret(
+            " ".join(bootstrap_tokens.join_command(api, token.token, key, control_plane_address=balancer_by))
+        )
+
+    own_server = addresses.join(node.address, spec.api_server.bind_port)
+    has_load_balancers = endpoint.runs_haproxy(spec, "load_balancer")
+    return dataclasses.replace(
+        result,
+        join_command=command(),
+        control_plane_join_command=command(key.reveal()) if key is not None else None,
+        load_balancer_join_command=command(balancer_by=own_server) if has_load_balancers else None,
+        token_expires=token.expires,
+    )

@@ -1,0 +1,206 @@
+"""`kubeboot join` on this machine."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Mapping
+
+from kubeboot import errors
+from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
+from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
+from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight
+from kubeboot.actions.setup.open_firewalls import open_way_to
+from kubeboot.artifacts import sources
+from kubeboot.artifacts.api import Source
+from kubeboot.components.network import other_pod_network
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Step
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.model import Facts, machine_addresses
+from kubeboot.kube.bootstrap import discovery
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import Api
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects import environment
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.pki import addresses, tokens
+from kubeboot.plans import join as join_plan
+from kubeboot.plans import settings
+from kubeboot.preflight.model import ClusterToJoin, PreflightContext
+
+
+def join(options: JoinOptions, emit: Emit) -> JoinResult:
+    """All phases of `kubeboot join`, in order. A machine that joins again stays the same Node.
+
+    Nothing is changed before the cluster's authority is verified and the machine has passed preflight, but
+    for firewalls that are to be opened and keep it from the cluster, and for packages that preflight needs.
+    """
+    sources.require_paths(options.spec.artifacts)
+    if not options.dry_run:
+        open_way_to(
+            options.host, options.port, options.spec, options.role, emit, "join", options.timeout_scale
+        )
+    api, authority = discovery.discover(_discovery(options))
+    machine = _read_cluster(options, api, authority, emit)
+    moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
+    if options.role == "control_plane":
+        machine = _fetch_shared_files(machine)
+    source = artifact_source.select(
+        machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run
+    )
+    installation = _run_preflight(machine, emit)
+    plan = packages.with_installation(_plan(machine, source).without(options.skip, strict=True), installation)
+    local_api, access = _access(machine, emit)
+    name, scale, cluster_name = machine.node.name, options.timeout_scale, machine.spec.cluster_name
+    if options.dry_run:
+        dry_run(plan, name, machine.host, local_api, emit, cluster=access)
+        return JoinResult(0, 0, 0.0, name, cluster_name, role=options.role)
+    outcome = run_plan(plan, LocalHost(name, scale), local_api, emit, timeout_scale=scale, cluster=access)
+    if options.role == "worker":
+        moved_machine.warn_of_recorded_address(machine.api, machine.node, emit)
+    voters = etcd_member.warn_if_even(access.etcd, emit, ": join one more") if machine.runs_etcd else 0
+    has_node = options.role != "load_balancer"
+    return JoinResult(
+        outcome.changed,
+        outcome.ok,
+        outcome.seconds,
+        name,
+        cluster_name,
+        voters,
+        role=options.role,
+        lacks_pod_network=has_node and other_pod_network.is_missing(machine.api, machine.spec, name),
+    )
+
+
+@dataclasses.dataclass(frozen=True)
+class _Machine:
+    """This machine and the cluster that it joins.
+
+    `api` has the rights of the join token. `shared_files` are what a new control plane gets, by name.
+    """
+
+    options: JoinOptions
+    spec: ClusterSpec
+    node: NodeSettings
+    host: LocalView
+    facts: Facts
+    cluster: kube_cluster.ClusterFacts
+    surroundings: ClusterToJoin
+    api: client.Client
+    shared_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
+
+    @property
+    def former_addresses(self) -> tuple[str, ...]:
+        """Addresses of its Node that it does not have any more."""
+        own = machine_addresses(self.facts)
+        nodes = (peer for peer in self.surroundings.peers if peer.name == self.node.name)
+        return tuple(address for node in nodes for address in node.addresses if address not in own)
+
+    @property
+    def runs_etcd(self) -> bool:
+        """Whether it becomes a member of etcd."""
+        return self.options.role == "control_plane" and self.spec.etcd.external is None
+
+    def administrator(self) -> client.Client:
+        """An administrator's client for the API server that was joined through."""
+        server = addresses.join(self.options.host, self.options.port)
+        scale = self.options.timeout_scale
+        return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", scale, known=True)
+
+
+def _discovery(options: JoinOptions) -> discovery.Discovery:
+    address, token = addresses.join(options.host, options.port), tokens.parse(options.token.reveal())
+    return discovery.Discovery(address, token, options.ca_pins, timeout_scale=options.timeout_scale)
+
+
+def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, emit: Emit) -> _Machine:
+    """Read the cluster's configuration and derive this machine's; raise if it cannot join in this role."""
+    host = LocalView(timeout_scale=options.timeout_scale)
+    facts = host.facts()
+    member = membership.find(host) if facts.uid == 0 else None
+    membership.require_joinable(member, options.role, authority)
+    cluster = kube_cluster.read_facts(api, authority)
+    command = "join --control-plane" if options.role == "control_plane" else "join"
+    unfinished_changes.require_allowed(command, cluster.changes)
+    request = settings.Request(options.spec, changes_cluster=False)
+    spec = settings.resolve_cluster(request, settings.ExistingCluster(cluster.spec))
+    if options.role == "load_balancer" and not endpoint.runs_haproxy(spec, "load_balancer"):
+        raise errors.UsageProblem(
+            f"this cluster cannot use --role lb: its loadBalancer.mode is `{spec.load_balancer.mode}`",
+            hint="the mode is chosen when the cluster is created: `kubeboot init --load-balancer machines`",
+            reason="KB_ROLE",
+        )
+    membership.require_same_name(member, options.spec.node.name)
+    facts = preflight.require_ip(spec, options.role, facts, host, options, emit)
+    surroundings = preflight.load_join_context(api, cluster)
+    existing = existing_settings.read_node(host, member, surroundings.peers)
+    has_node = existing is not None and any(peer.name == existing.name for peer in surroundings.peers)
+    is_running = has_node or (member is not None and member.role == "load_balancer")
+    machine = settings.Machine(facts, options.role, existing, host.route_source(options.host), is_running)
+    spec, node = settings.resolve_machine(spec, machine, timeout_scale=options.timeout_scale)
+    if options.role != "load_balancer":
+        kube_cluster.require_free_name(api, node.name, facts.machine_id)
+    return _Machine(options, spec, node, host, facts, cluster, surroundings, api)
+
+
+def _fetch_shared_files(machine: _Machine) -> _Machine:
+    """With the certificates and keys that control planes share, and the spec's secret values."""
+    external, key = machine.spec.etcd.external, machine.options.certificate_key
+    files = cluster_access.obtain_shared_files(
+        machine.api, machine.host, key, machine.cluster.authority, external
+    )
+    machine = dataclasses.replace(machine, shared_files=files)
+    return dataclasses.replace(machine, spec=environment.with_values(machine.spec, machine.administrator()))
+
+
+def _run_preflight(machine: _Machine, emit: Emit) -> Step | None:
+    """PreflightFailed if this machine cannot join; see `preflight.require_ready`."""
+    paths, files = cluster_access.shared_file_paths(machine.spec.etcd.external), machine.shared_files
+    context = PreflightContext(
+        machine.spec,
+        machine.node,
+        machine.facts,
+        machine.host,
+        environ=os.environ,
+        cluster=machine.surroundings,
+        new_files={path: files[name] for name, path in paths.items() if name in files},
+    )
+    return preflight.require_ready(context, machine.options, emit)
+
+
+def _plan(machine: _Machine, source: Source) -> Plan:
+    spec, node, cluster = machine.spec, machine.node, machine.cluster
+    if node.role == "worker":
+        return join_plan.plan_worker(spec, node, source, cluster)
+    if node.role == "load_balancer":
+        return join_plan.plan_load_balancer(spec, node, source, cluster)
+    cluster = kube_cluster.with_unavailable(cluster, machine.surroundings.peers)
+    return join_plan.plan_control_plane(spec, node, source, cluster, machine.shared_files)
+
+
+def _access(machine: _Machine, emit: Emit) -> tuple[Api, ClusterAccess]:
+    """The API for the steps on this machine, and what the cluster's own steps use.
+
+    A new control plane's steps use its own API server; the cluster's use the one that was joined through.
+    """
+    if machine.options.role != "control_plane":
+        return machine.api, ClusterAccess()
+    scale, spec, node = machine.options.timeout_scale, machine.spec, machine.node
+    own_server = addresses.url(node.address, spec.api_server.bind_port)
+    own_api, admin = (
+        cluster_access.lazy_api(machine.host, (ADMIN_CONF,), own_server, scale),
+        machine.administrator(),
+    )
+    if not machine.runs_etcd:
+        return own_api, ClusterAccess(admin)
+    hosts = [host for host, _ in machine.cluster.control_planes]
+    tell = lambda text: emit(Notice("info", text))  # noqa: E731
+    etcd = cluster_access.connect_etcd(machine.shared_files, hosts, admin, node.name, scale, tell=tell)
+    return own_api, ClusterAccess(admin, etcd)

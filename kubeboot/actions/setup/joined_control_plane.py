@@ -1,0 +1,69 @@
+"""The plan of `kubeboot init` on a control plane that joined: the one of `up`, from this machine's files.
+
+It needs no token and no ConfigMap, so it can restore them when the first control plane is gone.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot import errors, render
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.artifacts.api import Source
+from kubeboot.components.etcd import joining_member
+from kubeboot.components.kubelet import config
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.plan import Plan
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import Api
+from kubeboot.kube.objects import cluster
+from kubeboot.pki import sealed
+from kubeboot.plans import join, up
+
+_JOIN_AGAIN = (
+    "run here what this prints on another control plane: sudo kubeboot certs upload | "
+    "sudo kubeboot token create --print-join-command --certificate-key-file -"
+)
+
+
+def plan(
+    spec: ClusterSpec, node: NodeSettings, source: Source, host: HostView, api: Api, scale: float = 1.0
+) -> tuple[Plan, ClusterAccess]:
+    """The steps for this machine and for the cluster's objects. `api` reaches any API server."""
+    external = spec.etcd.external
+    shared_files = cluster_access.read_shared_files(host, external)
+    if missing := sorted(set(sealed.shared_files(external is not None)) - set(shared_files)):
+        paths = ", ".join(cluster_access.shared_file_paths(external)[name] for name in missing)
+        raise errors.KubebootError(
+            f"this machine lacks {paths}", hint=_JOIN_AGAIN, reason="KB_NO_CERTIFICATES"
+        )
+    is_ready = api.readiness_problem() is None
+    facts = _cluster_facts(spec, node, shared_files["ca.crt"], host, api if is_ready else None)
+    joined = join.plan_control_plane(spec, node, source, facts, shared_files)
+    whole = dataclasses.replace(joined, steps=(*joined.steps, *up.cluster_steps(spec, node, source, joined)))
+    if external is not None:
+        return whole, ClusterAccess(api)
+    if not is_ready and host.stat(f"{spec.etcd.data_dir}/member"):
+        # etcd may have no quorum without this member, so it starts without asking the others
+        whole = whole.without({joining_member.TURN, joining_member.LEARNER})
+    hosts = dict.fromkeys((*(address for address, _ in facts.control_planes), node.address))
+    return whole, ClusterAccess(api, cluster_access.connect_etcd(shared_files, hosts, api, node.name, scale))
+
+
+def _cluster_facts(
+    spec: ClusterSpec, node: NodeSettings, authority: bytes, host: HostView, api: Api | None
+) -> cluster.ClusterFacts:
+    nodes = cluster.list_nodes(api) if api else ()
+    if nodes and node.name not in {each.name for each in nodes}:
+        raise errors.Occupied(
+            f"the cluster has no Node {node.name}: this machine was removed, or has not finished joining",
+            hint=f"to join it, {_JOIN_AGAIN}",
+            reason="KB_MEMBER",
+        )
+    servers = cluster.control_planes(api) if api else tuple(haproxy.read_api_servers(host))
+    kubelet = render.dump(config.kubelet_config(spec))
+    facts = cluster.ClusterFacts(authority, spec, kubelet, servers, spec.kubernetes_version)
+    return cluster.with_unavailable(facts, nodes)

@@ -1,0 +1,43 @@
+"""Whether an existing cluster's API servers can verify its kubelets from now on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kubeboot.components.kubelet import serving
+from kubeboot.config import derived
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.host.api import HostView
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.pki import profiles
+
+_SHOWN = 5
+_NOT_YET = (
+    "the API server does not verify kubelets yet, as those of {} have no certificate of the cluster: "
+    "`kubeboot up`, or `join` on each machine, brings it, and the next `up` or `init` turns verification on"
+)
+_FROM_NOW_ON = "all kubelets have certificates of the cluster: the API server verifies them from now on"
+
+
+def decide(
+    spec: ClusterSpec, host: HostView, own_node: str | None, nodes: Iterable[NodeInfo], emit: Emit
+) -> ClusterSpec:
+    """The spec with `apiServer.verifyKubelets`, if nobody has set that and every kubelet can be verified.
+
+    `host` is the control plane that changes first. Its Node, `own_node`, gets a certificate in the same run.
+    """
+    if spec.api_server.verify_kubelets is not None or not derived.kubelets_are_signed(spec):
+        return spec
+    known = tuple(nodes)
+    if not known:  # no API server answers
+        return spec
+    others = [node for node in known if node.name != own_node]
+    problems = serving.problems(host, others, host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b"")
+    if problems:
+        names = ", ".join(sorted(problems)[:_SHOWN]) + (" and others" if len(problems) > _SHOWN else "")
+        emit(Notice("info", _NOT_YET.format(names)))
+        return spec
+    emit(Notice("info", _FROM_NOW_ON))
+    api_server = spec.api_server.model_copy(update={"verify_kubelets": True})
+    return spec.model_copy(update={"api_server": api_server})

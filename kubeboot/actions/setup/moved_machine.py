@@ -1,0 +1,62 @@
+"""A machine whose address has changed: whether it is the one that the cluster knows, and not a copy of it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+
+from kubeboot import errors
+from kubeboot.components.kubelet import serving
+from kubeboot.components.kubelet.config import ADDRESS
+from kubeboot.config.node import NodeSettings
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.clients.http import Endpoint, tls_context
+from kubeboot.pki import addresses
+
+_TIMEOUT = 3.0
+IS_COPY = "KB_NODE_NAME_TAKEN"
+
+
+def require_original(
+    host: HostView, node: str, former: Iterable[str], authority: bytes, port: int = serving.PORT
+) -> None:
+    """Occupied if a server at a former address of this machine still has a certificate with its name.
+
+    `port`: that of the server, by default the kubelet's.
+    """
+    for address in former:
+        if _runs_at(host, addresses.url(address, port), node, authority):
+            raise errors.Occupied(
+                f"{host.facts().hostname} is a copy of {node}, which still runs at {address}: nothing was "
+                "changed",
+                hint="`sudo kubeboot reset --force` on the copy, which also needs its own name and "
+                f"/etc/machine-id; if the one at {address} is the copy, switch it off",
+                reason=IS_COPY,
+            )
+
+
+def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
+    """Whether the server there proves to be this machine's. Another machine may have the address by now."""
+    context = tls_context(Endpoint(url, authority))
+    address, port = addresses.split(url.split("://")[-1], serving.PORT)
+    try:
+        with contextlib.closing(host.dial(address, port, _TIMEOUT)) as connection:
+            connection.settimeout(_TIMEOUT)
+            with context.wrap_socket(connection, server_hostname=node):
+                return True
+    except (OSError, errors.Unreachable):
+        return False
+
+
+def warn_of_recorded_address(api: ApiView, node: NodeSettings, emit: Emit) -> None:
+    """Tell how a worker gets a certificate for its new address: a join token cannot change the record."""
+    labels = ((api.get("v1", "Node", node.name) or {}).get("metadata") or {}).get("labels") or {}
+    recorded = labels.get(ADDRESS, node.address)
+    if recorded != node.address:
+        text = (
+            f"`kubectl logs` and `exec` fail on {node.name} until a control plane accepts its new address: "
+            f"kubectl label node {node.name} {ADDRESS}={node.address} --overwrite"
+        )
+        emit(Notice("warning", text))

@@ -1,0 +1,44 @@
+"""Opens this machine's firewalls before it joins, where they keep it from the cluster.
+
+The answers of neighbours on an IPv6 network belong to no connection: a firewall that drops what it does not
+know drops them too, and the machine reaches nobody.
+"""
+
+from __future__ import annotations
+
+from kubeboot.actions.machine.run_plan import run_plan, without_frame
+from kubeboot.components.network import firewall
+from kubeboot.config.node import Role
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.plan import Plan
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.plans import node_settings
+
+_SECONDS = 3.0
+
+
+def open_way_to(
+    host: str, port: int, spec: ClusterSpec, role: Role, emit: Emit, command: str, timeout_scale: float
+) -> None:
+    """Do nothing without the option openFirewall, or if the cluster answers there.
+
+    `command`: whose run it is in the journal.
+    """
+    view = LocalView(timeout_scale=timeout_scale)
+    facts = view.facts()
+    if not spec.open_firewall or facts.uid != 0 or not firewall.find_closed(view):
+        return
+    try:
+        view.dial(host, port, _SECONDS).close()
+    except OSError:
+        node = node_settings.derive(spec, facts, role, view.route_source(host), timeout_scale)
+        steps = firewall.opening_steps(spec, node)
+        plan = Plan(command, f"{node.name}: open its firewalls", steps, {node.name: role})
+        text = (
+            f"{host} does not answer: this machine's firewalls are opened first; `kubeboot reset` closes them"
+        )
+        emit(Notice("info", text))
+        machine = LocalHost(node.name, timeout_scale)
+        run_plan(plan, machine, NoApi(), without_frame(emit), timeout_scale=timeout_scale)

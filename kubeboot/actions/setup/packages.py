@@ -1,0 +1,91 @@
+"""`--install-packages`: which packages preflight's findings ask for, and how they are installed."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import threading
+from collections.abc import Iterable
+
+from kubeboot.actions.machine.run_plan import describe_lock_holder, without_frame
+from kubeboot.config import derived
+from kubeboot.engine import failpoints, journal, scheduler
+from kubeboot.engine.events import Emit
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.scheduler import HostContext, Outcome
+from kubeboot.engine.step import Step, Target
+from kubeboot.engine.undo import Undo
+from kubeboot.host.api import HostTarget
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.preflight.model import Finding, Missing, PreflightContext
+from kubeboot.steps import packages
+
+COMMAND = "install-packages"
+
+
+@dataclasses.dataclass(frozen=True)
+class Installation:
+    """The step that installs what findings ask for, if any do, and the findings that it does not correct."""
+
+    step: Step | None
+    remaining: tuple[Finding, ...]
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether preflight would fail even with the packages."""
+        return any(finding.level == "error" for finding in self.remaining)
+
+
+def plan_installation(
+    context: PreflightContext, findings: Iterable[Finding], ignored: frozenset[str]
+) -> Installation:
+    """Warnings count as well as errors; a finding that the user ignores by its name installs nothing."""
+    found, facts = tuple(findings), context.facts
+    wanted = [
+        finding
+        for finding in found
+        if isinstance(finding, Missing)
+        and finding.requirement.is_installable(facts)
+        and ignored.isdisjoint({finding.name, finding.name.lower()})
+    ]
+    proxy = dict(derived.proxy_variables(context.spec))
+    step = packages.install_step(context.node.name, facts, (each.requirement for each in wanted), proxy)
+    return Installation(step, tuple(finding for finding in found if finding not in wanted))
+
+
+def with_installation(plan: Plan, step: Step | None) -> Plan:
+    """The plan with this step before all others of its machine."""
+    if step is None:
+        return plan
+    later = (
+        dataclasses.replace(other, requires=other.requires | {step.id}) if other.on == step.on else other
+        for other in plan.steps
+    )
+    return dataclasses.replace(plan, steps=(step, *later))
+
+
+class _NoJournal:
+    """Packages have no undo. A journal would mark the machine as kubeboot's before preflight has ended."""
+
+    def record_undo(self, step: str, changes: tuple[Undo, ...]) -> None:
+        if changes:
+            raise ValueError(f"the step {step} has an undo, and needs the journal")
+
+
+def install(step: Step, host: HostTarget, emit: Emit, stop: threading.Event | None = None) -> Outcome:
+    """Run the step by itself, on a machine that is locked already; raises its failure."""
+    outcome = scheduler.run(
+        Plan(COMMAND, step.title, (step,)),
+        {step.on: HostContext(Target(host, NoApi()), _NoJournal())},
+        without_frame(emit),
+        stop=stop,
+        failpoints=failpoints.create_hook(os.environ),
+    )
+    outcome.raise_for_failure()
+    return outcome
+
+
+def lock_and_install(step: Step, host: HostTarget, emit: Emit, stop: threading.Event | None = None) -> None:
+    """The same on a machine that is not locked yet."""
+    with host.lock(journal.LOCK, describe_lock_holder(f"--{COMMAND}")):
+        install(step, host, emit, stop)

@@ -1,0 +1,182 @@
+"""`kubeboot preflight` on this machine, and how the other commands use its checks."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Iterable, Sequence
+
+from kubeboot import errors
+from kubeboot.actions.machine.run_plan import interruptible
+from kubeboot.actions.options import RunOptions
+from kubeboot.actions.setup import packages
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.step import Step
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.model import Facts
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.plans import node_settings
+from kubeboot.preflight import checks
+from kubeboot.preflight.model import Check, ClusterToJoin, Finding, PreflightContext
+from kubeboot.steps.packages import Requirement
+
+_NO_IP = "FileExisting-ip"
+
+
+def run_checks(context: PreflightContext, ignored: frozenset[str]) -> tuple[Finding, ...]:
+    """Run every preflight check on a machine; its journal says whether kubeboot has set it up before."""
+    return _run(context, checks.CHECKS, ignored)
+
+
+def _run(
+    context: PreflightContext, selected: Sequence[Check], ignored: frozenset[str]
+) -> tuple[Finding, ...]:
+    return checks.run_checks(dataclasses.replace(context, is_managed=_is_managed(context)), selected, ignored)
+
+
+def _is_managed(context: PreflightContext) -> bool:
+    return batch_reads.fetch_and_read(context.host, lambda: foreign_cluster.was_set_up(context.host))
+
+
+def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) -> Step | None:
+    """The step that installs what the machine lacks, where the other checks do not run."""
+    return packages.plan_installation(
+        context, checks.run_checks(context, checks.PACKAGE_CHECKS), ignored
+    ).step
+
+
+def require_ready(context: PreflightContext, options: RunOptions, emit: Emit) -> Step | None:
+    """Run all checks on this machine, and raise PreflightFailed on errors; a dry run only reports them.
+
+    With `install_packages` a new machine gets what it lacks, unless it has other errors, and is checked
+    again: some checks need those tools. In a dry run, and on a machine that has passed preflight before, the
+    step is returned instead, and the plan must begin with it.
+    """
+    ignored, dry = options.ignore_preflight, options.dry_run
+    if "preflight" in options.skip:
+        return find_missing_packages(context, ignored) if options.install_packages else None
+    findings = run_checks(context, ignored)
+    installation = packages.plan_installation(context, findings, ignored)
+    if not options.install_packages or installation.step is None:
+        raise_for_findings(findings, emit, dry=dry)
+        return None
+    if dry or installation.is_blocked or _is_managed(context):
+        raise_for_findings(installation.remaining, emit, dry=dry)
+        return installation.step
+    _install_here(installation.step, options, emit)
+    context = dataclasses.replace(context, facts=context.host.facts())
+    raise_for_findings(run_checks(context, ignored), emit, installed=True)
+    return None
+
+
+def _install_here(step: Step, options: RunOptions, emit: Emit) -> None:
+    emit(Notice("info", "installing missing packages; `kubeboot reset` leaves them installed"))
+    with interruptible(emit) as stop:
+        packages.lock_and_install(step, LocalHost(step.on, options.timeout_scale), emit, stop)
+
+
+def lacks_ip(facts: Facts) -> bool:
+    """Whether the machine's addresses are unknown, because the command that shows them is missing."""
+    return not facts.nics and not facts.default_source and "ip" not in facts.commands
+
+
+def _without_address(spec: ClusterSpec, role: Role, facts: Facts, host: HostView) -> PreflightContext:
+    return PreflightContext(
+        spec, NodeSettings(spec.node.name or facts.hostname.lower(), "", role), facts, host
+    )
+
+
+def check_without_ip(
+    spec: ClusterSpec,
+    role: Role,
+    facts: Facts,
+    host: HostView,
+    ignored: frozenset[str],
+    emit: Emit,
+    *,
+    may_install: bool = False,
+    emit_errors: bool = False,
+) -> Step:
+    """The step that installs `ip` and other missing packages, after the checks that need no address.
+
+    PreflightFailed if it may not or cannot run: without `ip` no plan can be made, not even for a dry run.
+    """
+    context = _without_address(spec, role, facts, host)
+    findings = _run(context, checks.CHECKS_WITHOUT_ADDRESS, ignored)
+    installation = packages.plan_installation(context, findings, ignored - {_NO_IP, _NO_IP.lower()})
+    if may_install and installation.step is not None and not installation.is_blocked:
+        return installation.step
+    raise_for_findings(installation.remaining if may_install else findings, emit, emit_errors=emit_errors)
+    raise errors.PreflightFailed(
+        "ip is not on the PATH, so this machine's addresses are unknown; nothing was changed",
+        hint=Requirement("ip").hint(facts),
+    )
+
+
+def require_ip(
+    spec: ClusterSpec, role: Role, facts: Facts, host: HostView, options: RunOptions, emit: Emit
+) -> Facts:
+    """This machine's facts with its addresses, for which `ip` may have to be installed first."""
+    if not lacks_ip(facts):
+        return facts
+    may_install = options.install_packages and not options.dry_run
+    step = check_without_ip(spec, role, facts, host, options.ignore_preflight, emit, may_install=may_install)
+    _install_here(step, options, emit)
+    return host.facts()
+
+
+def check_running_machine(
+    spec: ClusterSpec,
+    node: NodeSettings,
+    facts: Facts,
+    host: HostView,
+    cluster: ClusterToJoin | None = None,
+) -> tuple[Finding, ...]:
+    """The checks that also apply to a machine of a cluster: swap, disks, clock."""
+    context = PreflightContext(spec, node, facts, host, True, os.environ, cluster)
+    return checks.run_checks(context, checks.CHECKS)
+
+
+def load_join_context(api: kube_cluster.ApiWithClock, cluster: ClusterFacts) -> ClusterToJoin:
+    """The cluster's Nodes, API servers and clock, for the preflight checks of a machine that joins."""
+    nodes, clock_skew = kube_cluster.list_nodes(api), kube_cluster.clock_skew(api)
+    return ClusterToJoin(nodes, cluster.control_planes, cluster.version, clock_skew)
+
+
+def raise_for_findings(
+    found: Iterable[Finding],
+    emit: Emit,
+    *,
+    dry: bool = False,
+    emit_errors: bool = False,
+    installed: bool = False,
+) -> None:
+    """Emit warnings; raise PreflightFailed on errors. A `dry` run emits them too, and goes on.
+
+    `emit_errors`: emit errors as well, because the result line of a machine has no room for them.
+    `installed`: as of `checks.raise_for_errors`.
+    """
+    all_findings = tuple(found)
+    for finding in all_findings:
+        if dry or emit_errors or finding.level == "warning":
+            emit(Notice("warning", f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
+    if not dry:
+        checks.raise_for_errors(all_findings, installed=installed)
+
+
+def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Finding, ...], int]:
+    """`kubeboot preflight`: the findings, and the number of checks."""
+    host = LocalView()
+    facts = host.facts()
+    if lacks_ip(facts):
+        selected = checks.CHECKS_WITHOUT_ADDRESS
+        return _run(_without_address(spec, "control_plane", facts, host), selected, ignored), len(selected)
+    node = node_settings.derive(spec, facts, "control_plane")
+    context = PreflightContext(spec, node, facts, host, environ=os.environ)
+    return run_checks(context, ignored), len(checks.CHECKS)

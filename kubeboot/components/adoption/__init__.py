@@ -1,0 +1,1 @@
+"""The steps that only the adoption of a kubeadm cluster needs."""

@@ -1,0 +1,158 @@
+"""What only an adopted machine needs before its kubelet is replaced.
+
+These are the kubelet's own settings, its first serving certificate, haproxy's port, and a guard for kubeadm.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from kubeboot import render
+from kubeboot.components.credentials import certificates
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet.certificate import SERVER_LINK, STORE
+from kubeboot.components.kubelet.config import LOCAL_LB
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
+from kubeboot.config import derived
+from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.pki import build, pem, profiles
+from kubeboot.steps import files
+
+KUBEADM_GUARD = "/usr/local/sbin/kubeadm"
+_FIRST_CERTIFICATE = f"{STORE}/kubelet-server-kubeboot.pem"
+_KIND = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
+_HEADER = (
+    "# What this machine's kubelet had beyond the cluster's settings when it was adopted. Yours to change.\n"
+)
+
+
+def without_derived(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """A KubeletConfiguration without what kubeadm and kubeboot both find out on each machine."""
+    is_resolved = fields.get("resolvConf") == RESOLVED_RESOLV_CONF
+    names = {"containerRuntimeEndpoint", *(("resolvConf",) if is_resolved else ())}
+    return {name: value for name, value in fields.items() if name not in names}
+
+
+@dataclasses.dataclass(frozen=True)
+class KeptKubelet:
+    """What only this machine's kubelet has."""
+
+    settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    """Fields of its configuration; None removes a shared one."""
+    unit: str = dataclasses.field(default="", repr=False)
+    """The text of a drop-in for its unit."""
+
+
+def file_steps(host: str, kubelet: KeptKubelet, *, has_kubeadm: bool) -> tuple[Step, ...]:
+    """The kubelet's drop-ins and the guard for kubeadm, as far as the machine needs them."""
+    settings = (
+        "adopt/kubelet-settings",
+        "Keep the kubelet's own settings",
+        kubelet_service.ADOPTED_CONFIG,
+        _HEADER + render.dump({**_KIND, **kubelet.settings}),
+        0o600,
+    )
+    guard = (
+        "adopt/kubeadm",
+        "Let kubeadm name the commands that take its place",
+        KUBEADM_GUARD,
+        render.template("adoption/kubeadm.sh"),
+        0o755,
+    )
+    unit = files.EnsureFile(
+        id="adopt/kubelet-unit",
+        title="Keep the settings of the kubelet's unit",
+        on=host,
+        requires=frozenset({"trees/"}),
+        path=kubelet_service.ADOPTED_UNIT,
+        data=(_HEADER + kubelet.unit).encode(),
+        mode=0o600,
+        secret=True,
+        configures=kubelet_service.RUNS,
+    )
+    rows = (*((settings,) if kubelet.settings else ()), *((guard,) if has_kubeadm else ()))
+    return (*files.file_steps(host, rows), *((unit,) if kubelet.unit else ()))
+
+
+def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair) -> tuple[Step, ...]:
+    """The steps with which a worker's new kubelet serves logs at once, and can start haproxy."""
+    row = next(row for row in profiles.CERTIFICATES if row.name == "kubelet-server")
+    certificate = EnsureServingCertificate(
+        id="adopt/serving-certificate",
+        title="Sign the kubelet's first serving certificate",
+        on=node.name,
+        requires=frozenset({"trees/"}),
+        profile=dataclasses.replace(
+            row.profile(certificates.site(spec, node)), organizations=("system:nodes",)
+        ),
+        authority=authority,
+        days=spec.certificates.validity_days,
+    )
+    port = EndHaproxyPod(
+        id="adopt/haproxy-pod",
+        title="End the haproxy of kubeadm-joined nodes",
+        on=node.name,
+        settle=_HaproxyPodEnded(node.name),
+    )
+    is_signed = derived.kubelets_are_signed(spec)
+    return (*((certificate,) if is_signed else ()), *((port,) if node.runs_haproxy else ()))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureServingCertificate(Step):
+    """The kubelet's store has a serving certificate: it would answer nobody until its request is approved."""
+
+    profile: profiles.Profile
+    authority: build.KeyPair = dataclasses.field(repr=False)
+    days: int
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok() if view.host.stat(SERVER_LINK) else Drift(f"create {SERVER_LINK}")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return (*files.undo_path(view, _FIRST_CERTIFICATE), *files.undo_path(view, SERVER_LINK))
+
+    def apply(self, target: Target, values: Values) -> None:
+        key = build.new_key("ECDSA-P256")
+        signed = build.certificate(
+            self.profile, key.public_key(), self.authority, days=self.days, at=build.utc_now()
+        )
+        target.host.write(_FIRST_CERTIFICATE, signed + pem.encode_key(key), certificates.KEY_MODE)
+        target.host.symlink(SERVER_LINK, _FIRST_CERTIFICATE)
+
+
+def has_haproxy_pod(api: ApiView, node: str) -> bool:
+    """Whether the DaemonSet runs haproxy there, as on each Node that kubeadm joins after the adoption."""
+    labels = f"k8s-app={haproxy_kubeadm_nodes.NAME}"
+    return bool(api.list("v1", "Pod", haproxy_kubeadm_nodes.NAMESPACE, labels, f"spec.nodeName={node}"))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EndHaproxyPod(Step):
+    """That pod has ended, while the kubelet needs no haproxy yet: the static pod has the same ports."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Drift("end its pod", "remove") if has_haproxy_pod(view.api, self.on) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.patch_merge("v1", "Node", self.on, {"metadata": {"labels": dict((LOCAL_LB,))}})
+
+
+@dataclasses.dataclass(frozen=True)
+class _HaproxyPodEnded:
+    node: str
+    deadline: float = 180.0
+    sentence: str = f"the pod of DaemonSet {haproxy_kubeadm_nodes.NAME} to end"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        return "it is still there" if has_haproxy_pod(view.api, self.node) else None
+
+    def explain(self, view: View) -> str:
+        return f"see `kubectl get pods -n kube-system --field-selector spec.nodeName={self.node}`"

@@ -1,0 +1,191 @@
+"""API objects of a cluster that kubeadm made: kept for the way back, and then owned by kubeboot."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import gzip
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from kubeboot.components.cluster.addons import WORKLOADS
+from kubeboot.components.kubelet.config import ADDRESS, IPV6_ADDRESS, LOCAL_LB
+from kubeboot.config.derived import deep_merge
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import FIELD_MANAGER, ApiView, Object, describe_object
+from kubeboot.kube.objects.edited_fields import entries_of_others, split_fields
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.steps.objects import comparable, object_key
+
+SECRET = "kubeboot-adoption"  # noqa: S105 - its name
+_KEY = "objects"
+
+
+_CONTROLLERS_ANNOTATIONS = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
+_SIGNATURE = "jws-kubeconfig-"
+"""In cluster-info, for each token."""
+
+Key = tuple[str, str, str, str | None]
+
+
+@dataclasses.dataclass(frozen=True)
+class FormerObjects:
+    """The objects as they were, and the keys of those that did not exist."""
+
+    existing: tuple[Object, ...] = ()
+    missing: tuple[Key, ...] = ()
+
+
+def read_former(api: ApiView) -> FormerObjects | None:
+    """What `KeepObjects` has kept; None if there is nothing."""
+    secret = api.get("v1", "Secret", SECRET, KUBE_SYSTEM)
+    if secret is None:
+        return None
+    data = json.loads(gzip.decompress(base64.b64decode(secret["data"][_KEY])))
+    return FormerObjects(tuple(data["existing"]), tuple(tuple(key) for key in data["missing"]))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class KeepObjects(Step):
+    """A Secret has the objects that an adoption will change, as they were before it."""
+
+    objects: tuple[Key, ...]
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.api.get("v1", "Secret", SECRET, KUBE_SYSTEM) is not None:
+            return Ok()
+        return Drift(f"keep {len(self.objects)} objects in Secret {KUBE_SYSTEM}/{SECRET}")
+
+    def apply(self, target: Target, values: Values) -> None:
+        found = {key: target.api.get(*key) for key in self.objects}
+        data = {
+            "existing": [_without_controllers(obj) for obj in found.values() if obj is not None],
+            "missing": [key for key, obj in found.items() if obj is None],
+        }
+        packed = base64.b64encode(gzip.compress(json.dumps(data).encode(), mtime=0)).decode()
+        meta = {"name": SECRET, "namespace": KUBE_SYSTEM}
+        target.api.apply(
+            {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": "Opaque", "data": {_KEY: packed}}
+        )
+
+
+def _without_controllers(obj: Object) -> dict[str, Any]:
+    """The object without what controllers and the server write into it."""
+    kept = comparable(obj, {})
+    if "data" in kept:
+        kept["data"] = {name: text for name, text in kept["data"].items() if not name.startswith(_SIGNATURE)}
+    annotations = kept["metadata"].get("annotations") or {}
+    own = {name: value for name, value in annotations.items() if name not in _CONTROLLERS_ANNOTATIONS}
+    others = {name: value for name, value in kept["metadata"].items() if name != "annotations"}
+    return {**kept, "metadata": {**others, **({"annotations": own} if own else {})}}
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RecordAdoption(Step):
+    """ConfigMap kubeboot-config, which did not exist, says from its first moment that this is an adoption."""
+
+    description: Object = dataclasses.field(repr=False)
+    record: Adoption
+
+    def check(self, view: View, values: Values) -> Check:
+        is_there = self.record.read(view.api) == self.record
+        return Ok() if is_there else Drift(f"record {self.record.sentence}")
+
+    def apply(self, target: Target, values: Values) -> None:
+        annotations = {self.record.ANNOTATION: self.record.encode()}
+        metadata = {**self.description["metadata"], "annotations": annotations}
+        if target.api.get(*object_key(self.description)) is None:
+            target.api.create({**self.description, "metadata": metadata})
+        else:
+            patch = {"metadata": {"annotations": annotations}}
+            target.api.patch_merge("v1", "ConfigMap", metadata["name"], patch, KUBE_SYSTEM)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class OwnFields(Step):
+    """kubeboot owns the fields of `obj` that kubeadm and kubectl have written, and a workload's whole spec.
+
+    Otherwise a server-side apply would leave their fields beside its own, and a privileged container would
+    stay privileged. Everything else, such as a Namespace's labels or a Service's type, stays with its owner.
+    """
+
+    obj: Object = dataclasses.field(repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        live = view.api.get(*object_key(self.obj))
+        entries = _others(live) if live else ()
+        others = sorted({str(entry.get("manager")) for entry in entries if self._split(entry)[0]})
+        if not others:
+            return Ok()
+        return Drift(f"own the fields of {', '.join(others)} in {describe_object(self.obj)}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        api_version, kind, name, namespace = object_key(self.obj)
+        live = target.api.get(api_version, kind, name, namespace)
+        if live is None:
+            return
+        meta, others = live["metadata"], _others(live)
+        own = [entry for entry in meta["managedFields"] if _is_own(entry)]
+        kept = [entry for entry in meta["managedFields"] if entry not in own and entry not in others]
+        fields: Mapping[str, Any] = (own[0].get("fieldsV1") or {}) if own else {}
+        for entry in others:
+            taken, left = self._split(entry)
+            fields = deep_merge(fields, taken)
+            kept += [{**entry, "fieldsV1": left}] if left else []
+        merged = {**(own or others)[0], "manager": FIELD_MANAGER, "operation": "Apply", "fieldsV1": fields}
+        patch = {"metadata": {"managedFields": [*kept, merged], "resourceVersion": meta["resourceVersion"]}}
+        target.api.patch_merge(api_version, kind, name, patch, namespace)
+
+    def _split(self, entry: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+        """The fields of another manager that kubeboot takes, and those that it leaves."""
+        fields = dict(entry.get("fieldsV1") or {})
+        whole = (
+            {"f:spec": fields.pop("f:spec")} if self.obj["kind"] in WORKLOADS and "f:spec" in fields else {}
+        )
+        taken, left = split_fields(fields, self.obj)
+        return {**taken, **whole}, left
+
+
+def _is_own(entry: Mapping[str, Any]) -> bool:
+    return entry.get("manager") == FIELD_MANAGER and entry.get("operation") == "Apply"
+
+
+def _others(obj: Object) -> list[Mapping[str, Any]]:
+    """The entries of installers and people, but for the status."""
+    return [entry for entry in entries_of_others(obj) if not entry.get("subresource")]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class DeleteNewObject(Step):
+    """An object that the adoption has created does not exist."""
+
+    key: Key
+
+    def check(self, view: View, values: Values) -> Check:
+        _, kind, name, _ = self.key
+        return Drift(f"delete {kind} {name}", "remove") if view.api.get(*self.key) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.delete(*self.key)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveOwnLabels(Step):
+    """A Node that is kubeadm's again has none of kubeboot's labels: they say that it runs haproxy."""
+
+    node: str
+
+    def check(self, view: View, values: Values) -> Check:
+        labels = self._labels(view.api)
+        return Drift(f"remove {', '.join(labels)} from {self.node}", "remove") if labels else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        patch = {"metadata": {"labels": dict.fromkeys(self._labels(target.api))}}
+        target.api.patch_merge("v1", "Node", self.node, patch)
+
+    def _labels(self, api: ApiView) -> list[str]:
+        labels = (api.get("v1", "Node", self.node) or {}).get("metadata", {}).get("labels") or {}
+        return [name for name in (LOCAL_LB[0], ADDRESS, IPV6_ADDRESS) if name in labels]

@@ -1,0 +1,188 @@
+"""What people have added to the static pods that kubeadm writes: flags, variables, volumes, resources."""
+
+from __future__ import annotations
+
+import dataclasses
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import Any
+
+from kubeboot import render
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane.static_pod import StaticPod
+from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch, Variable
+from kubeboot.steps.files import digest
+
+_ATTRIBUTES = {
+    "kube-apiserver": "api_server",
+    "kube-controller-manager": "controller_manager",
+    "kube-scheduler": "scheduler",
+    "etcd": "etcd",
+}
+"""The configuration's section of each component."""
+COMPONENTS = frozenset(_ATTRIBUTES)
+_OF_ONE_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
+"""etcd's flags that count for its first start alone, and the one that has a field of its own."""
+
+
+@dataclasses.dataclass(frozen=True)
+class PodSettings:
+    """The settings of one component beyond those that the configuration gives already."""
+
+    arguments: tuple[tuple[str, str], ...] = ()
+    variables: tuple[tuple[str, str], ...] = ()
+    volumes: tuple[HostPathMount, ...] = ()
+    patch: str = ""
+    """Everything else, as a strategic merge patch in JSON."""
+    data_dir: str = ""
+    """Where the machine has etcd's data."""
+
+    def describe(self) -> dict[str, str]:
+        """Each setting's value by its name, to compare machines."""
+        flags = {f"--{name}": " and ".join(values) for name, values in _by_name(self.arguments).items()}
+        volumes = {f"volume {each.name}": each.host_path for each in self.volumes}
+        variables = {name: f"a value with the sum {digest(value)[:8]}" for name, value in self.variables}
+        return {**flags, **variables, **volumes, **({"patch": self.patch} if self.patch else {})}
+
+
+def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
+    """The flags, variables and volumes in a manifest that `pod` lacks; ValueError for a damaged one."""
+    try:
+        spec = render.load_untrusted(manifest)["spec"]
+        container = next(each for each in spec["containers"] if each["name"] == pod.name)
+        flags = _by_name(_flags((*container["command"][1:], *(container.get("args") or ()))))
+        mounts = tuple(_mounts(spec, container))
+        data, data_dir = _find_data(flags["data-dir"][-1], mounts) if pod.name == "etcd" else (None, "")
+        variables = (each for each in container.get("env") or () if "valueFrom" not in each)
+        return PodSettings(
+            tuple(_arguments(flags, pod)),
+            tuple((str(each["name"]), str(each.get("value", ""))) for each in variables),
+            tuple(_volumes([mount for mount in mounts if mount is not data], pod)),
+            data_dir=data_dir,
+        )
+    except (LookupError, TypeError, AttributeError, ValueError, StopIteration) as error:
+        raise ValueError(f"{pod.path} is missing or damaged") from error
+
+
+def _flags(words: Iterable[object]) -> Iterator[tuple[str, str]]:
+    """Name and value of `--name=value`, `--name value` and `--name`."""
+    texts = [static_pod.unescape(str(word)) for word in words]
+    for word, following in zip(texts, (*texts[1:], "-"), strict=True):
+        name, has_value, value = word.lstrip("-").partition("=")
+        if word.startswith("-"):
+            yield name, value if has_value else "true" if following.startswith("-") else following
+
+
+def _by_name(flags: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    grouped: dict[str, list[str]] = {}
+    for name, value in flags:
+        grouped.setdefault(name, []).append(value)
+    return grouped
+
+
+def _arguments(found: Mapping[str, Sequence[str]], pod: StaticPod) -> Iterator[tuple[str, str]]:
+    """A flag that is repeated keeps all of its values: the first extra one would replace kubeboot's."""
+    wanted = _by_name(_flags(pod.command[1:]))
+    for name, values in found.items():
+        if values != wanted.get(name) and not (pod.name == "etcd" and name in _OF_ONE_MEMBER):
+            yield from ((name, value) for value in values)
+
+
+def _mounts(spec: Mapping[str, Any], container: Mapping[str, Any]) -> Iterator[HostPathMount]:
+    paths = {each["name"]: each.get("hostPath") for each in spec.get("volumes") or ()}
+    for mount in container.get("volumeMounts") or ():
+        if source := paths.get(mount["name"]):
+            yield HostPathMount(
+                name=mount["name"],
+                host_path=posixpath.normpath(posixpath.join(source["path"], mount.get("subPath", ""))),
+                mount_path=posixpath.normpath(mount["mountPath"]),
+                read_only=bool(mount.get("readOnly")),
+                path_type="" if "subPath" in mount else source.get("type") or "",
+            )
+
+
+def _find_data(path: str, mounts: Iterable[HostPathMount]) -> tuple[HostPathMount, str]:
+    """The mount that has etcd's data, and their directory on the machine: a restore often leaves another."""
+    directory = PurePosixPath(path)
+    around = (mount for mount in mounts if directory.is_relative_to(mount.mount_path))
+    mount = max(around, key=lambda each: len(each.mount_path))
+    return mount, str(mount.host_path / directory.relative_to(mount.mount_path))
+
+
+def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPathMount]:
+    """Further ones, and those with another source, which take the name and the place of kubeboot's."""
+    own = {volume.mount_path: volume for volume in pod.volumes}
+    for mount in mounts:
+        known = own.get(mount.mount_path)
+        if known is None:
+            yield mount
+        elif mount.host_path not in (known.path, known.mount_path):  # kubeadm mounts each path at itself
+            yield mount.model_copy(update={"name": known.name})
+
+
+def without_settings(spec: ClusterSpec) -> ClusterSpec:
+    """The configuration without flags, variables and volumes: kubeadm's record of them may be stale."""
+    nothing: dict[str, object] = {"extra_args": (), "extra_envs": (), "extra_volumes": ()}
+    sections = {name: getattr(spec, name).model_copy(update=nothing) for name in _ATTRIBUTES.values()}
+    return spec.model_copy(update=sections)
+
+
+def undecided(found: Mapping[str, PodSettings], spec: ClusterSpec) -> dict[str, PodSettings]:
+    """The settings of each component, without those for which the configuration has a value itself."""
+    return {name: _undecided(settings, getattr(spec, _ATTRIBUTES[name])) for name, settings in found.items()}
+
+
+def _undecided(settings: PodSettings, section: Component) -> PodSettings:
+    flags, variables, volumes = (
+        {each.name for each in items}
+        for items in (section.extra_args, section.extra_envs, section.extra_volumes)
+    )
+    return dataclasses.replace(
+        settings,
+        arguments=tuple(each for each in settings.arguments if each[0] not in flags),
+        variables=tuple(each for each in settings.variables if each[0] not in variables),
+        volumes=tuple(each for each in settings.volumes if each.name not in volumes),
+    )
+
+
+def with_settings(spec: ClusterSpec, found: Mapping[str, PodSettings]) -> ClusterSpec:
+    """The configuration with these settings of each component, by its name."""
+    updates: dict[str, object] = {
+        _ATTRIBUTES[name]: _add(getattr(spec, _ATTRIBUTES[name]), settings)
+        for name, settings in found.items()
+    }
+    patches = tuple(
+        Patch.model_validate({"target": name, "patch": settings.patch})
+        for name, settings in found.items()
+        if settings.patch
+    )
+    inline = (*patches, *spec.patches.inline)
+    return spec.model_copy(update={**updates, "patches": spec.patches.model_copy(update={"inline": inline})})
+
+
+def _add(section: Component, settings: PodSettings) -> Component:
+    arguments = (Argument(name=name, value=value) for name, value in settings.arguments)
+    variables = (Variable(name=name, value=value) for name, value in settings.variables)
+    return section.model_copy(
+        update={
+            "extra_args": (*section.extra_args, *arguments),
+            "extra_envs": (*section.extra_envs, *variables),
+            "extra_volumes": (*section.extra_volumes, *settings.volumes),
+            **({"data_dir": settings.data_dir} if settings.data_dir else {}),
+        }
+    )
+
+
+def differences(by_machine: Mapping[str, Mapping[str, PodSettings]]) -> Iterator[str]:
+    """Where control planes have other settings: the component, the setting, and each machine's value."""
+    for component in sorted({name for pods in by_machine.values() for name in pods}):
+        values = {machine: pods[component].describe() for machine, pods in by_machine.items()}
+        for setting in sorted({name for each in values.values() for name in each}):
+            found = {machine: each.get(setting) for machine, each in values.items()}
+            if len(set(found.values())) > 1:
+                shown = ", ".join(
+                    f"{machine} {'lacks it' if value is None else f'has {value}'}"
+                    for machine, value in found.items()
+                )
+                yield f"{component} {setting}: {shown}"

@@ -1,0 +1,123 @@
+"""Services keep their endpoints while a kubelet of 1.34 or before starts again.
+
+Such a kubelet calls each container with a readiness probe not ready until it has probed it, up to a period
+later (kubernetes#100277). A Service with all of its pods on that machine would refuse connections meanwhile,
+so it publishes addresses that are not ready for that time.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+
+from kubeboot.config import versions
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.endpoint_slices import ready_endpoints
+from kubeboot.kube.objects.names import full_name, shortened
+from kubeboot.steps import waits
+
+MARK = "kubeboot.io/endpoints-held"
+"""The label of such a Service, by which any later run finds it."""
+KEEPS_READINESS = 35
+"""The first minor whose kubelet does."""
+_OWNER = "kubernetes.io/service-name"
+
+
+def is_needed(kubernetes_version: str) -> bool:
+    """Whether kubelets of this version forget what was ready."""
+    version = versions.parse(kubernetes_version)
+    return version is not None and version.minor < KEEPS_READINESS
+
+
+def read_probed_pods(api: ApiView, nodes: Collection[str]) -> dict[str, str]:
+    """The ready pods with a readiness probe on these Nodes (namespace/name), and since when each is ready."""
+    found = (api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=_ready_since) for node in nodes)
+    return {name: since for pods in found for name, since in pods if since}
+
+
+def _ready_since(pod: Object) -> tuple[str, str]:
+    is_probed = any("readinessProbe" in each for each in pod["spec"]["containers"])
+    if not (is_probed and waits.is_ready(pod)) or "deletionTimestamp" in pod["metadata"]:
+        return full_name(pod), ""
+    ready = next(each for each in pod["status"]["conditions"] if each["type"] == "Ready")
+    return full_name(pod), str(ready.get("lastTransitionTime") or "always")
+
+
+@dataclasses.dataclass(frozen=True)
+class ServicePods:
+    """A Service (namespace/name) and its pods. `is_local`: each Node uses only its own pods."""
+
+    name: str
+    pods: frozenset[str]
+    is_local: bool = False
+
+    def depends_on(self, pods: Collection[str]) -> bool:
+        """Whether it refuses connections while these are not ready."""
+        return not self.pods.isdisjoint(pods) if self.is_local else self.pods.issubset(pods)
+
+
+def read_services(api: ApiView) -> tuple[ServicePods, ...]:
+    """The Services whose pods are all ready: others would send requests to a pod that cannot answer."""
+    pods: dict[str, set[str]] = defaultdict(set)
+    unready: set[str] = set()
+    for name, ready, is_complete in api.list("discovery.k8s.io/v1", "EndpointSlice", keep=_slice_pods):
+        pods[name] |= ready
+        unready |= set() if is_complete else {name}
+    services = api.list("v1", "Service", keep=_locality)
+    return tuple(
+        ServicePods(name, frozenset(pods[name]), is_local)
+        for name, is_local in services
+        if is_local is not None and pods[name] and name not in unready
+    )
+
+
+def _slice_pods(endpoint_slice: Object) -> tuple[str, set[str], bool]:
+    meta, ready = endpoint_slice["metadata"], ready_endpoints(endpoint_slice)
+    namespace = meta["namespace"]
+    pods = {f"{namespace}/{each['targetRef']['name']}" for each in ready if "targetRef" in each}
+    is_complete = len(ready) == len(endpoint_slice.get("endpoints") or ())
+    return f"{namespace}/{(meta.get('labels') or {}).get(_OWNER)}", pods, is_complete
+
+
+def _locality(service: Object) -> tuple[str, bool | None]:
+    """None for a Service whose endpoints do not follow the readiness of pods."""
+    spec = service["spec"]
+    if not spec.get("selector") or spec.get("publishNotReadyAddresses"):
+        return full_name(service), None
+    return full_name(service), "Local" in (
+        spec.get("externalTrafficPolicy"),
+        spec.get("internalTrafficPolicy"),
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class HoldEndpoints(Step):
+    """These Services, and no others, are marked, and publish addresses that are not ready."""
+
+    services: frozenset[str]
+
+    def check(self, view: View, values: Values) -> Check:
+        changes = self._changes(view.api)
+        verb = "keep the endpoints of" if self.services else "follow the readiness of pods again in"
+        return Drift(f"{verb} {shortened(sorted(changes))}", "change") if changes else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for service, is_held in self._changes(target.api).items():
+            namespace, _, name = service.partition("/")
+            patch = {
+                "metadata": {"labels": {MARK: "true" if is_held else None}},
+                "spec": {"publishNotReadyAddresses": is_held or None},
+            }
+            target.api.patch_merge("v1", "Service", name, patch, namespace)
+
+    def _changes(self, api: ApiView) -> Mapping[str, bool]:
+        held = read_held(api)
+        return {name: name in self.services for name in held ^ self.services}
+
+
+def read_held(api: ApiView) -> frozenset[str]:
+    """The Services that a run has marked."""
+    return frozenset(api.list("v1", "Service", labels=MARK, keep=full_name))

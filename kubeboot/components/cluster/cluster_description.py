@@ -1,0 +1,35 @@
+"""The cluster's configuration as a file on each control plane, for when no API server answers."""
+
+from __future__ import annotations
+
+from kubeboot import render
+from kubeboot.components.control_plane.static_pod import RUNS
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Step
+from kubeboot.host.api import HostView
+from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.steps import files
+
+PATH = "/etc/kubernetes/kubeboot-config.yaml"
+STEP_ID = "control-plane/description"
+
+
+def step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
+    """The step that writes the file; `control_plane` is the cluster's endpoint as "host:port"."""
+    return files.EnsureFile(
+        id=STEP_ID,
+        title="Record the cluster's configuration",
+        on=node.name,
+        path=PATH,
+        data=render.dump(configmaps.cluster_document(spec, control_plane)).encode(),
+        mode=0o600,
+        secret=True,
+        configures=RUNS,
+    )
+
+
+def read_description(view: HostView) -> ClusterSpec | None:
+    """The configuration in the file; None on a machine without one."""
+    data = view.read(PATH)
+    return None if data is None else cluster.parse_spec(data.decode(), PATH)

@@ -1,0 +1,135 @@
+"""The cluster's ConfigMaps, namespaces and RBAC objects, applied as soon as the API server is ready."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot.components.credentials.certificates import CA
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects import configmaps, environment
+from kubeboot.steps import objects
+
+NAMESPACES = ("default", rbac.KUBE_PUBLIC, rbac.KUBE_SYSTEM)
+"""The API server creates them too, but only after it is ready."""
+
+PROVEN = ("node/ready", "control-plane/kube-controller-manager-ready", "control-plane/kube-scheduler-ready")
+"""Settings are recorded once they work: a setting that a component refuses is not written to a ConfigMap."""
+_ENVIRONMENT = ("v1", "Secret", environment.ENVIRONMENT_SECRET, rbac.KUBE_SYSTEM)
+_IDS = {
+    configmaps.KUBEADM: "cluster/kubeadm-config",
+    configmaps.KUBELET: "cluster/kubelet-config",
+    configmaps.KUBEBOOT: "cluster/kubeboot-config",
+}
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureClusterInfo(objects.EnsureObject):
+    """ConfigMap cluster-info, with the CA certificate that step pki/ca gives."""
+
+    obj: Object = dataclasses.field(default_factory=dict, repr=False)
+    control_plane: str
+
+    def desired(self, values: Values) -> Object | None:
+        pair = values.get(CA)
+        return configmaps.cluster_info(pair.reveal().certificate, self.control_plane) if pair else None
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureAdministrators(objects.EnsureObject):
+    """The binding of admin.conf's group. Somebody may have deleted it to disable a lost copy of that file."""
+
+    def check(self, view: View, values: Values) -> Check:
+        result = super().check(view, values)
+        if not isinstance(result, Drift) or not self._was_revoked(view):
+            return result
+        consequence = "old copies of admin.conf work again"
+        return dataclasses.replace(
+            result,
+            summary=f"{result.summary}, with which {consequence}",
+            warning=f"ClusterRoleBinding {rbac.ADMINISTRATORS} is restored, so {consequence}; if one was "
+            "lost, replace the CA with `kubeboot certs rotate-ca`",
+        )
+
+    def _was_revoked(self, view: View) -> bool:
+        """A new cluster gets the binding long before its configuration is stored."""
+        if view.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM) is None:
+            return False
+        live = view.api.get(*objects.object_key(self.obj)) or {}
+        return self.obj["subjects"][0] not in (live.get("subjects") or ())
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveEnvironment(Step):
+    """The Secret with the values of `extraEnvs` does not outlast the last variable."""
+
+    def check(self, view: View, values: Values) -> Check:
+        drift = Drift(f"delete Secret {rbac.KUBE_SYSTEM}/{environment.ENVIRONMENT_SECRET}", "remove")
+        return objects.check_api(view, lambda: drift if view.api.get(*_ENVIRONMENT) else Ok())
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.delete(*_ENVIRONMENT)
+
+
+def steps(
+    spec: ClusterSpec,
+    control_plane: str,
+    kubelet_config: Mapping[str, Any],
+    requires: Iterable[StepRef] = ("control-plane/ready",),
+    proven: Iterable[StepRef] = (),
+) -> tuple[Step, ...]:
+    """Namespaces, RBAC and ConfigMaps. `control_plane` is the endpoint as "host:port".
+
+    `proven`: the steps that come before the settings are recorded.
+    """
+    settings_objects = (
+        configmaps.kubeadm_config(spec, control_plane),
+        configmaps.kubelet_config(kubelet_config),
+        configmaps.kubeboot_config(spec, control_plane),
+    )
+    environment_steps = tuple(_object_step(obj, (*requires, *proven)) for obj in environment.objects(spec))
+    no_environment = RemoveEnvironment(
+        id="cluster/no-environment",
+        title="Remove the values of removed environment variables",
+        on=CLUSTER,
+        requires=frozenset({*requires, _IDS[configmaps.KUBEBOOT]}),
+    )
+    balancers = rbac.load_balancer_objects() if spec.load_balancer.mode == "machines" else ()
+    return (
+        *(objects.ensure_object(_namespace(name), requires=requires) for name in NAMESPACES),
+        *(_object_step(obj, requires) for obj in (*rbac.objects(), *balancers)),
+        *(environment_steps or (no_environment,)),
+        *(
+            _object_step(obj, (*requires, *proven, *(step.id for step in environment_steps)))
+            for obj in settings_objects
+        ),
+        EnsureClusterInfo(
+            id="cluster/info",
+            title=f"Apply ConfigMap {rbac.KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}",
+            on=CLUSTER,
+            requires=frozenset({*requires, f"cluster/namespace-{rbac.KUBE_PUBLIC}"}),
+            consumes=frozenset({CA}),
+            control_plane=control_plane,
+        ),
+    )
+
+
+def _namespace(name: str) -> Object:
+    return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
+
+
+def _object_step(obj: Object, requires: Iterable[StepRef]) -> Step:
+    """The step for an object, after that of its namespace."""
+    namespace = obj["metadata"].get("namespace")
+    step = objects.ensure_object(
+        obj,
+        requires=(*requires, *((f"cluster/namespace-{namespace}",) if namespace else ())),
+        step=EnsureAdministrators if obj["metadata"]["name"] == rbac.ADMINISTRATORS else objects.EnsureObject,
+    )
+    step_id = _IDS.get(obj["metadata"]["name"]) if obj["kind"] == "ConfigMap" else None
+    return dataclasses.replace(step, id=step_id) if step_id else step

@@ -1,0 +1,206 @@
+"""A short absence of one API server: it ends its requests before anything below it is replaced.
+
+haproxy sends new connections to the others at once. The manifest waits beside the journal meanwhile.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import signal
+import time
+from collections.abc import Callable, Sequence, Set
+from typing import Protocol
+
+from kubeboot.components.control_plane.static_pod import RUNS
+from kubeboot.engine import journal
+from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostTarget, HostView
+from kubeboot.steps import files, restarts, units
+
+MANIFEST = restarts.API_SERVER
+PARKED = f"{journal.STATE_DIR}/kube-apiserver.yaml"
+"""The manifest during the pause. A reset removes it with the journal's directory."""
+NAME = "kube-apiserver"
+ETCD = frozenset({"etcd"})
+OTHERS = ETCD | {"kube-controller-manager", "kube-scheduler"}
+"""Programs of the other static pods. Two haproxies can listen on one port."""
+_REQUESTS = 3.0
+"""Seconds for the requests that it still answers when it no longer listens."""
+_INTERVAL = 0.2
+_LONGEST = 40.0
+"""Seconds after which the kubelet has killed it in any case."""
+_STATIC_POD = re.compile(r"pod[0-9a-f]{32}\b")
+"""In the path of a control group. Other pods' ids have hyphens, or underscores in systemd's names."""
+_COMM_LENGTH = 15
+"""Linux cuts the names of processes."""
+_PODS = "/var/lib/kubelet/pods"
+_FORGOTTEN = 1.0
+"""Seconds from the removal of a pod's directory until the kubelet has forgotten the pod."""
+
+
+class Replaced(Protocol):
+    """The step that replaces something meanwhile: a static pod's manifest, or an executable."""
+
+    def is_current(self, host: HostView) -> bool:
+        """Whether the new one is there already, so that no pause is needed."""
+        ...
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StopApiServer(Step):
+    """This machine's API server stops before the replacements."""
+
+    replaced: tuple[Replaced, ...]
+    impact: Impact = Impact.API_GAP
+    configures: ConfiguredUnit | None = RUNS
+
+    def check(self, view: View, values: Values) -> Check:
+        is_done = all(each.is_current(view.host) for each in self.replaced)
+        if is_done or view.host.stat(MANIFEST) is None:
+            return Ok()
+        return Drift("stop the API server", "remove")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.undo_path(view, MANIFEST)
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.write(PARKED, target.host.read(MANIFEST) or b"", 0o600)
+        target.host.remove(MANIFEST)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ResumeApiServer(Step):
+    """The API server has its manifest again: the old one, unless there is a new one by now."""
+
+    configures: ConfiguredUnit | None = RUNS
+
+    def check(self, view: View, values: Values) -> Check:
+        return Drift("start the API server again") if view.host.stat(PARKED) else Ok()
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.undo_path(view, MANIFEST)
+
+    def apply(self, target: Target, values: Values) -> None:
+        parked = target.host.read(PARKED)
+        if parked and target.host.stat(MANIFEST) is None:
+            target.host.write(MANIFEST, parked, 0o600)
+        target.host.remove(PARKED)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EndApiServer(Step):
+    """The stopped API server has ended.
+
+    One without `shutdown-watch-termination-grace-period` would wait for clients that watch, until the kubelet
+    kills it after half a minute. A second SIGTERM ends it at once.
+    """
+
+    port: int
+    address: str
+    kubelet_stays: bool = True
+    """The same kubelet starts the next one. It delays that for 10 to 15 s if it still knows the old pod."""
+    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
+    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(MANIFEST) is not None or not static_pod_pids(view.host, {NAME}):
+            return Ok()
+        return Drift("end the API server's watches", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        started, silent_since = self.clock(), 0.0
+        while pids := static_pod_pids(target.host, {NAME}):
+            now = self.clock()
+            silent_since = (silent_since or now) if self._is_silent(target.host) else 0.0
+            if silent_since and now - silent_since >= _REQUESTS:
+                for pid in pids:
+                    target.host.kill(pid, signal.SIGTERM)
+            if now - started > _LONGEST:
+                return
+            self.pause(_INTERVAL)
+        if self.kubelet_stays:
+            while _has_directory(target.host) and self.clock() - started <= _LONGEST:
+                self.pause(_INTERVAL)
+            self.pause(_FORGOTTEN)
+
+    def _is_silent(self, host: HostView) -> bool:
+        """Whether it accepts no connection any more."""
+        try:
+            host.dial(self.address, self.port, 1.0).close()
+        except OSError:
+            return True
+        return False
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EndStaticPods(Step):
+    """The kubelet is stopped, and static pods that it would start a second time have ended.
+
+    A kubelet of another minor knows all static pods by other ids, and any kubelet those whose manifests have
+    changed: it starts them beside the old ones. Those hold their ports until the kubelet has heard from an
+    API server, and it waits longer after each start that fails.
+    """
+
+    replaced: Replaced
+    names: frozenset[str] = OTHERS
+    impact: Impact = Impact.RESTART
+    configures: ConfiguredUnit | None = RUNS
+    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        if self.replaced.is_current(view.host) or not static_pod_pids(view.host, self.names):
+            return Ok()
+        return Drift(f"end {', '.join(sorted(self.names))}", "change")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return units.undo_unit(view, restarts.KUBELET_UNIT)
+
+    def apply(self, target: Target, values: Values) -> None:
+        self._end(target.host, self.names)
+
+    def before_restore(self, target: Target) -> None:
+        """The earlier kubelet, too, would start all of them a second time; by now the API server is back."""
+        self._end(target.host, self.names | {NAME})
+
+    def _end(self, host: HostTarget, names: frozenset[str]) -> None:
+        host.stop(restarts.KUBELET_UNIT)
+        for pid in static_pod_pids(host, names):
+            host.kill(pid, signal.SIGTERM)
+        for _ in range(int(_LONGEST / _INTERVAL)):
+            if not static_pod_pids(host, names):
+                return
+            self.pause(_INTERVAL)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StartKubelet(Step):
+    """The kubelet runs, whatever its version."""
+
+    def check(self, view: View, values: Values) -> Check:
+        is_active = view.host.unit(restarts.KUBELET_UNIT).active == "active"
+        return Ok() if is_active else Drift("start the kubelet", "create")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return units.undo_unit(view, restarts.KUBELET_UNIT)
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.start(restarts.KUBELET_UNIT)
+
+
+def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
+    """Processes of these programs in static pods: other pods may have API servers and etcds of their own."""
+    names = {program[:_COMM_LENGTH] for program in programs}
+    return tuple(
+        process.pid
+        for process in host.processes()
+        if process.name in names and _STATIC_POD.search(process.cgroup)
+    )
+
+
+def _has_directory(host: HostView) -> bool:
+    """Whether the kubelet still has files of the pod. Only static pods' ids have no hyphen."""
+    static = (uid for uid in host.listdir(_PODS) if "-" not in uid)
+    return any(host.stat(f"{_PODS}/{uid}/containers/{NAME}") for uid in static)

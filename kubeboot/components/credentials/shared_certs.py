@@ -1,0 +1,225 @@
+"""The certificates and the encryption key that all control planes share."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+
+from kubeboot import errors, render
+from kubeboot.components.credentials import certificates
+from kubeboot.components.credentials.certificates import PairFiles
+from kubeboot.config import derived
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Key, Secret, Values
+from kubeboot.pki import build, pem, profiles, sealed
+from kubeboot.steps import files
+from kubeboot.steps.restarts import API_SERVER
+
+SA = ("sa.pub", "sa.key")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureSharedPair(Step):
+    """A certificate (or public key) and its private key are those of the other control planes."""
+
+    files: PairFiles
+    pair: Secret[build.KeyPair]
+    what: str
+
+    def check(self, view: View, values: Values) -> Check:
+        shared = self.pair.reveal()
+        present = (view.host.read(self.files.certificate), view.host.read(self.files.key))
+        expected = (shared.certificate, shared.key)
+        if any(
+            data is not None and data.strip() != expected_data.strip()
+            for data, expected_data in zip(present, expected, strict=True)
+        ):
+            return Blocked(
+                f"this machine's {self.what} differs from the cluster's",
+                hint="to move this machine into the cluster, run `kubeboot reset` on it first",
+                reason="KB_OTHER_CLUSTER",
+            )
+        if None in present:
+            return Drift(f"install {self.files.certificate} and its key")
+        return self.files.check_modes(view)
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        created = (*files.undo_path(view, self.files.key), *files.undo_path(view, self.files.certificate))
+        exists = view.host.stat(self.files.certificate) and view.host.stat(self.files.key)
+        return self.files.undo_modes(view) if exists else created
+
+    def apply(self, target: Target, values: Values) -> None:
+        shared = self.pair.reveal()
+        modes = (certificates.KEY_MODE, certificates.CERTIFICATE_MODE)
+        for path, data, mode in (
+            (self.files.key, shared.key, modes[0]),
+            (self.files.certificate, shared.certificate, modes[1]),
+        ):
+            if target.host.read(path) is None:
+                target.host.write(path, data, mode)
+        self.files.fix_permissions(target)
+
+    def read(self, view: View, key: Key[Secret[build.KeyPair]]) -> Secret[build.KeyPair] | None:
+        exists = view.host.read(self.files.certificate) and view.host.read(self.files.key)
+        return self.pair if exists else None
+
+
+def steps(node: str, given: Mapping[str, bytes]) -> tuple[Step, ...]:
+    """The CAs and the ServiceAccount key, with the same step ids as on the first control plane."""
+    roots = tuple(authority_step(node, row, given) for row in _rows(given))
+    sa = EnsureSharedPair(
+        id="pki/sa",
+        title="Install the ServiceAccount signing key",
+        on=node,
+        files=PairFiles(*(f"{profiles.PKI_DIRECTORY}/{name}" for name in SA)),
+        pair=Secret(build.KeyPair(*(given[name] for name in SA))),
+        what="ServiceAccount signing key",
+    )
+    return (*roots, sa)
+
+
+def _rows(given: Mapping[str, bytes]) -> tuple[profiles.Authority, ...]:
+    """The CAs in `given`: external etcd's is not shared."""
+    return tuple(row for row in profiles.AUTHORITIES if f"{row.file}.key" in given)
+
+
+def authority_step(node: str, row: profiles.Authority, given: Mapping[str, bytes]) -> Step:
+    """The step for a shared CA."""
+    return EnsureSharedPair(
+        id=f"pki/{row.name}",
+        title=f"Install the certificate authority {row.common_name}",
+        on=node,
+        produces=frozenset({certificates.AUTHORITIES[row.name]}),
+        files=certificates.pair_files(row.file),
+        pair=Secret(build.KeyPair(given[f"{row.file}.crt"], given[f"{row.file}.key"])),
+        what=f"certificate authority {row.common_name}",
+    )
+
+
+def mismatched_pairs(given: Mapping[str, bytes]) -> tuple[str, ...]:
+    """The certificates that do not match their keys, after an incomplete copy or a manipulated upload."""
+    pairs = [(f"{row.file}.crt", f"{row.file}.key") for row in _rows(given)]
+    mismatches = tuple(crt for crt, key in pairs if not _matches(given[crt], given[key]))
+    public, private = (given[name] for name in SA)
+    matches = _readable(pem.private_key, private) and pem.has_public_key(public, pem.private_key(private))
+    return mismatches if matches else (*mismatches, SA[0])
+
+
+def _matches(certificate: bytes, key: bytes) -> bool:
+    if unreadable_half(build.KeyPair(certificate, key)) is not None:
+        return False
+    public = pem.certificates(certificate)[0].public_key()
+    return pem.spki(public) == pem.spki(pem.private_key(key).public_key())  # type: ignore[arg-type]
+
+
+def unreadable_half(pair: build.KeyPair) -> str | None:
+    """The file extension of the damaged half of a pair, `crt` or `key`; None if both are readable."""
+    if not _readable(pem.certificates, pair.certificate):
+        return "crt"
+    return None if _readable(pem.private_key, pair.key) else "key"
+
+
+def _readable(read: Callable[[bytes], object], data: bytes) -> bool:
+    try:
+        read(data)
+    except ValueError:
+        return False
+    return True
+
+
+# The key with which API servers encrypt Secrets in etcd. It is created once, for all control planes.
+
+ENCRYPTION_CONFIG = derived.ENCRYPTION_CONFIG
+ID = "pki/encryption"
+KEY = 32
+"""The size in bytes of a key for secretbox (XSalsa20 and Poly1305)."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureEncryption(Step):
+    """The API server's EncryptionConfiguration, never replaced. `given`: that of other control planes.
+
+    It is not created once an API server has run: Secrets that were encrypted with a lost key are lost, and
+    other API servers could not read what this one encrypts.
+    """
+
+    given: Secret[bytes] | None = None
+
+    def check(self, view: View, values: Values) -> Check:
+        current = view.host.read(ENCRYPTION_CONFIG)
+        if current is None:
+            return self._check_missing(view)
+        if self.given is not None and current != self.given.reveal():
+            return Blocked(
+                "this machine's encryption key differs from the cluster's",
+                hint="to move this machine into the cluster, run `kubeboot reset` on it first",
+                reason="KB_OTHER_CLUSTER",
+            )
+        problem = certificates.permission_problem(view, ENCRYPTION_CONFIG, certificates.KEY_MODE)
+        return Drift(problem, "change") if problem else Ok()
+
+    def _check_missing(self, view: View) -> Check:
+        if self.given is not None:
+            return Drift(f"install {ENCRYPTION_CONFIG}")
+        if view.host.stat(API_SERVER) is not None:
+            return Blocked(
+                f"{ENCRYPTION_CONFIG} does not exist, but the cluster does",
+                hint="copy it from another control plane or a backup; whether Secrets are encrypted "
+                "(apiServer.encryptSecrets) is decided when a cluster is created",
+                reason="KB_PKI",
+            )
+        return Drift(f"create {ENCRYPTION_CONFIG}")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        if view.host.stat(ENCRYPTION_CONFIG) is None:
+            return files.undo_path(view, ENCRYPTION_CONFIG)
+        return certificates.undo_mode(view, ENCRYPTION_CONFIG, certificates.KEY_MODE)
+
+    def apply(self, target: Target, values: Values) -> None:
+        if target.host.read(ENCRYPTION_CONFIG) is None:
+            data = new_encryption_config() if self.given is None else self.given.reveal()
+            target.host.write(ENCRYPTION_CONFIG, data, certificates.KEY_MODE)
+        if certificates.permission_problem(target.view, ENCRYPTION_CONFIG, certificates.KEY_MODE):
+            target.host.chmod(ENCRYPTION_CONFIG, certificates.KEY_MODE)
+
+
+def new_encryption_config(name: str = "key1", resources: Sequence[str] = ("secrets",)) -> bytes:
+    """An EncryptionConfiguration with a new key. Unencrypted Secrets stay readable."""
+    key = base64.b64encode(secrets.token_bytes(KEY)).decode()
+    providers = [{"secretbox": {"keys": [{"name": name, "secret": key}]}}, {"identity": {}}]
+    document = {
+        "apiVersion": "apiserver.config.k8s.io/v1",
+        "kind": "EncryptionConfiguration",
+        "resources": [{"resources": [*resources], "providers": providers}],
+    }
+    return render.dump(document).encode()
+
+
+def encryption_steps(
+    spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes] | None = None
+) -> tuple[Step, ...]:
+    """The step, if the cluster encrypts Secrets. Without `given`, it creates a new key."""
+    if not spec.api_server.encrypt_secrets:
+        return ()
+    if given is None:
+        return (EnsureEncryption(id=ID, title="Create the encryption key for Secrets", on=node.name),)
+    shared = Secret(_encryption_config(given))
+    return (
+        EnsureEncryption(id=ID, title="Install the encryption key for Secrets", on=node.name, given=shared),
+    )
+
+
+def _encryption_config(given: Mapping[str, bytes]) -> bytes:
+    if sealed.ENCRYPTION_CONFIG not in given:
+        raise errors.KubebootError(
+            f"this cluster encrypts Secrets, and {sealed.ENCRYPTION_CONFIG} is not among the shared "
+            "certificates",
+            hint="`kubeboot certs upload` on a control plane that has it",
+            reason="KB_NO_CERTIFICATES",
+        )
+    return given[sealed.ENCRYPTION_CONFIG]

@@ -1,0 +1,388 @@
+"""haproxy on every machine: its static pod, its configuration, and the updater of its server list."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Sequence
+
+from kubeboot import render
+from kubeboot.artifacts.api import Catalog
+from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, Probe, StaticPod, Volume
+from kubeboot.components.load_balancer import haproxy_machine
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.pki import addresses
+from kubeboot.pki.addresses import loopback
+from kubeboot.pki.profiles import SERVER_NAME
+from kubeboot.steps import files, pod_logs, restarts, waits
+from kubeboot.steps import units as unit_steps
+
+Backend = tuple[str, str, int]
+"""An API server: its node's name, address and port."""
+
+CONFIG = "/etc/kubernetes/haproxy/haproxy.cfg"
+"""haproxy's configuration: the base file and the servers."""
+BASE_CONFIG = "/etc/kubernetes/haproxy/haproxy.base.cfg"
+"""The configuration without the servers."""
+RUN_DIR = "/run/haproxy"
+MAX_CONNECTIONS = 4000
+CA = f"{PKI}/ca.crt"
+_SERVER_LINE = b"    server "
+USER = 99
+"""The user in upstream's image; any user other than root works."""
+_TIMES = {"connect": 500, "look": 1000, "inter": 1000, "fastinter": 250, "downinter": 500}
+"""haproxy's timeouts and intervals in milliseconds: to connect, for a check's response, between checks.
+
+With a check every second, of which three must fail, a hung API server is out of use within 4 s."""
+_CHECK_TIMEOUT = re.compile(rb"^    timeout check (\d{1,9})(ms|s)$", re.MULTILINE)
+_ONLY_SERVER = "    default-server fall 10 inter 5s\n"
+"""Before a server line without others: a slow API server is better than none."""
+
+
+def health_port(spec: ClusterSpec) -> int:
+    """The port of haproxy's health check, on the loopback address."""
+    return spec.load_balancer.port + 1
+
+
+def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) -> str:
+    """haproxy.base.cfg of this machine. A control plane prefers its own API server while that is ready.
+
+    The longer times of an earlier --timeout-scale stay, as the `current` file has them.
+    """
+    local = node.role == "control_plane"
+    is_kept = node.keeps_timeouts and _CHECK_TIMEOUT.search(current or b"")
+    scale = round(max(1.0, 1.0 if is_kept else node.timeout_scale, _read_scale(current or b"")), 3)
+    return render.template(
+        "haproxy/haproxy.cfg.j2",
+        maxconn=MAX_CONNECTIONS,
+        binds=_listen_addresses(spec, node),
+        local=local,
+        ca_file=CA,
+        # a slow machine needs more time: otherwise all its servers would seem to be down
+        times={name: _format_time(milliseconds * scale) for name, milliseconds in _TIMES.items()},
+        virtual=endpoint.runs_keepalived(spec, node.role),
+        health=addresses.join(loopback(node.address), health_port(spec)),
+    )
+
+
+def _read_scale(config: bytes) -> float:
+    """The --timeout-scale with which a configuration was written."""
+    found = _CHECK_TIMEOUT.search(config)
+    return int(found[1]) * (1000 if found[2] == b"s" else 1) / _TIMES["look"] if found else 1.0
+
+
+def _format_time(milliseconds: float) -> str:
+    """A time in haproxy's syntax."""
+    rounded = round(milliseconds)
+    return f"{rounded}ms" if rounded % 1000 else f"{rounded // 1000}s"
+
+
+def render_servers(node: NodeSettings, backends: Sequence[Backend], existing: Sequence[str] = ()) -> str:
+    """The server lines, in the same form as the updater writes them.
+
+    Existing servers keep their order, and only this machine's own is added: the updater adds the others
+    within a minute. It reads them from the API through these servers, so all `backends` are added where
+    none of the existing servers is among them.
+    """
+    own = {addresses.join(address, port) for name, address, port in backends if name == node.name}
+    known = {addresses.join(address, port) for _, address, port in backends}
+    needed = own if known & {*existing} else known
+    new = sorted(needed - {*existing}, key=lambda server: (server not in own, server))
+    servers = (*existing, *new)
+    backup = " backup" if node.role == "control_plane" else ""
+    lines = (server_line(server, "" if server in own else backup) for server in servers)
+    return (_ONLY_SERVER if len(servers) == 1 else "") + "".join(lines)
+
+
+def server_line(server: str, mark: str = "") -> str:
+    """One API server (address and port) in haproxy's syntax."""
+    name = server.replace("[", "").replace("]", "")
+    return f"    server {name} {server}{mark}\n"
+
+
+def parse_servers(config: bytes) -> tuple[str, ...]:
+    """The servers in a haproxy.cfg, without duplicates and invalid addresses."""
+    lines = (line.decode(errors="replace") for line in config.splitlines() if line.startswith(_SERVER_LINE))
+    fields = map(str.split, lines)
+    return tuple(
+        dict.fromkeys(
+            field[2] for field in fields if len(field) > 2 and addresses.is_address_and_port(field[2])
+        )
+    )
+
+
+def read_api_servers(view: HostView) -> tuple[tuple[str, int], ...]:
+    """The API servers (address and port) in this machine's haproxy.cfg."""
+    return tuple(addresses.split(where, 6443) for where in parse_servers(view.read(CONFIG) or b""))
+
+
+def _listen_addresses(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
+    """IPv6 only if the cluster uses it: a kernel without IPv6 refuses such a socket."""
+    port = spec.load_balancer.port
+    if node.role == "worker":
+        return (f"127.0.0.1:{port}",)
+    return (f":::{port} v4v6",) if ":" in f"{node.address}{node.ipv6_address}" else (f"*:{port}",)
+
+
+# The updater of the server list: a timer, and a script with the kubelet's credentials or its own token.
+
+SCRIPT = "/usr/local/lib/kubeboot/backends"
+TIMER = "kubeboot-backends.timer"
+SERVICE = "kubeboot-backends.service"
+STATE = "/run/kubeboot-backends"
+UNNAMED_SERVERS = f"{STATE}/missing"
+"""The servers in haproxy's list that the cluster has not named lately, and since when."""
+"""Its files say since when an address is missing, and (`loaded`) which configuration haproxy has read."""
+_UNITS = "/etc/systemd/system"
+
+
+def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, str], ...]:
+    """The script's variables: the mark of other machines' servers and its Node, or its own credentials."""
+    if node.role != "load_balancer":
+        return (("OTHERS", "backup" if node.role == "control_plane" else ""), ("NODE", node.name))
+    return (
+        ("KUBECONFIG", haproxy_machine.KUBECONFIG),
+        ("TOKEN", haproxy_machine.TOKEN),
+        ("TOKEN_HOURS", str(spec.certificates.validity_days * 24)),
+    )
+
+
+def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The script and its units; the timer starts once the credentials exist."""
+    written = _written_files(spec, node)
+    state = files.EnsureDir(
+        id="load-balancer/backends-state",
+        title="Create the state directory of the haproxy updater",
+        on=node.name,
+        requires=frozenset({"trees/"}),
+        path=STATE,
+        owns_content=True,
+    )
+    return (*written, state, _timer(node, (*written, state), frozenset(step.id for step in written[1:])))
+
+
+def _written_files(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    variables = updater_settings(spec, node)
+    table = (
+        ("load-balancer/backends", "Install the haproxy updater", SCRIPT,
+         render.template("haproxy/backends.sh.j2", ipv6=":" in node.address), 0o755),
+        ("load-balancer/backends-service", "Write the haproxy updater's service", f"{_UNITS}/{SERVICE}",
+         render.template("systemd/kubeboot-backends.service.j2", script=SCRIPT, settings=variables), 0o644),
+        ("load-balancer/backends-timer", "Write the haproxy updater's timer", f"{_UNITS}/{TIMER}",
+         render.template("systemd/kubeboot-backends.timer.j2"), 0o644),
+    )  # fmt: skip
+    return files.file_steps(node.name, table)
+
+
+def _timer(node: NodeSettings, before: tuple[Step, ...], units: frozenset[StepRef]) -> Step:
+    credentials = "kubeconfig/load-balancer" if node.role == "load_balancer" else "kubeconfig/kubelet"
+    return unit_steps.EnsureActive(
+        id="load-balancer/timer",
+        title="Start the haproxy updater's timer",
+        on=node.name,
+        requires=frozenset(
+            {*(step.id for step in before), "kubelet/kubectl", "kubelet/service", credentials}
+        ),
+        triggered_by=units,
+        unit=TIMER,
+        triggers=SERVICE,
+    )
+
+
+MANIFEST = "load-balancer/manifest"
+READY = "load-balancer/ready"
+LOADED = f"{STATE}/loaded"
+
+
+def steps(
+    spec: ClusterSpec, node: NodeSettings, backends: Sequence[Backend], catalog: Catalog
+) -> tuple[Step, ...]:
+    """The configuration, the static pod and the updater; none on machines without haproxy."""
+    if not endpoint.runs_haproxy(spec, node.role):
+        return ()
+    return (
+        EnsureBaseConfig(
+            id="load-balancer/config",
+            title="Write haproxy's configuration",
+            on=node.name,
+            requires=frozenset({"trees/"}),
+            path=BASE_CONFIG,
+            data=config(spec, node).encode(),
+            spec=spec,
+            node=node,
+        ),
+        EnsureServers(
+            id="load-balancer/servers",
+            title="Write haproxy's servers",
+            on=node.name,
+            requires=frozenset({"load-balancer/config"}),
+            after=frozenset({"load-balancer/backends", "load-balancer/backends-service"}),  # it starts them
+            path=CONFIG,
+            spec=spec,
+            node=node,
+            backends=tuple(backends),
+        ),
+        EnsurePod(
+            id=MANIFEST,
+            title="Write haproxy's static pod",
+            on=node.name,
+            requires=frozenset({"load-balancer/servers", "pki/"}),
+            pod=pod(spec, node, catalog.image("haproxy").name),
+            spec=spec,
+            node=node,
+        ),
+        *updater_steps(spec, node),
+    )
+
+
+def ready_steps(spec: ClusterSpec, node: NodeSettings, api_ready: StepRef) -> tuple[Step, ...]:
+    """The wait on a control plane: administrators reach the API through haproxy, which a change restarts."""
+    ready = waits.Await(
+        id=READY,
+        title="Wait for haproxy",
+        on=node.name,
+        requires=frozenset({MANIFEST, api_ready}),
+        condition=restarts.StaticPodReady(node.name, "haproxy"),
+        cost=2.0,
+    )
+    return (ready,) if endpoint.runs_haproxy(spec, node.role) else ()
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureBaseConfig(files.EnsureFile):
+    """haproxy.base.cfg, with the longer times that it has."""
+
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    node: NodeSettings
+
+    def check(self, view: View, values: Values) -> Check:
+        return files.EnsureFile.check(self._with_times(view), view, values)
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.EnsureFile.undo(self._with_times(view), view)
+
+    def apply(self, target: Target, values: Values) -> None:
+        files.EnsureFile.apply(self._with_times(target.view), target, values)
+
+    def _with_times(self, view: View) -> files.EnsureFile:
+        return dataclasses.replace(self, data=config(self.spec, self.node, _read_base(view.host)).encode())
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsurePod(EnsureStaticPod):
+    """haproxy's manifest, with the digest of that base configuration."""
+
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    node: NodeSettings
+
+    def pod_on(self, host: HostView) -> StaticPod:
+        base = config(self.spec, self.node, _read_base(host))
+        return dataclasses.replace(self.pod, annotations=_annotations(base))
+
+
+def _annotations(base: str) -> tuple[tuple[str, str], ...]:
+    return (("kubeboot.io/config", files.digest(base)[:32]),)
+
+
+def _read_base(host: HostView) -> bytes | None:
+    stat = host.stat(BASE_CONFIG)
+    return host.read(BASE_CONFIG) if stat and stat.kind == "file" else None
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureServers(Step):
+    """haproxy.cfg with its base and servers. haproxy reloads it without closing connections."""
+
+    path: str
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    node: NodeSettings
+    backends: tuple[Backend, ...]
+
+    def check(self, view: View, values: Values) -> Check:
+        current = view.host.read(self.path)
+        wanted = self._wanted(view.host, current)
+        if current == wanted:
+            stat = view.host.stat(self.path)
+            mode_drift = files.describe_mode_drift(stat, 0o644, "root:root") if stat else None
+            return Drift(f"{self.path}: {mode_drift}", "change", no_impact=True) if mode_drift else Ok()
+        summary = f"change {self.path}" if current else f"create {self.path}"
+        diff = files.unified_diff(self.path, current or b"", wanted)
+        return Drift(summary, "change" if current else "create", diff)
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.undo_path(view, self.path)
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Remove the record of the loaded configuration first, so that haproxy reloads in any case."""
+        wanted = self._wanted(target.host, target.host.read(self.path))
+        if target.host.stat(LOADED):
+            target.host.remove(LOADED)
+        target.host.write(self.path, wanted)
+        if target.host.unit(TIMER).active == "active":
+            if target.host.unit(SERVICE).stale:
+                target.host.daemon_reload()
+            target.host.start(SERVICE)
+
+    def _wanted(self, host: HostView, current: bytes | None) -> bytes:
+        servers = render_servers(self.node, self.backends, parse_servers(current or b""))
+        return (config(self.spec, self.node, _read_base(host)) + servers).encode()
+
+
+@dataclasses.dataclass(frozen=True)
+class ApiServerAnswers:
+    """An API server is ready, through haproxy at this address.
+
+    `pods`: the static pods on this machine that are part of the connection.
+    """
+
+    address: str
+    port: int
+    pods: tuple[str, ...] = ("haproxy",)
+    deadline: float = 120.0
+    sentence: str = "an API server to answer through haproxy"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA) or b""
+        api_server = Endpoint(url, ca_certificate, tls_server_name=SERVER_NAME)
+        return client.readiness_problem(api_server, view.host.dial)
+
+    def explain(self, view: View) -> str:
+        return pod_logs.last_log_lines(view.host, view.host.name, self.pods)
+
+
+def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
+    """haproxy as an unprivileged user that reads its configuration and the CA certificate, and nothing else.
+
+    A new base configuration restarts the pod; a repaired one is only reloaded. The grace period is short,
+    because a restart closes all connections anyway.
+    """
+    directory = CONFIG.rpartition("/")[0]
+    return StaticPod(
+        name="haproxy",
+        image=image,
+        command=("haproxy", "-W", "-db", "-f", CONFIG),
+        port=health_port(spec),
+        serves=(("127.0.0.1" if node.role == "worker" else "", spec.load_balancer.port),),
+        probes=(Probe("liveness", "/healthz", 10, 10, 3, 5), Probe("readiness", "/healthz", 0, 1, 3, 5)),
+        volumes=(
+            Volume("ca", CA, CA, kind="File"),
+            Volume("config", directory, directory, kind="Directory"),
+            Volume("run", "", RUN_DIR, read_only=False),
+        ),
+        requests=(("cpu", "25m"), ("memory", "32Mi")),
+        inputs=(CA,),
+        annotations=_annotations(config(spec, node)),
+        probe_host=loopback(node.address),
+        probe_scheme="HTTP",
+        tier="control-plane" if node.role == "control_plane" else "node",
+        user=USER,
+        grace=1,
+    )

@@ -1,0 +1,137 @@
+"""haproxy on nodes that joined with `kubeadm join`, where kube-proxy and flannel need it too.
+
+kubeboot's own nodes have a label and a static pod. On the others a DaemonSet runs haproxy, with the servers
+from a ConfigMap. That has one key for each control plane, so that two which join at once do not overwrite
+each other.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+
+from kubeboot import render
+from kubeboot.components.control_plane.static_pod import PKI
+from kubeboot.components.kubelet import config
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import Object
+from kubeboot.pki import addresses
+from kubeboot.steps import objects
+
+NAME = "kubeboot-local-lb"
+"""The DaemonSet's and the ConfigMap's."""
+NAMESPACE = "kube-system"
+SERVER = "load-balancer/foreign-server"
+_CONFIG_MAP = ("v1", "ConfigMap", NAME, NAMESPACE)
+_SHARED_SETTINGS = NodeSettings(name="", address="127.0.0.1", role="worker")
+"""The settings that all such nodes share."""
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """For the first control plane, whose template has the ConfigMap."""
+    return server_steps(spec, node, ("control-plane/ready", f"load-balancer/configmap-{NAME}"))
+
+
+def server_steps(
+    spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef] = ("control-plane/ready",)
+) -> tuple[Step, ...]:
+    """The step that adds a control plane's API server to the ConfigMap."""
+    if not is_used(spec):
+        return ()
+    line = haproxy.server_line(addresses.join(node.address, spec.api_server.bind_port))
+    step = EnsureServer(
+        id=SERVER,
+        title=f"Add {node.name} to the load balancer of kubeadm-joined nodes",
+        on=node.name,
+        requires=frozenset(requires),
+        node=node.name,
+        line=line,
+    )
+    return (step,)
+
+
+def remove_server_step(prefix: str, node: str, requires: frozenset[StepRef]) -> Step:
+    """The step that removes a control plane's API server from the ConfigMap."""
+    return RemoveServer(
+        id=f"{prefix}/servers",
+        title=f"Remove {node} from the ConfigMap {NAME}",
+        on=CLUSTER,
+        requires=requires,
+        node=node,
+    )
+
+
+def is_used(spec: ClusterSpec) -> bool:
+    """Whether kube-proxy and flannel connect to haproxy on their own node."""
+    return endpoint.runs_haproxy(spec, "worker")
+
+
+def values(spec: ClusterSpec) -> Mapping[str, object]:
+    """Its template's values. A new config needs no new pods, a new script does."""
+    script = ("follow.sh", render.template("haproxy/follow.sh"))
+    return {
+        "workload": NAME,
+        "label": config.LOCAL_LB[0],
+        "files": (script, ("haproxy.base.cfg", haproxy.config(spec, _SHARED_SETTINGS))),
+        "inputs": objects.config_map_digest((script,)),
+        "port": spec.load_balancer.port,
+        "health": haproxy.health_port(spec),
+        "user": haproxy.USER,
+        "pki": PKI,
+    }
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureServer(Step):
+    """The ConfigMap has this control plane's server line; the other keys stay."""
+
+    node: str
+    line: str
+
+    def check(self, view: View, values: Values) -> Check:
+        return objects.check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        if _servers(view).get(_key(self.node)) == self.line:
+            return Ok()
+        return Drift(f"{NAMESPACE}/{NAME}: {self.line.strip()}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        data = {"data": {_key(self.node): self.line}}
+        if target.api.get(*_CONFIG_MAP) is None:
+            meta = {"name": NAME, "namespace": NAMESPACE}
+            target.api.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, **data})
+        else:
+            _patch_config_map(target, data)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveServer(Step):
+    """The ConfigMap, if it exists, has no server line of this machine."""
+
+    node: str
+
+    def check(self, view: View, values: Values) -> Check:
+        has_server = _key(self.node) in _servers(view)
+        return Drift(f"{NAMESPACE}/{NAME}: without {self.node}", "change") if has_server else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        _patch_config_map(target, {"data": {_key(self.node): None}})
+
+
+def _key(node: str) -> str:
+    return f"{node}.server"
+
+
+def _servers(view: View) -> Mapping[str, str]:
+    return (view.api.get(*_CONFIG_MAP) or {}).get("data") or {}
+
+
+def _patch_config_map(target: Target, patch: Object) -> None:
+    version, kind, name, namespace = _CONFIG_MAP
+    target.api.patch_merge(version, kind, name, patch, namespace)

@@ -1,0 +1,94 @@
+"""Credentials of a load balancer machine: it may read the addresses of the API servers, and nothing else.
+
+They are a ServiceAccount token in a file, with which it also requests its next token.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+
+from kubeboot.components.credentials import certificates
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Values
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.pki import addresses, build, kubeconfig, profiles, tokens
+from kubeboot.steps import files
+
+KUBECONFIG = f"{profiles.KUBECONFIG_DIRECTORY}/load-balancer.conf"
+TOKEN = f"{profiles.KUBECONFIG_DIRECTORY}/load-balancer.token"
+MODE = 0o600
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureBalancerToken(Step):
+    """A valid token. The haproxy updater renews it long before it expires."""
+
+    days: int
+    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        data = view.host.read(TOKEN)
+        if data is None:
+            return Drift(f"create {TOKEN}")
+        expires = token_expiry(data)
+        if expires is None:
+            return Drift(f"{TOKEN} holds no token of {rbac.LOAD_BALANCER}", "change")
+        if expires <= self.clock().timestamp():
+            return Drift(f"{TOKEN} has expired", "change")
+        problem = certificates.permission_problem(view, TOKEN, MODE)
+        return Drift(problem, "change") if problem else Ok()
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.undo_path(view, TOKEN)
+
+    def apply(self, target: Target, values: Values) -> None:
+        response = target.api.create(
+            rbac.token_request(rbac.LOAD_BALANCER, rbac.KUBE_SYSTEM, seconds=self.days * 86400)
+        )
+        target.host.write(TOKEN, str(response["status"]["token"]).encode(), MODE)
+
+
+def token_expiry(token: bytes) -> float | None:
+    """When the token expires, in Unix time; None for any other token. The signature is not verified."""
+    try:
+        claims = tokens.read_jwt_part(token, 1)
+        return float(claims["exp"]) if claims["sub"] == rbac.LOAD_BALANCER_USER else None
+    except (IndexError, KeyError, TypeError, ValueError):
+        return None
+
+
+def steps(
+    spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: build.Clock = build.utc_now
+) -> tuple[Step, ...]:
+    """The token, requested with the join token, and the kubeconfig that refers to it."""
+    config = kubeconfig.Kubeconfig(
+        cluster=spec.cluster_name,
+        server=addresses.url("127.0.0.1", spec.load_balancer.port),
+        authority=authority,
+        user=rbac.LOAD_BALANCER,
+        token_file=TOKEN,
+        tls_server_name=profiles.SERVER_NAME,
+    )
+    return (
+        EnsureBalancerToken(
+            id="kubeconfig/load-balancer-token",
+            title="Request the haproxy updater's token",
+            on=node.name,
+            requires=frozenset({"trees/"}),
+            days=spec.certificates.validity_days,
+            clock=clock,
+        ),
+        files.EnsureFile(
+            id="kubeconfig/load-balancer",
+            title="Write load-balancer.conf",
+            on=node.name,
+            requires=frozenset({"trees/"}),
+            path=KUBECONFIG,
+            data=kubeconfig.encode(config),
+            mode=MODE,
+        ),
+    )

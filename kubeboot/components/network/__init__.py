@@ -1,0 +1,1 @@
+"""The pod network, Services, cluster DNS, NetworkPolicies and host firewalls."""

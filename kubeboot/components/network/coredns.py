@@ -1,0 +1,241 @@
+"""CoreDNS: the values of its template, the wait for DNS, and its spread over the control planes."""
+
+from __future__ import annotations
+
+import dataclasses
+import ipaddress
+from collections.abc import Iterator, Mapping, Sequence
+
+from kubeboot import errors, render
+from kubeboot.config import addons
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients import dns
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects.cluster import without_images
+from kubeboot.pki import addresses as pki_addresses
+from kubeboot.steps import waits as step_waits
+
+ANSWERS = "dns/answers"
+_PORT = 53
+_TIMEOUT = 1.0
+
+
+@dataclasses.dataclass(frozen=True)
+class DnsAnswers:
+    """From this machine, the cluster's DNS Service resolves the API's Service."""
+
+    server: str
+    name: str
+    expected: str
+    deadline: float = 180.0
+
+    @property
+    def sentence(self) -> str:
+        return f"DNS at {self.server} to answer"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        """Two queries, if necessary: a lost packet is sent again after a second, when one query times out."""
+        return self._query(view) and self._query(view)
+
+    def _query(self, view: View) -> str | None:
+        try:
+            with view.host.dial(self.server, _PORT, _TIMEOUT) as connection:
+                connection.settimeout(max(_TIMEOUT, connection.gettimeout() or 0.0))
+                addresses = dns.query_dns(connection, self.name, ipv6=":" in self.expected)
+        except (OSError, dns.BadAnswer, errors.KubebootError) as error:
+            return f"{self.server}: {error}"
+        return None if self.expected in addresses else f"{self.name} is {', '.join(addresses) or 'nothing'}"
+
+    def explain(self, view: View) -> str:
+        try:
+            pods = view.api.list("v1", "Pod", "kube-system", "k8s-app=kube-dns")
+        except ApiUnavailable as error:
+            return str(error)
+        return "\n".join(map(describe_pod, pods)) or "there is no CoreDNS pod"
+
+
+@dataclasses.dataclass(frozen=True)
+class DnsAnswersOnceItRuns(DnsAnswers):
+    """Does not wait while CoreDNS cannot run, whatever is done on this machine, the Node `node`.
+
+    Every Node has one of these `taints`, or all of its pods are on other machines, which are away.
+    """
+
+    node: str = ""
+    taints: frozenset[str] = frozenset()
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        problem = super().unmet_reason(view, values)
+        return None if problem and self._cannot_run(view) else problem
+
+    def _cannot_run(self, view: View) -> bool:
+        try:
+            nodes = view.api.list("v1", "Node", keep=without_images)
+            pods = _live_pods(view.api)
+        except errors.KubebootError:
+            return False
+        found = [{taint["key"] for taint in node.get("spec", {}).get("taints") or ()} for node in nodes]
+        away = {node["metadata"]["name"] for node in nodes if not step_waits.is_ready(node)} - {self.node}
+        is_away = bool(pods) and all(pod.get("spec", {}).get("nodeName") in away for pod in pods)
+        return is_away or (bool(found) and all(keys & self.taints for keys in found))
+
+
+_NOT_READY = "node.kubernetes.io/not-ready"
+
+
+def _missing_parts(spec: ClusterSpec) -> frozenset[str]:
+    """The taints of Nodes that wait for what others install later: a cloud controller, a pod network."""
+    has_cloud = addons.has_cloud_controller(spec)
+    return frozenset(
+        (
+            *(() if has_cloud else (addons.UNINITIALIZED,)),
+            *(() if spec.networking.has_flannel else (_NOT_READY,)),
+        )
+    )
+
+
+def describe_pod(pod: Object) -> str:
+    """A pod in one line: its Node, its phase, and why its containers wait."""
+    status, node = pod.get("status", {}), pod.get("spec", {}).get("nodeName", "no node")
+    state = ", ".join((status.get("phase", "unknown"), *_reasons(status)))
+    return f"{pod['metadata']['name']} on {node}: {state}"
+
+
+def _reasons(status: Object) -> Iterator[str]:
+    for condition in status.get("conditions", ()):
+        if condition.get("status") != "True" and condition.get("message"):
+            yield condition["message"]
+    for container in status.get("containerStatuses", ()):
+        waiting = container.get("state", {}).get("waiting")
+        if waiting:
+            yield f"{container['name']}: {waiting.get('message') or waiting.get('reason', 'waiting')}"
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """Wait for DNS to answer, which takes kube-proxy and flannel as well."""
+    return (
+        step_waits.Await(
+            id=ANSWERS,
+            title="Wait for DNS to answer",
+            on=node.name,
+            requires=frozenset(
+                {"@cluster:dns/", "@cluster:proxy/", "@cluster:network/", "control-plane/kube-scheduler"}
+            ),
+            condition=DnsAnswersOnceItRuns(
+                server=service_address(spec),
+                name=f"kubernetes.default.svc.{spec.networking.dns_domain}",
+                expected=pki_addresses.first_addresses(spec.networking.service_subnet)[0],
+                node=node.name,
+                taints=_missing_parts(spec),
+            ),
+            cost=6.0,
+        ),
+    )
+
+
+def service_address(spec: ClusterSpec) -> str:
+    """The tenth address of the (first) service subnet, as with kubeadm; or that of the owner's DNS."""
+    if not spec.dns.managed and spec.kubelet.get("clusterDNS"):
+        return str(spec.kubelet["clusterDNS"][0])
+    subnet = spec.networking.service_subnet.split(",")[0].strip()
+    return str(ipaddress.ip_network(subnet, strict=False)[10])
+
+
+def values(spec: ClusterSpec) -> Mapping[str, object]:
+    """Its template's values."""
+    return {
+        "corefile": corefile(spec),
+        "address": service_address(spec),
+        "replicas": spec.dns.replicas,
+    }
+
+
+def corefile(spec: ClusterSpec) -> str:
+    """CoreDNS's configuration."""
+    if spec.dns.corefile:
+        return spec.dns.corefile
+    text = render.template(
+        "coredns/Corefile.j2",
+        domain=spec.networking.dns_domain,
+        upstream=" ".join(spec.dns.upstream) or "/etc/resolv.conf",
+    )
+    extra = spec.dns.extra_corefile.strip("\n")
+    return f"{text}{extra}\n" if extra else text
+
+
+# A pod stays where it was scheduled, so CoreDNS is spread when a second machine joins.
+
+NAMESPACE, LABELS = "kube-system", "k8s-app=kube-dns"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class SpreadDns(Step):
+    """CoreDNS's pods do not all run on one machine while another one is available.
+
+    The last pod by name is deleted, so that machines which join at once delete the same one. The
+    anti-affinity of the next pod places it on another machine.
+    """
+
+    def check(self, view: View, values: Values) -> Check:
+        pods = _pods_on_one_node(view.api)
+        if not pods or not _has_other_node(view.api, pods):
+            return Ok()
+        return Drift(f"move {_last(pods)} away from {pods[0]['spec']['nodeName']}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        if pods := _pods_on_one_node(target.api):
+            target.api.delete("v1", "Pod", _last(pods), NAMESPACE)
+
+
+def spread_step(*requires: str) -> Step:
+    """The step, for a machine that joins with administrator rights."""
+    return SpreadDns(id="dns/spread", title="Spread CoreDNS", on=CLUSTER, requires=frozenset(requires))
+
+
+def _live_pods(api: ApiView) -> Sequence[Object]:
+    return [pod for pod in api.list("v1", "Pod", NAMESPACE, LABELS) if not step_waits.has_ended(pod)]
+
+
+def _pods_on_one_node(api: ApiView) -> Sequence[Object]:
+    """CoreDNS's pods where several run on the same machine and nowhere else; none while one is pending."""
+    active = [pod for pod in _live_pods(api) if "deletionTimestamp" not in pod["metadata"]]
+    nodes = {pod["spec"].get("nodeName") for pod in active}
+    return active if len(active) > 1 and len(nodes) == 1 and nodes != {None} else ()
+
+
+def _has_other_node(api: ApiView, pods: Sequence[Object]) -> bool:
+    """Whether another Node is available for a pod."""
+    current = pods[0]["spec"]["nodeName"]
+    others = (
+        node for node in api.list("v1", "Node", keep=without_images) if node["metadata"]["name"] != current
+    )
+    return any(_accepts(node, pods[0]["spec"]) for node in others)
+
+
+def _accepts(node: Object, pod: Object) -> bool:
+    """Whether the scheduler would choose the Node. Otherwise every run would delete a pod in vain.
+
+    A Node that has just become Ready is about to lose its taint `not-ready`.
+    """
+    labels, tolerations = node["metadata"].get("labels") or {}, pod.get("tolerations") or ()
+    taints = (taint for taint in node["spec"].get("taints") or () if taint["key"] != _NOT_READY)
+    return (
+        step_waits.is_ready(node)
+        and not node["spec"].get("unschedulable")
+        and (pod.get("nodeSelector") or {}).items() <= labels.items()
+        and all(any(_tolerates(each, taint) for each in tolerations) for taint in taints)
+    )
+
+
+def _tolerates(toleration: Object, taint: Object) -> bool:
+    has_value = toleration.get("operator") == "Exists" or toleration.get("value", "") == taint.get(
+        "value", ""
+    )
+    return has_value and all(toleration.get(field, "") in ("", taint[field]) for field in ("key", "effect"))
+
+
+def _last(pods: Sequence[Object]) -> str:
+    return max(str(pod["metadata"]["name"]) for pod in pods)

@@ -1,0 +1,271 @@
+"""The option openFirewall: opens this machine's firewalls for the cluster.
+
+A unit adds the rules whenever a firewall has started, and removes them when the unit is stopped. The
+administrator's rules stay as they are, and a firewall that is reloaded gets the rules again. On Nodes a timer
+adds the ports of addons whose pods use the machine's own network: an addon may come later than the machine.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+from collections.abc import Iterable
+
+from kubeboot import render
+from kubeboot.components.kubelet import kubeconfig
+from kubeboot.config import endpoint, removals
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Chain
+from kubeboot.kube.records.addon_records import LABEL
+from kubeboot.steps import files, units
+
+SCRIPT = "/usr/local/lib/kubeboot/firewall"
+UNIT = "kubeboot-firewall.service"
+UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+ADDONS_TIMER = "kubeboot-firewall-addons.timer"
+ADDONS_SERVICE = "kubeboot-firewall-addons.service"
+ADDONS_STATE = "/run/kubeboot-firewall-addons"
+STATE = "/run/kubeboot-firewall"
+"""The digest of the script that has run; the file exists only while its rules are in force."""
+FIREWALLS = (
+    "firewalld.service",
+    "ufw.service",
+    "nftables.service",
+    "netfilter-persistent.service",
+    "iptables.service",
+    "ip6tables.service",
+    "shorewall.service",
+    "shorewall6.service",
+    "ferm.service",
+    "firehol.service",
+    "csf.service",
+)
+VXLAN = 8472
+"""flannel's port for other machines."""
+POD_LINKS = ("cni0", "flannel.1", "flannel-v6.1")
+"""The interfaces of pod traffic: on any other, a pod's source address is forged."""
+_HOOKS = ("input", "forward")
+_OWN = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "firewalld")
+"""The cluster's own tables, and firewalld's, where rules of others are lost: it gets a policy instead."""
+_KUBELET_CHAINS = "KUBE-"
+
+
+def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
+    """The TCP ports on which this machine accepts connections from other machines and from pods."""
+    etcd = () if spec.etcd.external else (2379, 2380)
+    balancer = (spec.load_balancer.port,) if endpoint.runs_haproxy(spec, node.role) else ()
+    return {
+        "control_plane": (spec.api_server.bind_port, *balancer, *etcd, 10250),
+        "worker": (10250,),
+        "etcd": (2379, 2380),
+        "load_balancer": balancer,
+    }[node.role]
+
+
+def udp_ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
+    """The same for UDP. Another pod network opens its own ports, or who installs it does."""
+    return (VXLAN,) if spec.networking.has_flannel and _has_pods(node) else ()
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The script, its unit, a run of it, and the timer for addons.
+
+    The rules go only when openFirewall is taken back: `join --open-firewall` sets it for one machine, and is
+    not stored in the cluster.
+    """
+    if not spec.open_firewall and removals.covers(spec.removed, "openFirewall"):
+        return (CloseFirewalls(id="firewall/close", title="Remove kubeboot's firewall rules", on=node.name),)
+    if not spec.open_firewall:
+        return ()
+    return (*opening_steps(spec, node), *(_addon_steps(node) if _has_pods(node) else ()))
+
+
+def opening_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The script, its unit, and a run of it."""
+    text = script(spec, node)
+    unit = render.template("systemd/kubeboot-firewall.service.j2", script=SCRIPT, firewalls=FIREWALLS)
+    opened = (("TCP", ports(spec, node)), ("UDP", udp_ports(spec, node)))
+    texts = (f"{protocol} {', '.join(map(str, numbers))}" for protocol, numbers in opened if numbers)
+    return (
+        files.EnsureFile(
+            id="firewall/script",
+            title="Write the firewall script",
+            on=node.name,
+            path=SCRIPT,
+            data=text.encode(),
+            mode=0o755,
+        ),
+        files.EnsureUnitFile(
+            id="firewall/unit",
+            title="Write the firewall script's unit",
+            on=node.name,
+            path=UNIT_FILE,
+            data=unit.encode(),
+            unit=UNIT,
+        ),
+        OpenFirewalls(
+            id="firewall/open",
+            title=f"Open {', '.join(texts)} in firewalls",
+            on=node.name,
+            requires=frozenset({"firewall/script", "firewall/unit"}),
+            unit=UNIT,
+            digest=hashlib.sha256(text.encode()).hexdigest(),
+        ),
+    )
+
+
+_KUBELET = frozenset({"kubelet/kubectl", "kubelet/service", "kubeconfig/kubelet"})
+
+
+def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
+    """The timer that opens the ports of addons; it starts once the kubelet's credentials exist."""
+    rows = (
+        ("firewall/addons-service", "Write the service that opens addons' ports", ADDONS_SERVICE),
+        ("firewall/addons-timer", "Write the timer that opens addons' ports", ADDONS_TIMER),
+    )
+    written = files.file_steps(
+        node.name,
+        (
+            (step_id, title, f"/etc/systemd/system/{unit}",
+             render.template(f"systemd/{unit}.j2", script=SCRIPT), 0o644)
+            for step_id, title, unit in rows
+        ),
+    )  # fmt: skip
+    state = files.EnsureDir(
+        id="firewall/addons-state",
+        title="Create the directory of addons' ports",
+        on=node.name,
+        requires=frozenset({"trees/"}),
+        path=ADDONS_STATE,
+        owns_content=True,
+    )
+    refs = frozenset(step.id for step in written)
+    timer = units.EnsureActive(
+        id="firewall/addons",
+        title="Open addons' ports in firewalls",
+        on=node.name,
+        requires=refs | _KUBELET | {state.id, "firewall/open"},
+        triggered_by=refs,
+        unit=ADDONS_TIMER,
+        triggers=ADDONS_SERVICE,
+    )
+    return (*written, state, timer)
+
+
+def script(spec: ClusterSpec, node: NodeSettings) -> str:
+    """The script that adds and removes the rules."""
+    has_pods, networking = _has_pods(node), spec.networking
+    ranges = networking.pod_ranges if has_pods and networking.has_flannel else ()
+    return render.template(
+        "firewall/firewall.sh.j2",
+        tcp=ports(spec, node),
+        udp=udp_ports(spec, node),
+        has_pods=has_pods,
+        pods=tuple(("ip6" if ":" in part else "ip", part) for part in ranges),
+        links=POD_LINKS,
+        ipv6=any(":" in part for part in (node.address, *networking.service_ranges)),
+        vrrp=endpoint.runs_keepalived(spec, node.role),
+        addons=ADDONS_STATE,
+        kubeconfig=kubeconfig.PATH,
+        label=LABEL,
+        node=node.name,
+        unit=UNIT,
+    )
+
+
+def _has_pods(node: NodeSettings) -> bool:
+    """Whether it is a Node, which has pods on the pod network."""
+    return node.role in ("control_plane", "worker")
+
+
+def closed_chains(chains: Iterable[Chain]) -> tuple[Chain, ...]:
+    """The nftables chains that filter traffic and have no rule of kubeboot's."""
+    all_chains = tuple(chains)
+    opened = {(c.family, c.table, c.name.lower()) for c in all_chains}
+    return tuple(
+        chain
+        for chain in all_chains
+        if chain.hook in _HOOKS
+        and chain.table not in _OWN
+        and (chain.family, chain.table, f"kubeboot-{chain.hook}") not in opened
+    )
+
+
+def find_closed(host: HostView) -> tuple[Chain, ...]:
+    """Those of them that can stop packets: the kubelet has a chain of its own in iptables' table `filter`."""
+    tables = {
+        (rule.family, rule.table)
+        for rule in host.nft_blocking_rules()
+        if not rule.chain.startswith(_KUBELET_CHAINS)
+    }
+    return tuple(
+        chain
+        for chain in closed_chains(host.nft_chains())
+        if chain.policy == "drop" or (chain.family, chain.table) in tables
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class OpenFirewalls(units.EnsureActive):
+    """The unit has run with this script, and no firewall was reloaded since then."""
+
+    digest: str
+
+    def check(self, view: View, values: Values) -> Check:
+        chains = ", ".join(f"{c.family} {c.table} {c.name}" for c in find_closed(view.host))
+        unit_check = super().check(view, values)
+        if self._has_stale_unit_alone(view):
+            return Drift(f"reload systemd: the file of {self.unit} has changed", "change", no_impact=True)
+        if isinstance(unit_check, Drift):
+            return Drift(
+                f"{unit_check.summary}{f', which opens {chains}' if chains else ''}", unit_check.change
+            )
+        if not self._has_run(view):
+            return Drift(f"restart {self.unit}: its script has changed", "change")
+        return Drift(f"open {chains}, which was reloaded", "change") if chains else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        if self._has_stale_unit_alone(target.view):
+            target.host.daemon_reload()
+        else:
+            super().apply(target, values)
+
+    def _has_run(self, view: View) -> bool:
+        """With this script."""
+        return (view.host.read(STATE) or b"").split()[:1] == [self.digest.encode()]
+
+    def _has_stale_unit_alone(self, view: View) -> bool:
+        """A restart would close the firewalls for a moment, although all rules are right."""
+        unit = view.host.unit(self.unit)
+        is_open = self._has_run(view) and not find_closed(view.host)
+        return unit.stale and unit.active == "active" and unit.enabled and is_open
+
+
+_UNITS = (ADDONS_TIMER, ADDONS_SERVICE, UNIT)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CloseFirewalls(Step):
+    """The units and their script are gone. Stopping the service removes its rules."""
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(SCRIPT) is None:
+            return Ok()
+        warning = "kubeboot's firewall rules are removed, so your own rules must allow the cluster's traffic"
+        return Drift(f"stop and remove {UNIT}", "remove", warning=warning)
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The script goes last, so that an interrupted run is repeated."""
+        host = target.host
+        for unit in _UNITS:
+            if host.stat(path := f"/etc/systemd/system/{unit}"):
+                host.stop(unit)
+                host.disable(unit)
+                host.remove(path)
+        host.daemon_reload()
+        host.remove_tree(ADDONS_STATE)
+        host.remove(SCRIPT)

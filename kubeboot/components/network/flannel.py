@@ -1,0 +1,288 @@
+"""flannel: the values of its template, the first machine's subnet file, and its API server."""
+
+from __future__ import annotations
+
+import dataclasses
+import ipaddress
+import json
+import posixpath
+import signal
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from kubeboot import render
+from kubeboot.components.network import cni_config
+from kubeboot.components.network.cni_config import SUBNET_FILE
+from kubeboot.config import endpoint, node_cidrs
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.pki import addresses
+from kubeboot.steps import files, objects, waits
+
+NAMESPACE = "kube-flannel"
+SCRIPTS = ("cni-conf.json", "publish.sh")
+REQUIRES = ("network/pod-cidr", "network/root-ca", "network/rolebinding-kubeboot:node-pods")
+"""Before its DaemonSet: a pod network is assigned, the CA is there, and kubelets may read its ConfigMap."""
+
+
+def values(spec: ClusterSpec) -> Mapping[str, object]:
+    """Its template's values; where its machine has haproxy, it goes through that and waits for nobody."""
+    networking = spec.networking
+    files = (
+        *((name, render.template(f"flannel/{name}")) for name in SCRIPTS),
+        ("net-conf.json", net_conf(networking.pod_subnet, networking.mtu, nftables=not uses_iptables(spec))),
+    )
+    return {
+        "files": files,
+        "inputs": objects.config_map_digest(files),
+        "api_port": spec.load_balancer.port,
+        "node_kubeconfig": node_kubeconfig(spec),
+        "mtu": spec.networking.mtu,
+        "dual_stack": node_cidrs.is_dual_stack(spec),
+        "uses_iptables": uses_iptables(spec),
+    }
+
+
+def uses_iptables(spec: ClusterSpec) -> bool:
+    """Whether it writes its packet rules with iptables, which it then restores by itself."""
+    return spec.networking.flannel_mode == "iptables"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureDaemonSet(objects.EnsureObject):
+    """flannel's DaemonSet. An existing one keeps its selector, which is immutable.
+
+    The manifest of flannel's releases selects by one more label than that in its source tree.
+    """
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        return super()._compare(view, self.with_live_selector(view.api))
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.apply(self.with_live_selector(target.api))
+
+    def with_live_selector(self, api: ApiView) -> Object:
+        """The object to apply."""
+        selector = (api.get(*objects.object_key(self.obj)) or {}).get("spec", {}).get("selector")
+        return {**self.obj, "spec": {**self.obj["spec"], "selector": selector}} if selector else self.obj
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The waits for what its pods need, and the step that lets other pods start before flannel runs."""
+    return (
+        waits.Await(
+            id="network/pod-cidr",
+            title=f"Wait for {node.name}'s pod network",
+            on=CLUSTER,
+            requires=frozenset({"node/registered", "control-plane/kube-controller-manager"}),
+            condition=waits.NodeHasPodCidr(node.name),
+            cost=2.0,
+        ),
+        wait_for_root_ca(NAMESPACE, "network/root-ca", f"network/namespace-{NAMESPACE}"),
+        *early_pod_steps(spec, node),
+    )
+
+
+def wait_for_root_ca(namespace: str, step_id: str, *requires: StepRef) -> Step:
+    """Wait for the ConfigMap that all pods of a namespace mount: the kubelet repeats a failed mount late."""
+    return waits.Await(
+        id=step_id,
+        title=f"Wait for the CA in {namespace}",
+        on=CLUSTER,
+        requires=frozenset({"control-plane/kube-controller-manager", *requires}),
+        condition=waits.ObjectExists("v1", "ConfigMap", "kube-root-ca.crt", namespace),
+        cost=2.0,
+    )
+
+
+def net_conf(pod_subnet: str, mtu: int | None = None, *, nftables: bool = True) -> str:
+    """flannel's net-conf.json, for one subnet or one of each address family. `mtu` is that of pods."""
+    networks = [ipaddress.ip_network(part.strip()) for part in pod_subnet.split(",")]
+    names = {4: "Network", 6: "IPv6Network"}
+    versions = {network.version for network in networks}
+    return json.dumps(
+        {
+            "EnableIPv4": 4 in versions,
+            "EnableIPv6": 6 in versions,
+            **{names[network.version]: str(network) for network in networks},
+            "EnableNFTables": nftables,
+            "Backend": {"Type": "vxlan", **({"MTU": mtu + VXLAN} if mtu else {})},
+        },
+        indent=2,
+    )
+
+
+# On the first machine kubeboot writes flannel's subnet file and CNI configuration as soon as the subnet is
+# known.
+#
+# Pods on a single machine need nothing but a bridge and addresses. flannel writes the same files a second
+# later, because it checks its cache only once a second; `init` waits for its pod anyway. Pods start after
+# kube-proxy: otherwise CoreDNS cannot connect to the API, and repeats that only after one and two more
+# seconds.
+
+VXLAN = 50
+"""Bytes of a packet that VXLAN's headers take."""
+FALLBACK_MTU = 1500
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class OpenPodNetwork(Step):
+    """flannel's subnet file and CNI configuration exist. Files that flannel has written stay."""
+
+    node: str
+    interface: str
+    network: str
+    mtu: int | None
+
+    def check(self, view: View, values: Values) -> Check:
+        if view.host.stat(SUBNET_FILE) is not None and view.host.stat(cni_config.PATH) is not None:
+            return Ok()
+        if self._pod_cidr(view) is None:
+            return Later(f"the pod subnet of {self.node}")
+        return Drift(f"create {SUBNET_FILE} and {cni_config.PATH}", "create")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return tuple(undo for path in (SUBNET_FILE, cni_config.PATH) for undo in files.undo_path(view, path))
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The CNI configuration comes last, because containerd waits for it."""
+        pod_subnet = self._pod_cidr(target.view)
+        if pod_subnet is None:
+            return
+        if target.host.stat(SUBNET_FILE) is None:
+            target.host.write(
+                SUBNET_FILE, subnet_env(self.network, pod_subnet, self._mtu(target.view)).encode(), 0o644
+            )
+        target.host.write(cni_config.PATH, cni_config.content(target.host))
+
+    def _pod_cidr(self, view: View) -> str | None:
+        try:
+            node: dict[str, Any] = dict(view.api.get("v1", "Node", self.node) or {})
+        except ApiUnavailable:
+            return None
+        pod_cidr = node.get("spec", {}).get("podCIDR")
+        return str(pod_cidr) if pod_cidr else None
+
+    def _mtu(self, view: View) -> int:
+        mtu = view.host.read(f"/sys/class/net/{posixpath.basename(self.interface)}/mtu") or b""
+        return self.mtu or (int(mtu) if mtu.strip().isdigit() else FALLBACK_MTU) - VXLAN
+
+
+def subnet_env(network: str, pod_range: str, mtu: int) -> str:
+    """The content of subnet.env, as flannel writes it."""
+    pod_subnet = ipaddress.ip_network(pod_range)
+    lines = (
+        f"FLANNEL_NETWORK={network}",
+        f"FLANNEL_SUBNET={pod_subnet[1]}/{pod_subnet.prefixlen}",
+        f"FLANNEL_MTU={mtu}",
+        "FLANNEL_IPMASQ=true",
+    )
+    return "".join(f"{line}\n" for line in lines)
+
+
+def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The step, for IPv4 only and where the interface is known; elsewhere pods start when flannel runs."""
+    subnets = spec.networking.pod_ranges
+    if len(subnets) != 1 or ":" in subnets[0] or not node.interface:
+        return ()
+    opened = OpenPodNetwork(
+        id="network/first-pods",
+        title="Write flannel's subnet file and CNI configuration",
+        on=node.name,
+        requires=frozenset(
+            {"@cluster:network/pod-cidr", *(("proxy/ready",) if spec.networking.kube_proxy else ())}
+        ),
+        node=node.name,
+        interface=node.interface,
+        network=str(ipaddress.ip_network(subnets[0])),
+        mtu=spec.networking.mtu,
+    )
+    return (opened,)
+
+
+# A machine that has got another address: flannel has read the former one when it started.
+
+PROGRAM = "flanneld"
+_INTERFACE = "--iface="
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class UseAddress(Step):
+    """flannel does not use an address that this machine no longer has."""
+
+    address: str
+    impact: Impact = Impact.RESTART
+
+    def check(self, view: View, values: Values) -> Check:
+        former = self._former(view)
+        addresses = ", ".join(former.values())
+        return (
+            Drift(f"restart flannel, which uses {addresses} and not {self.address}", "change")
+            if former
+            else Ok()
+        )
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The kubelet starts it again, with the address that the Node has."""
+        for pid in self._former(target.view):
+            target.host.kill(pid, signal.SIGTERM)
+
+    def _former(self, view: View) -> Mapping[int, str]:
+        """The addresses that flannel's processes use and no interface has, by process."""
+        current = {address.partition("/")[0] for link in view.host.links() for address in link.addresses}
+        used = {
+            process.pid: word.removeprefix(_INTERFACE)
+            for process in view.host.processes()
+            if process.name == PROGRAM
+            for word in process.cmdline
+            if word.startswith(_INTERFACE) and addresses.is_ip(word.removeprefix(_INTERFACE))
+        }
+        return {pid: address for pid, address in used.items() if address not in current}
+
+
+def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The step for a Node whose kubelet has reported its address."""
+    if not spec.networking.has_flannel:
+        return ()
+    step = UseAddress(
+        id="node/flannel-address",
+        title=f"Let flannel use {node.address}",
+        on=node.name,
+        requires=frozenset({"node/ready"}),
+        address=node.address,
+    )
+    return (step,)
+
+
+# On machines without haproxy, kube-proxy and flannel have a kubeconfig on the machine. On a control plane it
+# names the machine's own API server, so that the first one's network starts before there is a load balancer;
+# on a worker it names the cluster's endpoint.
+
+NODE_KUBECONFIG = "/etc/kubernetes/network.conf"
+
+
+def node_kubeconfig(spec: ClusterSpec) -> str:
+    """The path of that kubeconfig; empty where every machine has haproxy, or nobody reads it."""
+    is_read = spec.networking.has_flannel or spec.networking.kube_proxy
+    return NODE_KUBECONFIG if is_read and not endpoint.runs_haproxy(spec, "worker") else ""
+
+
+def api_kubeconfig_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The step for that kubeconfig, which has no credentials; none where every machine has haproxy."""
+    if not node_kubeconfig(spec):
+        return ()
+    own_api_server = addresses.url(node.address, spec.api_server.bind_port)
+    server = own_api_server if node.role == "control_plane" else endpoint.worker_api_url(spec)
+    step = files.EnsureFile(
+        id="kubeconfig/network",
+        title="Write the kubeconfig for kube-proxy and flannel",
+        on=node.name,
+        requires=frozenset({"trees/"}),
+        path=NODE_KUBECONFIG,
+        data=render.template("kube-proxy/kubeconfig.conf.j2", server=server).encode(),
+    )
+    return (step,)

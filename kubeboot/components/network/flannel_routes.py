@@ -1,0 +1,119 @@
+"""flannel after a cluster has got IPv6: it knows the new range of every Node.
+
+While it has both IP families, flannel ignores news of a Node of which one family stays as it was. So a
+machine whose flannel has started before another one's lacks its IPv6 range, until it starts again.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import ipaddress
+import signal
+from collections.abc import Iterator
+
+from kubeboot.components.network.cni_config import SUBNET_FILE
+from kubeboot.components.network.flannel import PROGRAM
+from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import ApiUnavailable, Object
+from kubeboot.kube.objects.names import shortened
+from kubeboot.steps import waits
+
+LINK = "flannel-v6.1"
+MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
+"""The annotation of a Node that flannel has routes to; it ignores all news of one without `true`."""
+_ADDRESS = "flannel.alpha.coreos.com/public-ipv6"
+"""The annotation of a Node whose flannel has IPv6."""
+
+_SEE = "see the log of its pod: kubectl -n kube-flannel get pods -o wide"
+
+
+def ipv6_routes(host: HostView) -> frozenset[str]:
+    """The networks to which the machine sends packets through flannel's link for IPv6."""
+    rows = (line.split() for line in (host.read("/proc/net/ipv6_route") or b"").decode().splitlines())
+    return frozenset(str(ipaddress.IPv6Address(bytes.fromhex(row[0]))) for row in rows if row[-1:] == [LINK])
+
+
+@dataclasses.dataclass(frozen=True)
+class AnnouncesIpv6:
+    """flannel has IPv6 on every Node, and says so to the others."""
+
+    deadline: float = 120.0
+    sentence: str = "flannel to have an IPv6 address on every Node"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        try:
+            nodes = view.api.list("v1", "Node", keep=_name_of_silent)
+        except ApiUnavailable as error:
+            return error.message
+        silent = [name for name in nodes if name]
+        return f"it has none on {shortened(silent)}" if silent else None
+
+    def explain(self, view: View) -> str:
+        return _SEE
+
+
+def _name_of_silent(node: Object) -> str:
+    """The name of a Node that is Ready and whose flannel has no IPv6; else nothing."""
+    annotations = node["metadata"].get("annotations") or {}
+    is_silent = MANAGED in annotations and _ADDRESS not in annotations
+    return str(node["metadata"]["name"]) if is_silent and waits.is_ready(node) else ""
+
+
+@dataclasses.dataclass(frozen=True)
+class KnowsIpv6Ranges:
+    """flannel on a machine has a route to each other Node's IPv6 range, and gives pods IPv6 addresses."""
+
+    node: str
+    deadline: float = 60.0
+
+    @property
+    def sentence(self) -> str:
+        return f"flannel on {self.node} to know the IPv6 ranges of all Nodes"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        if b"FLANNEL_IPV6_SUBNET" not in (view.host.read(SUBNET_FILE) or b""):
+            return "it has no IPv6 range itself yet"
+        try:
+            ranges = [*self._other_ranges(view)]
+        except ApiUnavailable as error:
+            return error.message
+        routes = ipv6_routes(view.host)
+        missing = [text for text in ranges if text.partition("/")[0] not in routes]
+        return f"there is no route to {', '.join(missing)}" if missing else None
+
+    def _other_ranges(self, view: View) -> Iterator[str]:
+        def keep(node: Object) -> tuple[str, ...]:
+            meta = node["metadata"]
+            is_other = meta["name"] != self.node and _ADDRESS in (meta.get("annotations") or {})
+            parts = node.get("spec", {}).get("podCIDRs") or ()
+            return tuple(part for part in parts if ":" in part) if is_other and waits.is_ready(node) else ()
+
+        for parts in view.api.list("v1", "Node", keep=keep):
+            yield from parts
+
+    def explain(self, view: View) -> str:
+        return _SEE
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class LearnIpv6Ranges(Step):
+    """flannel on this machine knows the IPv6 ranges of all Nodes; else it starts again."""
+
+    node: str
+    impact: Impact = Impact.RESTART
+    cost: float = 3.0
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "settle", KnowsIpv6Ranges(self.node))
+
+    def check(self, view: View, values: Values) -> Check:
+        reason = KnowsIpv6Ranges(self.node).unmet_reason(view, values)
+        return Drift(f"restart flannel: {reason}", "change") if reason else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The kubelet starts it again."""
+        for process in target.host.processes():
+            if process.name == PROGRAM:
+                target.host.kill(process.pid, signal.SIGTERM)

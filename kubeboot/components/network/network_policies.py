@@ -1,0 +1,186 @@
+"""kube-network-policies, which enforces NetworkPolicies beside flannel.
+
+The kernel asks it about the first packet of each connection from or to a pod that a policy selects. All other
+packets pass by themselves.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+
+from kubeboot.components.control_plane.control_plane_pods import READY
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.cluster import without_images
+from kubeboot.kube.objects.names import list_names
+from kubeboot.steps import objects, waits
+
+NAME = "kube-network-policies"
+PHASE = "network-policies"
+PROGRAM = "netpol"
+"""The name of its process."""
+TABLE = ("inet", NAME)
+"""Its table in nftables."""
+QUEUE = 98
+"""The queue through which the kernel asks; upstream's manifest has the same."""
+QUEUES = "/proc/net/netfilter/nfnetlink_queue"
+"""The queues that a process answers."""
+MODULE = "nft_queue"
+LABELS = f"k8s-app={NAME}"
+OWNER = ("app.kubernetes.io/managed-by", "kubeboot")
+"""The label of our objects: upstream's manifest has the same names, and may have been applied before."""
+_DAEMON_SET = ("apps/v1", "DaemonSet", NAME, KUBE_SYSTEM)
+_OTHER_OBJECTS: Sequence[tuple[str, str, str, str | None]] = (
+    ("rbac.authorization.k8s.io/v1", "ClusterRoleBinding", NAME, None),
+    ("rbac.authorization.k8s.io/v1", "ClusterRole", NAME, None),
+    ("v1", "ServiceAccount", NAME, KUBE_SYSTEM),
+)
+
+
+def is_used(spec: ClusterSpec) -> bool:
+    """Whether the cluster enforces NetworkPolicies with it."""
+    return spec.network_policies.enforced
+
+
+def values(spec: ClusterSpec) -> Mapping[str, object]:
+    """Its template's values; where its machine has haproxy, it reaches the API through that."""
+    return {
+        "queue": QUEUE,
+        "fail_open": str(spec.network_policies.when_down == "allow").lower(),
+        "api_port": spec.load_balancer.port if endpoint.runs_haproxy(spec, "worker") else 0,
+    }
+
+
+def _is_foreign(daemon_set: Object) -> bool:
+    """Whether somebody else installed it."""
+    name, value = OWNER
+    return (daemon_set["metadata"].get("labels") or {}).get(name) != value
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureEnforcer(objects.EnsureObject):
+    """The DaemonSet; one that somebody else installed stays as it is.
+
+    In a cluster that has had none, the plan names the policies that take effect.
+    """
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        live = view.api.get(*_DAEMON_SET)
+        if live is not None and _is_foreign(live):
+            return Ok()
+        check = super()._compare(view, obj)
+        if live is None and isinstance(check, Drift) and (warning := _takes_effect(view.api)):
+            return dataclasses.replace(check, summary=f"{check.summary}: {warning}")
+        return check
+
+
+def _takes_effect(api: ApiView) -> str:
+    """What begins to be enforced; empty where there is no policy."""
+    policies = api.list("networking.k8s.io/v1", "NetworkPolicy")
+    if not policies:
+        return ""
+    return (
+        "from then on existing NetworkPolicies are enforced, which flannel does not do: "
+        f"{list_names(policies)}; "
+        "`kubectl get networkpolicies -A -o yaml` shows them, --network-policies=false keeps this off"
+    )
+
+
+# Where a cluster does not use it.
+
+
+def removal_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The step that removes it from the cluster."""
+    return (
+        RemoveEnforcer(
+            id=f"{PHASE}/removed",
+            title=f"Remove {NAME}",
+            on=CLUSTER,
+            requires=frozenset({READY}),
+            settle=EnforcerEnded(),
+        ),
+    )
+
+
+def machine_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The step that removes the rules which a crashed one has left: they refuse connections."""
+    if is_used(spec) or node.role not in ("control_plane", "worker"):
+        return ()
+    return (
+        RemoveRules(
+            id=f"{PHASE}/rules",
+            title=f"Remove the rules of {NAME}",
+            on=node.name,
+            after=frozenset({f"@cluster:{PHASE}/"}),
+        ),
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveEnforcer(Step):
+    """The DaemonSet and its rights do not exist, unless somebody else installed them."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return objects.check_api(view, lambda: self._check(view.api))
+
+    def _check(self, api: ApiView) -> Check:
+        live = api.get(*_DAEMON_SET)
+        if live is None or _is_foreign(live):
+            return Ok()
+        return Drift(f"remove {NAME}: no NetworkPolicy is enforced any more", "remove")
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The DaemonSet last: a run that is interrupted before that is repeated."""
+        for key in (*_OTHER_OBJECTS, _DAEMON_SET):
+            target.api.delete(*key)
+
+
+@dataclasses.dataclass(frozen=True)
+class EnforcerEnded:
+    """No pod of the DaemonSet is left: each removes its rules when it ends."""
+
+    sentence: str = f"{NAME} to end on every Node"
+    deadline: float = 60.0
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        """Pods on a Node that does not answer end when it comes back."""
+        alive = {
+            node["metadata"]["name"]
+            for node in view.api.list("v1", "Node", keep=without_images)
+            if waits.is_ready(node)
+        }
+        pods = view.api.list("v1", "Pod", KUBE_SYSTEM, LABELS)
+        left = sum(pod.get("spec", {}).get("nodeName") in alive for pod in pods)
+        return f"{left} pods are left" if left else None
+
+    def explain(self, view: View) -> str:
+        return f"see `kubectl -n {KUBE_SYSTEM} get pods -l {LABELS} -o wide`"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveRules(Step):
+    """nftables has no rules that wait for an answer which nobody gives."""
+
+    def check(self, view: View, values: Values) -> Check:
+        is_stale = TABLE in view.host.nft_tables() and not (answers(view.host) or runs(view.host))
+        return Drift(f"delete the nftables table {' '.join(TABLE)}", "remove") if is_stale else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.delete_nft_table(*TABLE)
+
+
+def answers(host: HostView) -> bool:
+    """Whether a process answers the kernel's questions, in whatever queue: a foreign one has its own."""
+    return bool((host.read(QUEUES) or b"").strip())
+
+
+def runs(host: HostView) -> bool:
+    """Whether its container runs on this machine."""
+    return any(container.name == NAME and container.pid for container in host.containers())

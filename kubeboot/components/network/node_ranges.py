@@ -1,0 +1,241 @@
+"""A Node gets a range of IPv6 addresses for its pods, beside its IPv4 range.
+
+The ranges of a Node are fixed, so its object is deleted and created again with both. That takes some
+milliseconds, in which the Node's pods are nobody's: the collector of lost pods waits for 40 s, and everybody
+else gets the new object with the next event. A unit on a control plane does both, so that a workstation that
+is switched off in between leaves no Node missing; the new object is on disk before the old one goes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import ipaddress
+import json
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from kubeboot import errors, render
+from kubeboot.components.network.flannel_routes import MANAGED
+from kubeboot.config import node_cidrs
+from kubeboot.config.node_cidrs import Network
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Impact, Later, Ok, Step, Target, View
+from kubeboot.engine.undo import Undo
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
+from kubeboot.steps import files
+from kubeboot.steps.objects import check_api
+
+DIRECTORY = "/var/lib/kubeboot/nodes"
+"""The objects that are being created, by name."""
+UNIT = "kubeboot-node.service"
+UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+_INTERVAL = 0.2
+_MIRROR = "kubernetes.io/config.mirror"
+_NAMED_LIKE_NODE = (
+    ("storage.k8s.io/v1", "CSINode", None),
+    ("coordination.k8s.io/v1", "Lease", "kube-node-lease"),
+)
+_OF_SERVER = ("creationTimestamp", "generation", "managedFields", "resourceVersion", "uid")
+
+
+@dataclasses.dataclass(frozen=True)
+class PodRanges:
+    """The pods' ranges of the whole cluster, IPv4 first, and how long the prefix of a Node's part is."""
+
+    cluster: tuple[Network, Network]
+    lengths: tuple[int, int]
+
+    @classmethod
+    def of(cls, spec: ClusterSpec) -> PodRanges:
+        """Those of a dual-stack cluster."""
+        first, second = (ipaddress.ip_network(text) for text in spec.networking.pod_ranges)
+        lengths = (node_cidrs.node_prefix_length(spec, version) for version in (4, 6))
+        four, six = (length or node_cidrs.DEFAULTS[v] for v, length in zip((4, 6), lengths, strict=True))
+        return cls((first, second), (four, six))
+
+    def choose(self, node: Object, others: Iterable[Object]) -> str:
+        """The IPv6 range with the number that the Node's IPv4 range has, or else the first that is free."""
+        taken = {text for other in others for text in ranges_of(other) if ":" in text}
+        for number in (self._number(node), *range(self.count)):
+            found = str(self._part(number))
+            if number < self.count and found not in taken:
+                return found
+        raise errors.ConfigInvalid(
+            f"{self.cluster[1]} has only {self.count} ranges for Nodes, and all are taken",
+            hint="remove Nodes whose machines no longer exist: kubectl delete node NAME",
+            reason="KB_IPV6",
+        )
+
+    @property
+    def count(self) -> int:
+        """How many Nodes get an IPv6 range."""
+        return int(2 ** (self.lengths[1] - self.cluster[1].prefixlen))
+
+    def _number(self, node: Object) -> int:
+        own = next((ipaddress.ip_network(text) for text in ranges_of(node) if ":" not in text), None)
+        if own is None:
+            return 0
+        return (int(own[0]) - int(self.cluster[0][0])) >> (32 - self.lengths[0])
+
+    def _part(self, number: int) -> Network:
+        start = int(self.cluster[1][0]) + (number << (128 - self.lengths[1]))
+        return ipaddress.IPv6Network((start, self.lengths[1]))
+
+
+def ranges_of(node: Object) -> tuple[str, ...]:
+    """The pod ranges of a Node."""
+    return tuple(node.get("spec", {}).get("podCIDRs") or ())
+
+
+def has_both(node: Object) -> bool:
+    """Whether its pods get addresses of both IP families."""
+    return len(ranges_of(node)) > 1
+
+
+def _count_endpoints(api: ApiView, node: str) -> int:
+    """How often the Node's pods are among those of a Service."""
+
+    def count(endpoint_slice: Object) -> int:
+        return sum(each.get("nodeName") == node for each in endpoint_slice.get("endpoints") or ())
+
+    return sum(api.list("discovery.k8s.io/v1", "EndpointSlice", keep=count))
+
+
+def _annotations(obj: Object) -> Mapping[str, str]:
+    return obj["metadata"].get("annotations") or {}
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class AddRange(Step):
+    """The pods of a Node get addresses of both IP families. Its IPv4 range stays, and all else about it.
+
+    What belongs to the Node's object, such as the list of its storage drivers, would be deleted with it. So
+    it belongs to nobody meanwhile, and flannel is told to ignore the Node: it keeps the routes to its pods.
+    """
+
+    node: str
+    ranges: PodRanges
+    within: float = 20.0
+    """Seconds for Services to find its pods again."""
+    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
+    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
+    impact: Impact = Impact.RESTART
+    cost: float = 3.0
+
+    def check(self, view: View, values: Values) -> Check:
+        return check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        node, pending = view.api.get("v1", "Node", self.node), self._read_pending(view.host)
+        if node is None and pending is None:
+            return Later(f"the Node {self.node}")
+        if node is None or not has_both(node):
+            known = ranges_of(pending or node or {})
+            text = ", ".join(known) if len(known) > 1 else f"{', '.join(known)} and one of IPv6"
+            return Drift(f"create Node {self.node} again, with the pod ranges {text}", "change")
+        if pending is not None or not all(each.belongs_to(node) for each in _dependents(view.api, self.node)):
+            return Drift(f"finish the replacement of Node {self.node}", "change", no_impact=True)
+        return Ok()
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return (*files.undo_path(view, UNIT_FILE), *files.undo_path(view, self._path))
+
+    def apply(self, target: Target, values: Values) -> None:
+        host, api = target.host, target.api
+        node, pending = api.get("v1", "Node", self.node), self._read_pending(host)
+        if node is None or not has_both(node):
+            host.write(self._path, json.dumps(self._wanted(api, node, pending)).encode(), 0o600)
+            unit = render.template("systemd/kubeboot-node.service.j2", path=self._path)
+            host.write(UNIT_FILE, unit.encode())
+            host.daemon_reload()
+            for dependent in _dependents(api, self.node):
+                dependent.give_to(api, None)
+            if node is not None and MANAGED in _annotations(node):
+                api.patch_merge("v1", "Node", self.node, {"metadata": {"annotations": {MANAGED: "false"}}})
+            served = _count_endpoints(api, self.node)
+            host.start(UNIT)
+            self._await_endpoints(api, served)
+            node = api.get("v1", "Node", self.node)
+        if node is not None and has_both(node):
+            for dependent in _dependents(api, self.node):
+                dependent.give_to(api, node)
+            host.remove(UNIT_FILE)
+            host.remove(self._path)
+
+    def _await_endpoints(self, api: ApiView, served: int) -> None:
+        """A Service that changes while the Node is missing loses its pods, for about a second.
+
+        The next Node may have the others. Pods that have ended meanwhile do not come back.
+        """
+        limit = self.clock() + self.within
+        while _count_endpoints(api, self.node) < served and self.clock() < limit:
+            self.pause(_INTERVAL)
+
+    def _wanted(self, api: ApiView, node: Object | None, pending: Object | None) -> Object:
+        """The Node as it is now, with the ranges that an interrupted run has chosen."""
+        current = node or pending or {}
+        ranges = ranges_of(pending or {})
+        if len(ranges) < 2:
+            ranges = (*ranges_of(current)[:1], self.ranges.choose(current, api.list("v1", "Node")))
+        meta = {name: value for name, value in current["metadata"].items() if name not in _OF_SERVER}
+        if MANAGED in _annotations(current):
+            meta["annotations"] = {**_annotations(current), MANAGED: "true"}
+        spec = {**current["spec"], "podCIDR": ranges[0], "podCIDRs": [*ranges]}
+        return {"apiVersion": "v1", "kind": "Node", **current, "metadata": meta, "spec": spec}
+
+    @property
+    def _path(self) -> str:
+        return f"{DIRECTORY}/{self.node}.json"
+
+    def _read_pending(self, host: HostView) -> Object | None:
+        """The object that an interrupted run was creating."""
+        try:
+            found: Any = json.loads(host.read(self._path) or b"null")
+        except ValueError:  # the write was interrupted by a loss of power
+            return None
+        return found if isinstance(found, dict) else None
+
+
+@dataclasses.dataclass(frozen=True)
+class _Dependent:
+    """Something that is deleted with a Node's object."""
+
+    api_version: str
+    kind: str
+    name: str
+    namespace: str | None
+    owners: tuple[Mapping[str, Any], ...]
+
+    def belongs_to(self, node: Object) -> bool:
+        """Whether it goes with this object, and not with a former one of the same name."""
+        return any(owner.get("uid") == node["metadata"].get("uid") for owner in self.owners)
+
+    def give_to(self, api: Api, node: Object | None) -> None:
+        """Let it belong to this object, or to none."""
+        others = [owner for owner in self.owners if owner.get("kind") != "Node"]
+        meta = node["metadata"] if node else {}
+        own = {"apiVersion": "v1", "kind": "Node", "name": meta.get("name"), "uid": meta.get("uid")}
+        patch = {"metadata": {"ownerReferences": [*others, own] if node else others}}
+        with contextlib.suppress(ApiError):  # it has ended meanwhile
+            api.patch_merge(self.api_version, self.kind, self.name, patch, self.namespace)
+
+
+def _dependents(api: ApiView, node: str) -> Iterator[_Dependent]:
+    """A Node's storage drivers, its heartbeat, and the mirrors of its static pods."""
+
+    def dependent(version: str, kind: str, obj: Object) -> _Dependent:
+        meta = obj["metadata"]
+        owners = tuple(meta.get("ownerReferences") or ())
+        return _Dependent(version, kind, meta["name"], meta.get("namespace"), owners)
+
+    for version, kind, namespace in _NAMED_LIKE_NODE:
+        obj = api.get(version, kind, node, namespace)
+        if obj is not None:
+            yield dependent(version, kind, obj)
+    for pod in api.list("v1", "Pod", fields=f"spec.nodeName={node}"):
+        if _MIRROR in _annotations(pod):
+            yield dependent("v1", "Pod", pod)

@@ -1,0 +1,125 @@
+"""The service that restores the cluster's packet rules after a firewall has removed them.
+
+kube-proxy, flannel and kube-network-policies write their tables of nftables when they start, and then only
+what changes. `systemctl restart nftables` and `nft flush ruleset` remove all tables.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from kubeboot import render
+from kubeboot.components.network import flannel, kube_proxy, network_policies
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.steps import files, units
+
+SCRIPT = "/usr/local/lib/kubeboot/restore-packet-rules"
+UNIT = "kubeboot-packet-rules.service"
+UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+_POD_CGROUPS = "/kubepods"
+
+
+def tables(spec: ClusterSpec) -> Mapping[str, str]:
+    """The programs that write packet rules, and the name of each one's table."""
+    networking = spec.networking
+    has_proxy = networking.kube_proxy and kube_proxy.mode(spec) == "nftables"
+    has_flannel = networking.has_flannel and not flannel.uses_iptables(spec)
+    return {
+        **({"kube-proxy": "kube-proxy"} if has_proxy else {}),
+        **({flannel.PROGRAM: "flannel-ipv4"} if has_flannel else {}),
+        **({network_policies.PROGRAM: network_policies.TABLE[1]} if network_policies.is_used(spec) else {}),
+    }
+
+
+def lost(host: HostView, spec: ClusterSpec) -> tuple[str, ...]:
+    """The programs that run on this machine and have no table."""
+    existing = {name for _, name in host.nft_tables()}
+    missing = [program for program, table in tables(spec).items() if table not in existing]
+    running = {p.name for p in host.processes() if p.cgroup.startswith(_POD_CGROUPS)} if missing else set()
+    return tuple(program for program in missing if program in running)
+
+
+@dataclasses.dataclass(frozen=True)
+class RulesWritten:
+    """Every program that writes packet rules has written them."""
+
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    sentence: str = "kube-proxy, flannel and kube-network-policies to write their packet rules"
+    deadline: float = 60.0
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        programs = lost(view.host, self.spec)
+        return f"{', '.join(programs)}: no table in nftables" if programs else None
+
+    def explain(self, view: View) -> str:
+        return view.host.journal_tail(UNIT)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsurePacketRules(units.EnsureUnit):
+    """The service runs, and no packet rules are missing: it restores them when it starts."""
+
+    spec: ClusterSpec = dataclasses.field(repr=False)
+    impact: Impact = Impact.NONE
+
+    def check(self, view: View, values: Values) -> Check:
+        unit_check = super().check(view, values)
+        programs = lost(view.host, self.spec) if isinstance(unit_check, Ok) else ()
+        if programs:
+            return Drift(f"restore the packet rules of {', '.join(programs)}, which were removed", "change")
+        return unit_check
+
+    def apply(self, target: Target, values: Values) -> None:
+        is_running = isinstance(super().check(target.view, values), Ok)
+        super().apply(target, values)
+        if is_running:
+            target.host.restart(self.unit)
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """The script and its service, on machines with pods."""
+    if node.role not in ("control_plane", "worker"):
+        return ()
+    script = render.read("kube-proxy/restore-packet-rules.sh")
+    writers = tuple(f"{program}:{table}" for program, table in tables(spec).items())
+    digest = files.digest(script, *writers)
+    reader = units.UnitReader(UNIT, digest)
+    unit = render.template(
+        "systemd/kubeboot-packet-rules.service.j2", script=SCRIPT, writers=writers, digest=digest
+    )
+    return (
+        files.EnsureUnitFile(
+            id="packet-rules/unit",
+            title="Write the service that restores packet rules",
+            on=node.name,
+            path=UNIT_FILE,
+            data=unit.encode(),
+            unit=UNIT,
+            reader=reader,
+        ),
+        files.EnsureFile(
+            id="packet-rules/script",
+            title="Install the script that restores packet rules",
+            on=node.name,
+            requires=frozenset({"packet-rules/unit"}),
+            path=SCRIPT,
+            data=script.encode(),
+            mode=0o755,
+            reader=reader,
+        ),
+        EnsurePacketRules(
+            id="packet-rules/service",
+            title="Restore packet rules that a firewall removes",
+            on=node.name,
+            requires=frozenset({"packet-rules/unit", "packet-rules/script"}),
+            unit=UNIT,
+            digest=digest,
+            settle=RulesWritten(spec),
+            spec=spec,
+        ),
+    )

@@ -1,0 +1,89 @@
+"""The MTU of the pod network on a machine.
+
+flannel reads the MTU of the machine's interface only when it starts, and each link keeps the MTU with which
+it was created. They are changed in place, so that no pod restarts.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterable, Mapping
+from typing import ClassVar
+
+from kubeboot.components.network.cni_config import SUBNET_FILE
+from kubeboot.components.network.flannel import VXLAN
+from kubeboot.components.network.pod_network import BRIDGE
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Link
+
+VXLAN_DEVICES: Mapping[str, int] = {"flannel.1": VXLAN, "flannel-v6.1": VXLAN + 20}
+"""The size of each device's headers. The kernel refuses an MTU that leaves no room for them."""
+_SETTING = re.compile(rb"(?<=^FLANNEL_MTU=)\d+$", re.MULTILINE)
+
+
+def find_interface(links: Iterable[Link], address: str) -> Link | None:
+    """The interface that has this address."""
+    return next((link for link in links if any(a.startswith(f"{address}/") for a in link.addresses)), None)
+
+
+@dataclasses.dataclass(frozen=True)
+class _Changes:
+    """The pods' MTU with its origin, and what differs: links with their new MTU, and the new subnet file."""
+
+    origin: str = ""
+    links: Mapping[Link, int] = dataclasses.field(default_factory=dict)
+    subnet_file: bytes | None = None
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsurePodMtu(Step):
+    """flannel's subnet file, its devices, the bridge and all pods have the MTU of the pod network."""
+
+    address: str
+    mtu: int | None
+    converges: ClassVar[bool] = False
+
+    def check(self, view: View, values: Values) -> Check:
+        changes = self._changes(view.host)
+        names = [SUBNET_FILE] if changes.subnet_file else []
+        names += dict.fromkeys("running pods" if link.master else link.name for link in changes.links)
+        return Drift(f"set the MTU of {', '.join(names)} to {changes.origin}", "change") if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        """The file comes first, for pods that start meanwhile."""
+        if subnet_file := self._changes(target.host).subnet_file:
+            target.host.write(SUBNET_FILE, subnet_file)
+        for link, mtu in self._changes(target.host).links.items():
+            target.host.set_mtu(link.name, mtu)
+
+    def _changes(self, host: HostView) -> _Changes:
+        current = host.read(SUBNET_FILE)
+        links = host.links() if current else ()
+        interface = find_interface(links, self.address)
+        if current is None or interface is None:
+            return _Changes()
+        mtu = self.mtu or interface.mtu - VXLAN
+        wanted = {link.name: mtu for link in links if BRIDGE in (link.name, link.master)}
+        wanted |= {name: min(mtu, interface.mtu - headers) for name, headers in VXLAN_DEVICES.items()}
+        subnet_file = _SETTING.sub(b"%d" % mtu, current)
+        return _Changes(
+            f"{mtu} (networking.mtu)" if self.mtu else f"{mtu} ({interface.name} has {interface.mtu})",
+            {link: wanted[link.name] for link in links if link.mtu != wanted.get(link.name, link.mtu)},
+            subnet_file if subnet_file != current else None,
+        )
+
+
+def step(spec: ClusterSpec, node: NodeSettings) -> Step:
+    """The step for a machine with flannel."""
+    return EnsurePodMtu(
+        id="node/mtu",
+        title="Check the MTU of the pod network",
+        on=node.name,
+        address=node.address,
+        mtu=spec.networking.mtu,
+    )

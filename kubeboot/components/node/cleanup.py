@@ -1,0 +1,397 @@
+"""What a reset removes besides the journalled changes: containers, mounts, interfaces, nftables tables."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import signal
+from collections.abc import Sequence
+
+from kubeboot import errors
+from kubeboot.components.load_balancer import keepalived
+from kubeboot.components.runtime.external_runtime import advice
+from kubeboot.config import containerd, cri
+from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable, Mount
+from kubeboot.steps import files
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureStopped(Step):
+    """A unit does not run."""
+
+    unit: str
+
+    def check(self, view: View, values: Values) -> Check:
+        unit = view.host.unit(self.unit)
+        return Ok() if unit.active in ("inactive", "failed") else Drift(f"stop {self.unit}", "remove")
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.stop(self.unit)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureAbsent(Step):
+    """A directory of kubeboot's does not exist, or is empty where a disk is mounted there."""
+
+    path: str
+
+    def check(self, view: View, values: Values) -> Check:
+        return Drift(f"remove {self.path}", "remove") if paths_to_remove(view.host, self.path) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        remaining = tuple(
+            name for path in paths_to_remove(target.host, self.path) for name in target.host.remove_tree(path)
+        )
+        if remaining:
+            raise errors.KubebootError(
+                f"could not remove {', '.join(remaining[:5])}",
+                hint=f"see what uses it with `fuser -vm {remaining[0]}`, then run `kubeboot reset` again",
+                reason="KB_RESET_LEFT",
+            )
+
+
+def paths_to_remove(view: HostView, path: str) -> tuple[str, ...]:
+    """The path itself, or its entries where a disk is mounted there; none where it does not exist."""
+    if view.stat(path) is None:
+        return ()
+    if not any(mount.point == path for mount in view.mounts()):
+        return (path,)
+    return tuple(f"{path}/{name}" for name in files.list_content(view, path))
+
+
+def steps(
+    host: str,
+    *,
+    keeps_containerd: bool = False,
+    shares_cni_plugins: bool = False,
+    keeps_slice: bool = False,
+    cri_socket: str = "",
+) -> tuple[Step, ...]:
+    """In order: the kubelet first, because it restarts the pods that are stopped while it runs.
+
+    `keeps_containerd` and `shares_cni_plugins` say what other software on the machine uses too.
+    With `keeps_slice` the pods' slice is emptied, and stays. `cri_socket`: the endpoint of an external
+    runtime, from which only the pods are removed.
+    """
+    runtime: Step = EnsureStopped(
+        id="sweep/containerd", title="Stop containerd", on=host, unit=containerd.UNIT
+    )
+    if keeps_containerd:
+        runtime = RemoveImages(id="sweep/images", title="Remove the pods' images", on=host)
+    stop_slice: Step = EnsureStopped(
+        id="sweep/slice", title="Stop the pods' slice", on=host, unit="kubepods.slice"
+    )
+    if keeps_slice:
+        stop_slice = StopInnerSlices(id="sweep/slice", title="Empty the pods' slice", on=host)
+    cgroups = RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host)
+    roots = _POD_MOUNT_ROOTS if keeps_containerd or cri_socket else MOUNT_ROOTS
+    shims = EndShims(id="sweep/shims", title="End the containers' shims", on=host, settle=ShimsEnded())
+    tables = _COMPONENT_TABLES if shares_cni_plugins else NFT_TABLES
+    ordered: tuple[Step, ...] = (
+        EnsureStopped(id="sweep/kubelet", title="Stop the kubelet", on=host, unit="kubelet.service"),
+        ReleaseVirtualAddress(
+            id="sweep/virtual-ip", title="Release the virtual IP", on=host, settle=KeepalivedEnded()
+        ),
+        RemovePods(id="sweep/pods", title="Remove the pods' containers", on=host, cri_socket=cri_socket),
+        stop_slice,
+        *(() if cri_socket else (runtime, shims)),
+        *(() if keeps_slice else (cgroups,)),
+        UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
+        DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
+        DeleteNftTables(
+            id="sweep/nftables", title="Delete the pod network's nftables tables", on=host, names=tables
+        ),
+        RemoveIptablesRules(id="sweep/iptables", title="Remove the pods' iptables rules", on=host),
+    )
+    previous = (frozenset[str](), *(frozenset({step.id}) for step in ordered))
+    return tuple(
+        dataclasses.replace(step, after=behind, impact=Impact.RESTART)
+        for step, behind in zip(ordered, previous, strict=False)
+    )
+
+
+# The network: the virtual IP, interfaces, nftables tables.
+
+LINKS = ("cni0", "flannel.1", "flannel-v6.1", "kube-ipvs0")
+_COMPONENT_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "kube-network-policies")
+NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")
+"""The last two are the CNI plugins', where there is no iptables."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ReleaseVirtualAddress(Step):
+    """keepalived has ended, so that another machine takes the virtual IP at once, and this one lacks it."""
+
+    def check(self, view: View, values: Values) -> Check:
+        address = keepalived.find_virtual_address(view.host)
+        if address is not None:
+            return Drift(f"release {address[0].split('/')[0]}", "remove")
+        return Drift("end keepalived", "remove") if keepalived.find_processes(view.host) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for pid in keepalived.find_processes(target.host):
+            target.host.kill(pid, signal.SIGTERM)
+        address = keepalived.find_virtual_address(target.host)
+        if address is not None:
+            target.host.delete_address(*address)
+
+
+@dataclasses.dataclass(frozen=True)
+class KeepalivedEnded:
+    """No keepalived process is left."""
+
+    sentence: str = "keepalived to end"
+    deadline: float = 10.0
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        return "it still runs" if keepalived.find_processes(view.host) else None
+
+    def explain(self, view: View) -> str:
+        return ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class DeleteLinks(Step):
+    """flannel's and the bridge plugin's interfaces do not exist, nor their routes and addresses."""
+
+    def check(self, view: View, values: Values) -> Check:
+        names = _links(view)
+        return Drift(f"delete {', '.join(names)}", "remove") if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for name in _links(target.view):
+            target.host.delete_link(name)
+
+
+def _links(view: View) -> tuple[str, ...]:
+    return tuple(link.name for link in view.host.links() if link.name in LINKS)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class DeleteNftTables(Step):
+    """The nftables tables of the cluster's components and the CNI plugins do not exist; all others stay."""
+
+    names: tuple[str, ...] = NFT_TABLES
+
+    def check(self, view: View, values: Values) -> Check:
+        tables = _tables(view, self.names)
+        return Drift(f"delete {', '.join(' '.join(t) for t in tables)}", "remove") if tables else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for family, name in _tables(target.view, self.names):
+            target.host.delete_nft_table(family, name)
+
+
+def _tables(view: View, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    return tuple(table for table in view.host.nft_tables() if table[1] in names)
+
+
+# Pods: containers and their shims, control groups, mounts.
+
+NETNS = "/run/netns/cni-"
+MOUNT_ROOTS = ("/var/lib/kubelet/", f"{containerd.RUN_DIR}/", f"{containerd.DATA_DIR}/", NETNS)
+_POD_MOUNT_ROOTS = (
+    "/var/lib/kubelet/",
+    f"{containerd.RUN_DIR}/io.containerd.runtime.v2.task/{containerd.NAMESPACE}/",
+    f"{containerd.RUN_DIR}/io.containerd.grpc.v1.cri/",
+    NETNS,
+)
+CGROUPS = "/sys/fs/cgroup"
+ATTEMPTS = 3
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemovePods(Step):
+    """No container of a pod exists, nor one that a killed run of kubeboot has left."""
+
+    cri_socket: str = ""
+
+    def check(self, view: View, values: Values) -> Check:
+        if self.cri_socket and (problem := view.host.runtime_status(self.cri_socket).problem):
+            path = cri.socket_path(self.cri_socket)
+            hint = f"{advice.start_hint(self.cri_socket)}; if the runtime was uninstalled, remove {path}"
+            blocked = Blocked(advice.describe_problem(self.cri_socket, problem), hint, "KB_RUNTIME")
+            return blocked if view.host.stat(path) else Ok()
+        containers = _pods(view)
+        return Drift(f"remove {len(containers)} containers", "remove") if containers else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Several attempts: a call during which a shim ends fails (`ttrpc: closed`), or hangs."""
+        for attempts_left in reversed(range(ATTEMPTS)):
+            failure = _remove_all(target)
+            if failure is None:
+                return
+            if not attempts_left:
+                raise failure
+
+
+def _remove_all(target: Target) -> errors.KubebootError | None:
+    """Try each, containers before their sandboxes, and return the last failure."""
+    failure: errors.KubebootError | None = None
+    for container in sorted(_pods(target.view), key=lambda c: c.sandbox):
+        try:
+            target.host.remove_container(container.id)
+        except (CommandFailed, errors.TimedOut) as error:
+            failure = error
+    return failure
+
+
+def _pods(view: View) -> tuple[Container, ...]:
+    if view.host.unit(containerd.UNIT).active != "active" and not view.host.cri_socket():
+        return ()
+    return tuple(c for c in view.host.containers() if c.pod or c.sandbox or c.id.startswith(CONTAINER_PREFIX))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveImages(Step):
+    """The kubelet's namespace has no images, in a containerd whose data directory stays."""
+
+    def check(self, view: View, values: Values) -> Check:
+        images = view.host.images()
+        return Drift(f"remove {len(images)} images", "remove") if images else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for image in target.host.images():
+            for reference in filter(None, (image.id, image.name)):
+                target.host.remove_image(reference)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class UnmountPods(Step):
+    """Nothing is mounted below the kubelet's and containerd's directories, which may be mounts themselves."""
+
+    roots: tuple[str, ...] = MOUNT_ROOTS
+
+    def check(self, view: View, values: Values) -> Check:
+        mounts = _mounts(view, self.roots)
+        return Drift(f"unmount {len(mounts)} mounts", "remove") if mounts else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for mount in sorted(_mounts(target.view, self.roots), key=lambda m: m.point, reverse=True):
+            target.host.unmount(mount.point)
+            if mount.point.startswith(NETNS):
+                target.host.remove(mount.point)
+
+
+def _mounts(view: View, roots: tuple[str, ...]) -> Sequence[Mount]:
+    return [m for m in view.host.mounts() if m.point.startswith(roots)]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EndShims(Step):
+    """No containerd shim runs, not even one whose container a killed run has removed."""
+
+    def check(self, view: View, values: Values) -> Check:
+        pids = _shims(view)
+        return Drift(f"end {len(pids)} {containerd.SHIM} processes", "remove") if pids else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for pid in _shims(target.view):
+            target.host.kill(pid, signal.SIGKILL)
+
+
+@dataclasses.dataclass(frozen=True)
+class ShimsEnded:
+    """No containerd shim is left."""
+
+    sentence: str = "the containers' shims to end"
+    deadline: float = 10.0
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        pids = _shims(view)
+        return f"{len(pids)} of them still run" if pids else None
+
+    def explain(self, view: View) -> str:
+        return ""
+
+
+def _shims(view: View) -> tuple[int, ...]:
+    return tuple(
+        process.pid
+        for process in view.host.processes()
+        if process.name.startswith(containerd.SHIM) and containerd.NAMESPACE in process.cmdline
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StopInnerSlices(Step):
+    """No slice inside kubepods.slice is active."""
+
+    def check(self, view: View, values: Values) -> Check:
+        slices = _inner_slices(view)
+        return Drift(f"stop {len(slices)} slices", "remove") if slices else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for name in _inner_slices(target.view):
+            target.host.stop(name)
+
+
+def _inner_slices(view: View) -> list[str]:
+    return [name for name in view.host.active_units() if re.fullmatch(r"kubepods-[^-]+\.slice", name)]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveCgroups(Step):
+    """The pods' control groups do not exist, nor those of cgroup v1, which systemd does not remove."""
+
+    def check(self, view: View, values: Values) -> Check:
+        paths = _cgroups(view)
+        return Drift(f"remove {len(paths)} control groups", "remove") if paths else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for path in _cgroups(target.view):
+            target.host.remove_cgroup(path)
+
+
+def _cgroups(view: View) -> tuple[str, ...]:
+    hierarchies = (CGROUPS, *(f"{CGROUPS}/{name}" for name in view.host.listdir(CGROUPS)))
+    return tuple(path for hierarchy in hierarchies if view.host.stat(path := f"{hierarchy}/kubepods.slice"))
+
+
+# iptables: the CNI plugin portmap adds rules for host ports, and nothing else removes them.
+
+POD_NETWORK = "cbr0"
+"""The pod network's name in its CNI configuration; the plugins write it into their rules as a comment."""
+COMPONENT_CHAINS = ("KUBE-", "FLANNEL-")
+"""kube-proxy's, the kubelet's and flannel's chains."""
+PLUGIN_CHAINS = ("CNI-HOSTPORT-", "CNI-DN-")
+"""portmap's chains; podman's networks may use the same plugin."""
+_NETWORK = re.compile(r'name: \\?"([^"\\]+)')
+_TARGET = re.compile(r" -[jg] (\S+)")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveIptablesRules(Step):
+    """iptables has no chains or rules of the cluster; all others stay."""
+
+    def check(self, view: View, values: Values) -> Check:
+        tables = _cluster_tables(view)
+        chains = (f"{table.tool} {table.name}: {', '.join(table.chains)}" for table in tables)
+        return Drift(f"remove chains from {'; '.join(chains)}", "remove") if tables else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for table in _cluster_tables(target.view):
+            target.host.delete_iptables(table)
+
+
+def _cluster_tables(view: View) -> tuple[IptablesTable, ...]:
+    tables = map(cluster_rules, view.host.iptables())
+    return tuple(table for table in tables if table.chains or table.rules)
+
+
+def cluster_rules(table: IptablesTable) -> IptablesTable:
+    """The cluster's chains in a table, and the rules in other chains that jump to them."""
+    networks = {name for rule in table.rules for name in _NETWORK.findall(rule)}
+    prefixes = COMPONENT_CHAINS if networks - {POD_NETWORK} else (*COMPONENT_CHAINS, *PLUGIN_CHAINS)
+    network_chains = {_target(rule) for rule in table.rules if POD_NETWORK in _NETWORK.findall(rule)}
+    chains = tuple(chain for chain in table.chains if chain.startswith(prefixes) or chain in network_chains)
+    rules = (rule for rule in table.rules if rule.split()[0] not in chains and _target(rule) in chains)
+    return dataclasses.replace(table, chains=chains, rules=tuple(rules))
+
+
+def _target(rule: str) -> str:
+    targets = _TARGET.findall(rule)
+    return targets[-1] if targets else ""

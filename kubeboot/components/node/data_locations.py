@@ -1,0 +1,193 @@
+"""Refuses to overwrite a setting that says where a component's containers or data are."""
+
+from __future__ import annotations
+
+import dataclasses
+import fnmatch
+import posixpath
+import re
+import tomllib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+from kubeboot import render
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.etcd import local_member
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.runtime import containerd as containerd_steps
+from kubeboot.config import containerd
+from kubeboot.engine.step import Blocked, Check, Ok, Step, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.steps import restarts
+from kubeboot.steps.files import EnsureFile
+
+REASON = "KB_DATA_LOCATION"
+Settings = Mapping[str, str]
+Reader = Callable[[HostView, bytes], Settings]
+Writer = EnsureFile | static_pod.EnsureStaticPod
+
+_CONTAINERD_DEFAULTS = {"root": containerd.DATA_DIR, "state": containerd.RUN_DIR, "snapshotter": "overlayfs"}
+
+
+def _containerd_settings(host: HostView, data: bytes) -> Settings:
+    """Imported files take precedence over config.toml, in the order of their names."""
+    main = _toml(data)
+    paths = (path for pattern in main.get("imports", ()) for path in _expand(host, pattern))
+    settings = dict(_CONTAINERD_DEFAULTS)
+    for document in (main, *(_toml(host.read(path) or b"") for path in paths)):
+        plugins = document.get("plugins", {})
+        version_2 = plugins.get("io.containerd.grpc.v1.cri", {}).get("containerd", {})
+        values = {**document, **version_2, **plugins.get("io.containerd.cri.v1.images", {})}
+        settings |= {name: posixpath.normpath(values[name]) for name in settings if values.get(name)}
+    return settings
+
+
+def _toml(data: bytes) -> Mapping[str, Any]:
+    """Of a file with a syntax error, the directories: containerd may still run with them."""
+    text = data.decode("utf-8-sig", errors="replace")
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError:
+        return dict(re.findall(r"""^(root|state) *= *["'](.+?)["']""", text, re.MULTILINE))
+
+
+def _expand(host: HostView, pattern: str) -> Iterator[str]:
+    directory, names = posixpath.split(posixpath.join(containerd.CONFIG_DIR, pattern))
+    return (f"{directory}/{name}" for name in sorted(fnmatch.filter(host.listdir(directory), names)))
+
+
+def _flags(defaults: Settings) -> Reader:
+    """Reads these flags from a unit, an environment file or a manifest."""
+
+    def read(host: HostView, data: bytes) -> Settings:
+        text = re.sub(r"(?m)^\s*#.*", "", data.decode(errors="replace"))
+        found = dict(re.findall(r"""(--[a-z-]+)[= ]["']?([^\s"'-][^\s"']*)""", text))
+        return {flag: found.get(flag, default).rstrip("/") for flag, default in defaults.items()}
+
+    return read
+
+
+def _etcd_settings(host: HostView, data: bytes) -> Settings:
+    """The machine's directory behind --data-dir."""
+    directory = posixpath.normpath(local_member.manifest_flags(data)["data-dir"])
+    mounts = {
+        posixpath.normpath(mount["mountPath"]): mount["name"]
+        for mount in static_pod.read_container(data)["volumeMounts"]
+    }
+    point = max((point for point in mounts if f"{directory}/".startswith(f"{point}/")), key=len)
+    volumes = {volume["name"]: volume for volume in render.load_untrusted(data)["spec"]["volumes"]}
+    path = volumes[mounts[point]]["hostPath"]["path"] + directory.removeprefix(point)
+    return {"the data directory": posixpath.normpath(path)}
+
+
+def _runs_containers(host: HostView, value: str) -> bool:
+    has_shims = any(process.name.startswith(containerd.SHIM) for process in host.processes())
+    return has_shims or any(container.pid for container in host.containers())
+
+
+@dataclasses.dataclass(frozen=True)
+class _Location:
+    """Such settings in one file. `is_in_use`: whether something depends on the current value."""
+
+    read: Reader
+    is_in_use: Callable[[HostView, str], bool]
+    consequence: str
+    fix: str
+
+
+_ORPHANS = "the containers that run now would be orphaned, and their pods started twice"
+_KUBELET = _Location(
+    _flags({"--root-dir": kubelet_service.DATA_DIR}),
+    lambda host, value: bool(host.listdir(f"{value}/pods")) and _runs_containers(host, value),
+    "running pods would lose their volumes",
+    "move the flag from that file into KUBELET_EXTRA_ARGS in /etc/default/kubelet, or reset the machine",
+)
+_LOCATIONS: Mapping[str, _Location] = {
+    containerd.CONFIG: _Location(
+        _containerd_settings,
+        _runs_containers,
+        _ORPHANS,
+        f"copy the setting into {containerd.DROP_IN_DIR}/50-local.toml, which kubeboot leaves alone",
+    ),
+    containerd_steps.UNIT_FILE: _Location(
+        _flags({"--root": containerd.DATA_DIR, "--state": containerd.RUN_DIR, "--config": containerd.CONFIG}),
+        _runs_containers,
+        _ORPHANS,
+        f"remove the flag there, and put its setting into {containerd.DROP_IN_DIR}/50-local.toml",
+    ),
+    kubelet_service.FLAGS: _KUBELET,
+    kubelet_service.KUBEADM_FILE: _KUBELET,
+    local_member.manifest_path(local_member.ETCD): _Location(
+        _etcd_settings,
+        lambda host, value: host.stat(f"{value}/member") is not None,
+        "etcd would start with outdated data, or with none",
+        "save the data with `sudo kubeboot etcd snapshot save FILE`, set the manifest back to {wanted}, and "
+        "run `sudo kubeboot etcd snapshot restore FILE`; or stop etcd, and move the data there",
+    ),
+    restarts.API_SERVER: _Location(
+        _flags({"--encryption-provider-config": "", "--etcd-prefix": ""}),
+        lambda host, value: value not in ("", "/registry"),
+        "the API server could not read the objects that it has stored",
+        "add the flag to `apiServer.extraArgs`, or remove it from the manifest if nothing is stored that way",
+    ),
+}
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class KeepDataLocations(Step):
+    """Changes nothing, and blocks all steps of the machine if one of the `writers` would orphan something."""
+
+    writers: Mapping[str, Writer] = dataclasses.field(repr=False, compare=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        return next(self.conflicts(view.host), Ok())
+
+    def conflicts(self, host: HostView) -> Iterator[Blocked]:
+        """The settings that are in use, and that the plan would change."""
+        for path, stat in host.stats(tuple(self.writers)).items():
+            current = host.read(path) if stat and stat.kind in ("file", "link") else None
+            if current and (wanted := _replacement(self.writers[path], host, current)):
+                yield from _compare(host, path, current, wanted)
+
+
+def _replacement(writer: Writer, host: HostView, current: bytes) -> bytes | None:
+    """What the step writes; None if that is the same, or a manifest has no manual edit."""
+    if isinstance(writer, EnsureFile):
+        return None if writer.data == current else writer.data
+    digests = [host.sha256(path) for path in writer.pod.inputs]
+    if static_pod.is_as_written(current.decode(errors="replace"), digests):
+        return None
+    return writer.pod.render("").encode() if static_pod.read_container(current) else None
+
+
+def _compare(host: HostView, path: str, current: bytes, wanted: bytes) -> Iterator[Blocked]:
+    location = _LOCATIONS[path]
+    try:
+        before, after = location.read(host, current), location.read(host, wanted)
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return  # the component cannot run with a damaged file, and its step repairs it
+    for name, value in before.items():
+        if value != after[name] and location.is_in_use(host, value):
+            change = f"change it to {after[name]}" if after[name] else "remove that"
+            yield Blocked(
+                f"{path} sets {name} to {value}, and kubeboot would {change}: {location.consequence}",
+                f"{location.fix.format(wanted=after[name])}; then run the command again",
+                REASON,
+            )
+
+
+def steps(plan: Iterable[Step]) -> tuple[Step, ...]:
+    """The guard for a machine's steps. All others require its group, `trees/`."""
+    by_path = {
+        step.path if isinstance(step, EnsureFile) else step.pod.path: step
+        for step in plan
+        if isinstance(step, Writer)
+    }
+    writers = {path: step for path, step in by_path.items() if path in _LOCATIONS}
+    return tuple(
+        KeepDataLocations(
+            id="trees/in-use", title="Check where containers and data are stored", on=host, writers=writers
+        )
+        for host in {step.on for step in writers.values()}
+    )

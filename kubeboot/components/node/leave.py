@@ -1,0 +1,149 @@
+"""Removes a machine from its cluster: its etcd member, its Node, and the endpoint that names it."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot import errors
+from kubeboot.config import endpoint
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.bootstrap import removed_nodes
+from kubeboot.kube.etcd import etcd_api
+from kubeboot.kube.etcd.etcd_api import EtcdView, Member
+from kubeboot.kube.objects import cluster, configmaps, environment
+from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.pki import addresses
+from kubeboot.steps.objects import object_key
+
+_REMOVAL_HINT = (
+    "remove one member at a time, failed ones first: `kubeboot node remove NAME` on a healthy control plane "
+    "for each machine that no longer exists, then the same command again"
+)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class LeaveEtcd(Step):
+    """etcd has no member of this machine. The last member stays."""
+
+    machine: MachineIdentity
+
+    def check(self, view: View, values: Values) -> Check:
+        try:
+            member = self._mine(view.etcd)
+        except errors.Unreachable as error:
+            hint = (
+                "repair etcd first; `kubeboot reset --force` resets this machine without removing its member"
+            )
+            return Blocked(f"cannot remove this machine from etcd: {error.message}", hint, error.reason)
+        if member is None:
+            return Ok()
+        problem = etcd_api.quorum_problem(view.etcd, member)
+        if problem:
+            return Blocked(
+                f"{member.label} cannot be removed from etcd now: {problem}", _REMOVAL_HINT, "KB_ETCD_QUORUM"
+            )
+        return Drift(f"remove {member.label} from etcd's members", "remove")
+
+    def apply(self, target: Target, values: Values) -> None:
+        with target.etcd.exclusively():
+            member = self._mine(target.etcd)
+            if member is None:
+                return
+            problem = etcd_api.quorum_problem(target.etcd, member)
+            if problem:
+                raise errors.KubebootError(
+                    f"{member.label} cannot be removed from etcd now: {problem}",
+                    hint=_REMOVAL_HINT,
+                    reason="KB_ETCD_QUORUM",
+                )
+            etcd_api.retry_until_applied(
+                lambda: target.etcd.remove(member),
+                lambda: member.id not in {m.id for m in target.etcd.members()},
+            )
+
+    def _mine(self, view: EtcdView) -> Member | None:
+        members = view.members()
+        return self.machine.find_member(members) if len(members) > 1 else None
+
+
+@dataclasses.dataclass(frozen=True)
+class ApiReady:
+    """The API is ready: after a change of etcd's members it is not for some seconds."""
+
+    deadline: float = 60.0
+    sentence: str = "the API to be ready again"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        return view.api.readiness_problem()
+
+    def explain(self, view: View) -> str:
+        return ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RefuseKubelet(Step):
+    """The machine's kubelet can neither register its Node again nor renew its certificate."""
+
+    node: str
+
+    def check(self, view: View, values: Values) -> Check:
+        policy = removed_nodes.find_policy(view.api, self.node)
+        if policy and all(view.api.get(*object_key(obj)) for obj in removed_nodes.dependents(policy)):
+            return Ok()
+        return Drift(f"create ValidatingAdmissionPolicy {removed_nodes.PREFIX}{self.node}")
+
+    def apply(self, target: Target, values: Values) -> None:
+        policy = target.api.apply(removed_nodes.policy(self.node))
+        for obj in removed_nodes.dependents(policy):
+            target.api.apply(obj)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class DeleteNode(Step):
+    """The machine has no Node. Kubernetes deletes its pods with it."""
+
+    node: str
+    machine_id: str = ""
+    """A Node of this name that shows another one belongs to another machine."""
+
+    def check(self, view: View, values: Values) -> Check:
+        node = view.api.get("v1", "Node", self.node)
+        if node is None or (self.machine_id and cluster.machine_id(node) not in ("", self.machine_id)):
+            return Ok()
+        return Drift(f"delete Node {self.node}", "remove")
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.delete("v1", "Node", self.node)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class MoveEndpoint(Step):
+    """The cluster's endpoint is a control plane that stays, if it was an address of this machine.
+
+    A name from the user stays, and so does the virtual IP, which this machine may have at the moment.
+    """
+
+    removed: tuple[str, ...]
+    target: str
+    authority: bytes = dataclasses.field(repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        spec = cluster.cluster_spec(view.api)
+        current = spec.control_plane_endpoint or ""
+        host = addresses.host_of(current)
+        if host not in self.removed or host == endpoint.virtual_ip(spec):
+            return Ok()
+        return Drift(f"controlPlaneEndpoint {current} → {self.target}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        spec = cluster.cluster_spec(target.api)
+        _, port = addresses.split(spec.control_plane_endpoint or "", endpoint.default_port(spec))
+        endpoint_address = addresses.join(self.target, port)
+        for obj in (
+            *environment.objects(spec),
+            configmaps.kubeadm_config(spec, endpoint_address),
+            configmaps.cluster_info(self.authority, endpoint_address),
+            configmaps.kubeboot_config(spec, endpoint_address),
+        ):
+            target.api.apply(obj)

@@ -1,0 +1,270 @@
+"""A machine's Node: registered by its kubelet, with its labels and taints, and Ready."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.components.kubelet import config
+from kubeboot.components.network import cni_config, flannel, pod_addresses, pod_mtu, pod_network
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.bootstrap import removed_nodes
+from kubeboot.kube.clients.api import ApiError, Object
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
+from kubeboot.steps import objects, restarts, waits
+
+NO_EXTERNAL_BALANCER = "node.kubernetes.io/exclude-from-external-load-balancers"
+TRIES = 5
+
+Taint = tuple[str, str, str]
+"""(key, value, effect)."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class MarkNode(Step):
+    """A Node has these labels and taints. Taints from others stay, but not a control plane's unwanted one.
+
+    `keeps_taints`: once the Node has its labels, all taints stay as they are. `former_taints` are from an
+    earlier configuration, and are removed. `unwanted_labels` are removed. `initial_labels` are set only while
+    the Node becomes a control plane: its owner may remove them later.
+    """
+
+    node: str
+    labels: tuple[tuple[str, str], ...]
+    taints: tuple[Taint, ...]
+    keeps_taints: bool = False
+    former_taints: tuple[Taint, ...] = ()
+    unwanted_labels: tuple[str, ...] = ()
+    initial_labels: tuple[tuple[str, str], ...] = ()
+
+    def check(self, view: View, values: Values) -> Check:
+        return objects.check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        node = view.api.get("v1", "Node", self.node)
+        if node is None:
+            return Later(f"the Node {self.node}")
+        missing = self._missing(node)
+        return Drift(f"Node {self.node}: {', '.join(missing)}", "change") if missing else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Several attempts: the taints are one list, which the cluster's controllers change too."""
+        for attempts_left in reversed(range(TRIES)):
+            node = target.api.get("v1", "Node", self.node)
+            if node is None:
+                raise ApiError(f"Node {self.node} does not exist", status=404)
+            try:
+                target.api.patch_merge("v1", "Node", self.node, self.patch(node))
+                return
+            except ApiError as error:
+                if error.status != 409 or not attempts_left:
+                    raise
+
+    def _wanted_taints(self, node: Object) -> tuple[Taint, ...]:
+        labels = node["metadata"].get("labels") or {}
+        marked = all(name in labels for name, _ in self.labels)
+        return _taints(node) if self.keeps_taints and marked else self.taints
+
+    def _missing(self, node: Object) -> tuple[str, ...]:
+        labels, current = node["metadata"].get("labels") or {}, set(_taints(node))
+        wanted_taints = self._wanted_taints(node)
+        expected = set(wanted_taints)
+        return (
+            *(f"label {name}={value}" for name, value in self.labels if labels.get(name) != value),
+            *(f"no label {name}" for name in self._unwanted() if name in labels),
+            *(f"taint {_format_taint(taint)}" for taint in wanted_taints if taint not in current),
+            *(f"no taint {_format_taint(t)}" for t in sorted(current - expected) if self._is_ours(t)),
+        )
+
+    def _unwanted(self) -> tuple[str, ...]:
+        labels = dict(self.labels)
+        return tuple(name for name in self.unwanted_labels if name not in labels)
+
+    def _is_ours(self, taint: Taint) -> bool:
+        """Whether kubeboot has set this taint."""
+        return taint[0] == CONTROL_PLANE_LABEL or taint in self.former_taints
+
+    def patch(self, node: Object) -> dict[str, Any]:
+        """The merge patch that gives the Node its labels and taints."""
+        taints = self._wanted_taints(node)
+        replaced = {(key, effect) for key, _, effect in taints}
+        others = [
+            entry
+            for entry in _taint_entries(node)
+            if not self._is_ours(_taint(entry)) and (entry["key"], entry["effect"]) not in replaced
+        ]
+        own_taints = [_encode_taint(*taint) for taint in taints]
+        version = node["metadata"]["resourceVersion"]
+        initial = () if CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}) else self.initial_labels
+        labels = {**dict(initial), **dict.fromkeys(self._unwanted()), **dict(self.labels)}
+        return {
+            "metadata": {"resourceVersion": version, "labels": labels},
+            "spec": {"taints": [*others, *own_taints] or None},
+        }
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureRegistered(waits.Await):
+    """The machine has a Node, and its pods have addresses of the Node's range.
+
+    A kubelet registers only when it starts. Where its Node was deleted since, it is started again, and the
+    pods' network with it. `patience`: seconds in which a kubelet that has just started registers; 0: it did.
+    `has_flannel`: the pods' network is ours.
+
+    A machine that was removed from the cluster is admitted again, because this run has a token or the CA key.
+    """
+
+    node: str
+    patience: float = 60.0
+    has_flannel: bool = True
+
+    def check(self, view: View, values: Values) -> Check:
+        if self._was_removed(view):
+            return Drift(f"admit {self.node} again, which was removed from the cluster", "change")
+        reason = self._restart_reason(view)
+        return (
+            Drift(f"start the kubelet again: {reason}", "change") if reason else super().check(view, values)
+        )
+
+    def apply(self, target: Target, values: Values) -> None:
+        was_removed = self._was_removed(target.view)
+        if was_removed:
+            removed_nodes.readmit(target.api, self.node)
+        if was_removed or self._restart_reason(target.view):
+            target.host.stop(restarts.KUBELET_UNIT)
+            if self.has_flannel:
+                pod_network.reset(target.host)
+            target.host.start(restarts.KUBELET_UNIT)
+
+    def _was_removed(self, view: View) -> bool:
+        try:
+            return removed_nodes.find_policy(view.api, self.node) is not None
+        except errors.Unreachable:
+            return False
+
+    def _restart_reason(self, view: View) -> str | None:
+        try:
+            node = view.api.get("v1", "Node", self.node)
+        except errors.Unreachable:
+            return None
+        if node is not None:
+            used = pod_network.foreign_range(view.host, node) if self.has_flannel else None
+            return (
+                f"its pods have addresses of {used}, which is not the range of {self.node}" if used else None
+            )
+        start = restarts.start_time(view.host, restarts.KUBELET_UNIT) if self.patience else 0.0
+        is_old = start is not None and restarts.now(view.host) - start >= self.patience
+        return f"its Node {self.node} was deleted, and it registers only once" if is_old else None
+
+
+def steps(
+    spec: ClusterSpec,
+    node: NodeSettings,
+    requires: Iterable[StepRef] = ("kubelet/service", "control-plane/ready"),
+) -> tuple[Step, ...]:
+    """For control planes: wait for the Node, set its labels and taints, wait until it is Ready."""
+    mark = MarkNode(
+        id="node/mark",
+        title=f"Mark {node.name} as a control plane",
+        on=node.name,
+        requires=frozenset({"node/registered"}),
+        node=node.name,
+        labels=(*_role_labels(node), *config.load_balancer_labels(node), *node.labels),
+        initial_labels=((NO_EXTERNAL_BALANCER, ""),),
+        taints=node.taints,
+        keeps_taints=node.keeps_taints,
+        former_taints=node.former_taints,
+        unwanted_labels=(*node.former_labels, *((NO_EXTERNAL_BALANCER,) if spec.single else ())),
+    )
+    return (
+        _wait_for_registration(spec, node, requires),
+        mark,
+        _wait_until_ready(spec, node),
+        *_pod_network_steps(spec, node),
+    )
+
+
+def worker_steps(
+    spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef] = ("kubelet/service",)
+) -> tuple[Step, ...]:
+    """For workers: the kubelet registers labels and taints, which a join token may not set."""
+    return (
+        _wait_for_registration(spec, node, requires),
+        _wait_until_ready(spec, node),
+        *_pod_network_steps(spec, node),
+    )
+
+
+def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    if not spec.networking.has_flannel:
+        return ()
+    return (
+        *flannel.address_steps(spec, node),
+        *_flannel_file_steps(spec, node),
+        *cni_config.boot_steps(node),
+        pod_addresses.step(node),
+    )
+
+
+def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """They end before the Node is registered, which may remove these files."""
+    return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
+
+
+def _role_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
+    """External load balancers stop using a control plane when it is no longer the only machine."""
+    return ((CONTROL_PLANE_LABEL, ""), *(((NO_EXTERNAL_BALANCER, ""),) if node.was_single else ()))
+
+
+def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef]) -> Step:
+    return EnsureRegistered(
+        id="node/registered",
+        title=f"Wait for {node.name} to register",
+        on=node.name,
+        requires=frozenset(requires),
+        after=frozenset(step.id for step in _flannel_file_steps(spec, node)),
+        node=node.name,
+        patience=EnsureRegistered.patience * max(1.0, node.timeout_scale),
+        has_flannel=spec.networking.has_flannel,
+        condition=waits.NodeRegistered(node.name),
+        cost=2.0,
+    )
+
+
+def _wait_until_ready(spec: ClusterSpec, node: NodeSettings) -> Step:
+    condition = waits.NodeReady if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
+    return waits.Await(
+        id="node/ready",
+        title=f"Wait for {node.name} to be Ready",
+        on=node.name,
+        requires=frozenset({"node/registered"}),
+        condition=condition(node.name),
+        rollback_on_failure=True,
+        cost=4.0,
+    )
+
+
+def _taint_entries(node: Object) -> list[Mapping[str, Any]]:
+    return list(node.get("spec", {}).get("taints") or ())
+
+
+def _taints(node: Object) -> tuple[Taint, ...]:
+    return tuple(_taint(entry) for entry in _taint_entries(node))
+
+
+def _taint(entry: Mapping[str, Any]) -> Taint:
+    return entry["key"], entry.get("value") or "", entry["effect"]
+
+
+def _encode_taint(key: str, value: str, effect: str) -> dict[str, str]:
+    return {"key": key, **({"value": value} if value else {}), "effect": effect}
+
+
+def _format_taint(taint: Taint) -> str:
+    key, value, effect = taint
+    return f"{key}={value}:{effect}" if value else f"{key}:{effect}"

@@ -1,0 +1,106 @@
+"""Whether an addon works: its pods run, and its question has an answer."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.components.optional_addons.objects import WORKLOADS
+from kubeboot.config.addons import Addon, Question
+from kubeboot.engine.step import View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.records.addon_records import LABEL, ObjectKey
+from kubeboot.steps import waits
+
+
+@dataclasses.dataclass(frozen=True)
+class AddonWorks:
+    """The addon's pods are rolled out, and the answer to its question has a value."""
+
+    name: str
+    question: Question
+    workloads: tuple[ObjectKey, ...] = ()
+
+    @classmethod
+    def of(cls, addon: Addon, objects: Iterable[ObjectKey]) -> AddonWorks:
+        """The condition for an addon with these objects."""
+        workloads = tuple(key for key in objects if key.kind in WORKLOADS)
+        return cls(addon.name, addon.description.question, workloads)
+
+    @property
+    def sentence(self) -> str:
+        return f"{self.name} to work ({self.question.ask})"
+
+    @property
+    def deadline(self) -> float:
+        return float(self.question.seconds)
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        return self.problem(view.api)
+
+    def problem(self, api: ApiView) -> str | None:
+        """Why it does not work; None if it does."""
+        try:
+            for key in self.workloads:
+                if problem := _rollout_problem(api, key):
+                    return _pod_problem(api, self.name) or problem
+            answer = api.ask(self.question.path)
+        except errors.KubebootError as error:
+            return error.message
+        if _has_value(answer, self.question.expect):
+            return None
+        return f"{self.question.ask} The answer has no {self.question.expect} yet"
+
+    def explain(self, view: View) -> str:
+        return f"see `kubectl get pods -A -o wide -l {LABEL}={self.name}`, and the logs of these pods"
+
+
+def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
+    """Why the workload is not rolled out, by the conditions of `kubectl rollout status`, on Ready Nodes."""
+    live: Object | None = api.get(*key)
+    if live is None:
+        return f"{key} does not exist"
+    status, meta, spec = live.get("status") or {}, live["metadata"], live.get("spec") or {}
+    if status.get("observedGeneration", 0) < meta.get("generation", 0):
+        return f"{key}: its change has not been noticed yet"
+    if key.kind == "DaemonSet":
+        wanted, old = status.get("desiredNumberScheduled", 0), 0
+        current = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
+    else:
+        wanted, updated = spec.get("replicas", 1), status.get("updatedReplicas", 0)
+        kept = ((spec.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition", 0)
+        old = max(status.get("replicas", 0) - updated - kept, 0)
+        current = min(updated + kept, status.get("availableReplicas", 0))
+    if key.kind == "DaemonSet" and current < wanted:
+        wanted -= waits.count_silent_nodes(api)
+    if current < wanted:
+        return f"{key}: {current} of {wanted} pods are available"
+    return f"{key}: {old} old pods still run" if old else None
+
+
+def _pod_problem(api: ApiView, name: str) -> str | None:
+    """Why a pod of the addon does not start, if it says that."""
+    for pod in api.list("v1", "Pod", labels=f"{LABEL}={name}"):
+        status = pod.get("status") or {}
+        containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
+        messages = [
+            *((c.get("state") or {}).get("waiting", {}).get("message") for c in containers),
+            *(c.get("message") for c in status.get("conditions") or () if c.get("reason") == "Unschedulable"),
+        ]
+        if message := next(filter(None, messages), None):
+            return f"pod {pod['metadata']['name']}: {message}"
+    return None
+
+
+def _has_value(answer: Mapping[str, Any], expect: str) -> bool:
+    """Whether the value at these names, with dots between, is there and not empty."""
+    value: Any = answer
+    for name in filter(None, expect.split(".")):
+        if isinstance(value, list) and name.isdigit():
+            value = value[int(name)] if int(name) < len(value) else None
+        else:
+            value = value.get(name) if isinstance(value, Mapping) else None
+    return bool(value)

@@ -1,0 +1,1 @@
+"""The steps that rotate a CA, the ServiceAccount key or the encryption key."""

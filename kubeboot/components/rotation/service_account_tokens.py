@@ -1,0 +1,165 @@
+"""ServiceAccount tokens by another key: those in pods, in Secrets, and of load balancer machines."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+from collections.abc import Iterator
+
+from kubeboot.components.load_balancer import haproxy_machine
+from kubeboot.components.node import drain
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects.names import full_name
+from kubeboot.pki import tokens
+from kubeboot.steps import restarts, waits
+
+SECRET_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - no password
+_VOLUMES = "/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~projected/{volume}/{path}"
+DEFAULT_SECONDS = 3607
+"""The life of the token that a pod gets without asking. The kubelet renews it after 80 % of that."""
+
+
+def key_of(token: bytes) -> str:
+    """The id of the key that signed a token; empty for anything else. The signature is not verified."""
+    try:
+        return str(tokens.read_jwt_part(token, 0)["kid"])
+    except (ValueError, KeyError, TypeError):
+        return ""
+
+
+def _token_sources(pod: Object) -> Iterator[tuple[str, Object]]:
+    """The projected tokens of a pod, each with the name of its volume."""
+    for volume in pod["spec"].get("volumes") or ():
+        for source in (volume.get("projected") or {}).get("sources") or ():
+            if "serviceAccountToken" in source:
+                yield volume["name"], source["serviceAccountToken"]
+
+
+def _living_pods(api: ApiView, node: str) -> Iterator[Object]:
+    for pod in drain.pods_on_node(api, node):
+        ended = waits.has_ended(pod)
+        if not ended and "deletionTimestamp" not in pod["metadata"]:
+            yield pod
+
+
+def longest_seconds(api: ApiView, node: str) -> int:
+    """After how many seconds every pod on a Node has another token."""
+    asked = (
+        int(source.get("expirationSeconds") or DEFAULT_SECONDS)
+        for pod in _living_pods(api, node)
+        for _, source in _token_sources(pod)
+    )
+    return min(max(asked, default=0), 86400)
+
+
+def old_tokens(view: View, node: str, key_id: str) -> tuple[str, ...]:
+    """The pods on this machine with a token by another key."""
+    found = {}
+    for pod in _living_pods(view.api, node):
+        for volume, source in _token_sources(pod):
+            place = _VOLUMES.format(uid=pod["metadata"]["uid"], volume=volume, path=source["path"])
+            token = view.host.read(place)
+            if token is not None and key_of(token) != key_id:
+                found[full_name(pod)] = True
+    return tuple(found)
+
+
+@dataclasses.dataclass(frozen=True)
+class PodTokensSigned:
+    """All pods on the machine have tokens by this key."""
+
+    node: str
+    key_id: str
+    deadline: float = 300.0
+
+    @property
+    def sentence(self) -> str:
+        return f"the pods on {self.node} to get new tokens"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        try:
+            old = old_tokens(view, self.node, self.key_id)
+        except ApiUnavailable as error:
+            return error.message
+        return f"{len(old)} still have old ones, such as {old[0]}" if old else None
+
+    def explain(self, view: View) -> str:
+        return view.host.journal_tail(restarts.KUBELET_UNIT)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RenewPodTokens(Step):
+    """Pods have tokens by this key. A kubelet that starts requests all of them again; pods go on running."""
+
+    node: str
+    key_id: str
+
+    def check(self, view: View, values: Values) -> Check:
+        old = old_tokens(view, self.node, self.key_id)
+        return Drift(f"restart the kubelet, for new tokens in {len(old)} pods", "change") if old else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.restart(restarts.KUBELET_UNIT)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RenewBalancerToken(haproxy_machine.EnsureBalancerToken):
+    """The token of a load balancer machine is by this key."""
+
+    key_id: str
+
+    def check(self, view: View, values: Values) -> Check:
+        is_old = key_of(view.host.read(haproxy_machine.TOKEN) or b"") != self.key_id
+        return Drift(f"renew {haproxy_machine.TOKEN}", "change") if is_old else super().check(view, values)
+
+
+# Tokens in Secrets never expire, and the controller manager replaces only those that are missing.
+
+
+def old_secrets(api: ApiView, key_id: str) -> tuple[Object, ...]:
+    """The Secrets with a token by another key, or without one."""
+    secrets = api.list("v1", "Secret", fields=f"type={SECRET_TYPE}")
+    return tuple(secret for secret in secrets if key_of(_token(secret)) != key_id)
+
+
+def _token(secret: Object) -> bytes:
+    return base64.b64decode((secret.get("data") or {}).get("token") or "")
+
+
+@dataclasses.dataclass(frozen=True)
+class SecretTokensSigned:
+    """All tokens in Secrets are by this key."""
+
+    key_id: str
+    deadline: float = 120.0
+    sentence: str = "the controller manager to sign the tokens in Secrets"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        try:
+            old = old_secrets(view.api, self.key_id)
+        except ApiUnavailable as error:
+            return error.message
+        return f"{full_name(old[0])} has no new token yet" if old else None
+
+    def explain(self, view: View) -> str:
+        return "kube-controller-manager signs them: check its log"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RenewSecretTokens(Step):
+    """Tokens in Secrets are by this key."""
+
+    key_id: str
+
+    def check(self, view: View, values: Values) -> Check:
+        names = [full_name(secret) for secret in old_secrets(view.api, self.key_id)]
+        return Drift(f"let the tokens in {', '.join(names)} be signed again", "change") if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for secret in old_secrets(target.api, self.key_id):
+            if _token(secret):
+                meta = secret["metadata"]
+                patch = {"data": {"token": None}}
+                target.api.patch_merge("v1", "Secret", meta["name"], patch, meta["namespace"])

@@ -1,0 +1,57 @@
+"""Restarts the cluster's own pods: most clients read the cluster's CA certificates only when they start."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+
+from kubeboot.components.network import other_pod_network
+from kubeboot.config.security import SYSTEM_NAMESPACES
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.records import addon_records
+from kubeboot.steps.objects import check_api
+
+ANNOTATION = "kubeboot.io/authority"
+"""On the pods of a workload: the authority that they have known since their start."""
+_KINDS = ("DaemonSet", "Deployment")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestartSystemPods(Step):
+    """The pods of the system's namespaces, and of addons', were started when this authority was published.
+
+    `has_flannel`: there is no pod network of somebody else's, whose pods are restarted too.
+    """
+
+    authority: str
+    has_flannel: bool = True
+
+    def check(self, view: View, values: Values) -> Check:
+        return check_api(view, lambda: self._check(view.api))
+
+    def _check(self, api: ApiView) -> Check:
+        names = ", ".join(each["metadata"]["name"] for each in self._older(api))
+        return Drift(f"restart the pods of {names}", "change") if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        patch = {"spec": {"template": {"metadata": {"annotations": {ANNOTATION: self.authority}}}}}
+        for each in tuple(self._older(target.api)):
+            meta = each["metadata"]
+            target.api.patch_merge("apps/v1", each["kind"], meta["name"], patch, meta["namespace"])
+
+    def _older(self, api: ApiView) -> Iterator[Object]:
+        records = addon_records.read_all(api)
+        used = {key.namespace for record in records for key in record.objects if key.kind in _KINDS}
+        labels = {
+            **dict.fromkeys(filter(None, used), addon_records.LABEL),
+            **dict.fromkeys(SYSTEM_NAMESPACES),
+            **({} if self.has_flannel else dict.fromkeys(other_pod_network.list_namespaces(api))),
+        }
+        for namespace in sorted(labels):
+            for kind in _KINDS:
+                for each in api.list("apps/v1", kind, namespace, labels[namespace]):
+                    annotations = each["spec"]["template"].get("metadata", {}).get("annotations") or {}
+                    if annotations.get(ANNOTATION) != self.authority:
+                        yield each

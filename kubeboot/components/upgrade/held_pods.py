@@ -1,0 +1,119 @@
+"""Pods that a rolling update does not reach while machines are off.
+
+A DaemonSet replaces the pods of silent Nodes first, and each of them counts as unavailable. Once they are as
+many as may be, it leaves all other Nodes alone until the machines are back.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import math
+import time
+from collections.abc import Callable, Iterator
+
+from kubeboot import errors
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.objects.selectors import label_selector
+from kubeboot.steps import waits
+from kubeboot.steps.objects import check_api
+
+_INTERVAL = 1.0
+
+
+@dataclasses.dataclass(frozen=True)
+class _Pod:
+    """A DaemonSet's pod: what its replacement needs of it."""
+
+    name: str
+    uid: str
+    node: str
+    is_current: bool
+    is_ready: bool
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ReplaceHeldPods(Step):
+    """The pods of these DaemonSets on Ready Nodes have the current template, though other machines are off.
+
+    They are replaced one after the other, so that a template that does not work stops at the first Node.
+    """
+
+    daemon_sets: frozenset[tuple[str, str]]
+    """Namespace and name of each."""
+    within: float = 240.0
+    """Seconds for a new pod to be Ready."""
+    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
+    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        return check_api(view, lambda: self._check(view.api))
+
+    def _check(self, api: ApiView) -> Check:
+        names = [f"{namespace}/{pod.name}" for namespace, _, pod in self._held(api)]
+        if not names:
+            return Ok()
+        return Drift(f"replace {shortened(names)}: machines that are off hold the update up", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        for namespace, name, pod in tuple(self._held(target.api)):
+            target.api.delete("v1", "Pod", pod.name, namespace, uid=pod.uid)
+            self._await_successor(target.api, namespace, name, pod.node)
+
+    def _held(self, api: ApiView) -> Iterator[tuple[str, str, _Pod]]:
+        nodes = dict(api.list("v1", "Node", keep=_name_and_readiness))
+        silent = sum(not is_ready for is_ready in nodes.values())
+        for namespace, name in sorted(self.daemon_sets) if silent else ():
+            daemon_set = api.get("apps/v1", "DaemonSet", name, namespace)
+            if daemon_set is None or not _is_held_up(daemon_set, silent):
+                continue
+            for pod in _pods(api, daemon_set):
+                if nodes.get(pod.node) and not pod.is_current:
+                    yield namespace, name, pod
+
+    def _await_successor(self, api: ApiView, namespace: str, name: str, node: str) -> None:
+        limit = self.clock() + self.within
+        while self.clock() < limit:
+            with contextlib.suppress(ApiUnavailable):  # it answers again, or the time ends
+                daemon_set = api.get("apps/v1", "DaemonSet", name, namespace)
+                pods = _pods(api, daemon_set) if daemon_set else ()
+                if any(pod.node == node and pod.is_current and pod.is_ready for pod in pods):
+                    return
+            self.pause(_INTERVAL)
+        raise errors.TimedOut(
+            f"the new pod of {namespace}/{name} on {node} is not Ready after {self.within:.0f}s",
+            hint=f"`kubectl -n {namespace} describe pods` says why",
+        )
+
+
+def _name_and_readiness(node: Object) -> tuple[str, bool]:
+    return node["metadata"]["name"], waits.is_ready(node)
+
+
+def _is_held_up(daemon_set: Object, silent: int) -> bool:
+    """Whether so many silent Nodes are all that a rolling update may leave without a pod."""
+    strategy = daemon_set["spec"].get("updateStrategy") or {}
+    if strategy.get("type") == "OnDelete":
+        return False
+    limit = str((strategy.get("rollingUpdate") or {}).get("maxUnavailable", 1))
+    wanted = daemon_set.get("status", {}).get("desiredNumberScheduled", 0)
+    share = int(limit.rstrip("%"))
+    return silent >= max(1, math.ceil(wanted * share / 100) if limit.endswith("%") else share)
+
+
+def _pods(api: ApiView, daemon_set: Object) -> list[_Pod]:
+    """Those that are not ending."""
+
+    def keep(pod: Object) -> _Pod | None:
+        meta = pod["metadata"]
+        if "deletionTimestamp" in meta:
+            return None
+        is_current = waits.has_template_of(pod, daemon_set)
+        node = pod.get("spec", {}).get("nodeName", "")
+        return _Pod(meta["name"], meta.get("uid", ""), node, is_current, waits.is_ready(pod))
+
+    found = api.list("v1", "Pod", daemon_set["metadata"]["namespace"], label_selector(daemon_set), keep=keep)
+    return [pod for pod in found if pod is not None]

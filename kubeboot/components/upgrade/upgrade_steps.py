@@ -1,0 +1,314 @@
+"""The steps that only an upgrade has: copies of executables, cordons and gates."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+import re
+from collections.abc import Iterator, Mapping
+
+from kubeboot.artifacts.api import Binary, Catalog, Image, Source
+from kubeboot.components.cluster import addons
+from kubeboot.components.node import drain
+from kubeboot.config import containerd
+from kubeboot.engine import last_working
+from kubeboot.engine.last_working import STAGED_DIR
+from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects.cluster import kubelet_version
+from kubeboot.kube.objects.names import full_name, shortened
+from kubeboot.kube.records.upgrade_record import CORDONED, held_until
+from kubeboot.steps import waits
+
+# The catalogs of the old version: with them the way back needs no bundle and no download.
+
+CATALOGS = "kubeboot-upgrade"
+"""The ConfigMap with one key for each architecture."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class KeepCatalogs(Step):
+    """The cluster stores what its machines were made of before the upgrade."""
+
+    catalogs: Mapping[str, Catalog]
+    """By architecture."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok() if read_catalogs(view.api) == dict(self.catalogs) else Drift("store the old catalog")
+
+    def apply(self, target: Target, values: Values) -> None:
+        data = {f"{arch}.json": _encode(catalog) for arch, catalog in self.catalogs.items()}
+        meta = {"name": CATALOGS, "namespace": KUBE_SYSTEM}
+        target.api.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data})
+
+
+def read_catalogs(api: ApiView) -> dict[str, Catalog]:
+    """What `KeepCatalogs` stored; empty if there is nothing that this version can read."""
+    config_map = api.get("v1", "ConfigMap", CATALOGS, KUBE_SYSTEM) or {}
+    try:
+        return {
+            name.removesuffix(".json"): Catalog.from_data(json.loads(base64.b64decode(text)))
+            for name, text in (config_map.get("data") or {}).items()
+        }
+    except (ValueError, TypeError, KeyError):
+        return {}
+
+
+def _encode(catalog: Catalog) -> str:
+    return base64.b64encode(json.dumps(dataclasses.asdict(catalog), sort_keys=True).encode()).decode()
+
+
+def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
+    """The executables and images of `version` that the machine has, where `wanted` has others.
+
+    Images of earlier versions and of the wanted one may be there too. The one that runs counts, else a
+    pinned one, and the wanted one only where there is no other. So does a wanted executable: an adopted
+    machine has containerd elsewhere.
+    """
+    binaries = tuple(
+        Binary(binary.name, version, sha256, stat.size, binary.path)
+        if (sha256 := host.sha256(binary.path)) and (stat := host.stat(binary.path))
+        else binary
+        for binary in wanted.binaries
+    )
+    found, running = host.images(), {each.image for each in host.containers() if each.pid}
+    images = []
+    for image in wanted.images:
+        same = [other for other in found if _repository(other.name) == _repository(image.name)]
+        same.sort(
+            key=lambda each: (
+                running.isdisjoint({each.name, each.id} - {""}),
+                not each.pinned,
+                each.name == image.name,
+            )
+        )
+        for other in same[:1]:
+            images.append(Image(image.component, other.name, other.digest))
+    return Catalog(version, wanted.arch, binaries, tuple(images))
+
+
+# Executables beside those in use: new ones before a machine's turn, old ones for the way back.
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StageBinaries(Step):
+    """The machine has copies of the executables that will be installed, and of those that they replace.
+
+    A reset removes them with the journal's directory.
+    """
+
+    binaries: tuple[Binary, ...]
+    source: Source = dataclasses.field(repr=False, compare=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        missing = [binary.name for binary, _ in self._missing(view.host)]
+        return Drift(f"copy {', '.join(missing)}") if missing else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        host = target.host
+        host.mkdir(STAGED_DIR, 0o700)
+        for binary, current in tuple(self._missing(host)):
+            old, new = last_working.staged_path(current), last_working.staged_path(binary.sha256)
+            if current and host.stat(old) is None:
+                host.copy_file(binary.path, old, current)
+            if host.stat(new) is None:
+                host.put(new, self.source.binary(binary), binary.sha256, 0o755)
+
+    def _missing(self, host: HostView) -> Iterator[tuple[Binary, str]]:
+        """Binaries that will be replaced and lack a copy, each with the sum of the current file."""
+        for binary in self.binaries:
+            current = host.sha256(binary.path) or ""
+            sums = (current, binary.sha256) if current else (binary.sha256,)
+            if current != binary.sha256 and any(
+                host.stat(last_working.staged_path(each)) is None for each in sums
+            ):
+                yield binary, current
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveStagedBinaries(Step):
+    """Of the copies only those that the way back needs remain."""
+
+    kept: frozenset[str]
+    """Their sha256 sums."""
+
+    def check(self, view: View, values: Values) -> Check:
+        count = len(self._unused(view.host))
+        return Drift(f"remove {count} copies of executables", "remove", no_impact=True) if count else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for name in self._unused(target.host):
+            target.host.remove(f"{STAGED_DIR}/{name}")
+
+    def _unused(self, host: HostView) -> tuple[str, ...]:
+        return tuple(name for name in host.listdir(STAGED_DIR) if name not in self.kept)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class UnpinImages(Step):
+    """No image of another version is pinned: the kubelet removes them when it needs the space."""
+
+    images: tuple[str, ...]
+    """The names of the current ones."""
+
+    def check(self, view: View, values: Values) -> Check:
+        old = self._old(view.host)
+        return Drift(f"unpin {', '.join(old)}", "change", no_impact=True) if old else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for name in self._old(target.host):
+            target.host.pin_image(name, pinned=False)
+
+    def _old(self, host: HostView) -> tuple[str, ...]:
+        """Without the pause image that the configuration of an adopted machine's containerd names."""
+        repositories = {_repository(name) for name in self.images}
+        kept = re.findall(r"[^'\"\s]+", host.runtime_config()) if host.stat(containerd.KEPT) else ()
+        used = {*self.images, *kept}
+        return tuple(
+            image.name
+            for image in host.images()
+            if image.pinned and image.name not in used and _repository(image.name) in repositories
+        )
+
+
+def _repository(image: str) -> str:
+    return image.partition("@")[0].rpartition(":")[0]
+
+
+# Nodes that the upgrade cordons, and only those, are uncordoned by it.
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class HoldPods(Step):
+    """The Node takes no pods until its machine has this version.
+
+    The machine was off, and cannot pull the images of the new kube-proxy: Services would not work there.
+    """
+
+    node: str
+    version: str
+
+    def check(self, view: View, values: Values) -> Check:
+        node = view.api.get("v1", "Node", self.node)
+        if node is None or held_until(node) == self.version:
+            return Ok()
+        is_marked = CORDONED in (node["metadata"].get("annotations") or {})
+        is_theirs = node["spec"].get("unschedulable") and not is_marked
+        return Ok() if is_theirs else Drift(f"cordon {self.node} until it has {self.version}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        drain.cordon(target.api, self.node, CORDONED, self.version)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Uncordon(Step):
+    """The Node takes pods again, if the upgrade cordoned it."""
+
+    node: str
+    version: str
+    """The one that machines have after this run."""
+
+    def check(self, view: View, values: Values) -> Check:
+        node = view.api.get("v1", "Node", self.node)
+        return Drift(f"uncordon {self.node}", "change") if node and may_uncordon(node, self.version) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        drain.uncordon(target.api, self.node, CORDONED)
+
+
+def may_uncordon(node: Object, version: str) -> bool:
+    """Whether an upgrade cordoned the Node, and has no reason left for it: its kubelet has this version."""
+    if held_until(node):
+        return kubelet_version(node) == version
+    return CORDONED in (node["metadata"].get("annotations") or {})
+
+
+# Gates: what must hold before the next machine or stage.
+
+
+@dataclasses.dataclass(frozen=True)
+class NodeUpgraded(waits.NodeReady):
+    """The Node is Ready with this kubelet, and so are the network's pods on it."""
+
+    version: str = ""
+
+    @property
+    def sentence(self) -> str:
+        return f"{self.name} to be Ready with {self.version}"
+
+    def check_node(self, node: Object, view: View) -> str | None:
+        running = kubelet_version(node)
+        if running != self.version:
+            return f"its kubelet reports {running or 'no version'}"
+        try:  # a kubelet of another minor restarts all static pods, this machine's API server too
+            return super().check_node(node, view) or self._waiting_pod(view)
+        except ApiUnavailable as error:
+            return error.message
+
+    def _waiting_pod(self, view: View) -> str | None:
+        pods = (pod for pod, owner in daemon_pods(view.api, self.name) if owner in addons.daemon_sets())
+        waiting = next((pod for pod in pods if not waits.is_ready(pod)), None)
+        return f"{full_name(waiting)} is not Ready" if waiting else None
+
+
+def daemon_pods(api: ApiView, node: str) -> Iterator[tuple[Object, tuple[str, str]]]:
+    """The pods of DaemonSets on a Node that are not ending, with namespace and name of their DaemonSets."""
+    for pod in drain.pods_on_node(api, node):
+        meta = pod["metadata"]
+        for owner in meta.get("ownerReferences") or ():
+            if owner["kind"] == "DaemonSet" and "deletionTimestamp" not in meta:
+                yield pod, (meta["namespace"], owner["name"])
+
+
+@dataclasses.dataclass(frozen=True)
+class DaemonSetsRolledOut:
+    """Every Ready Node runs the current pods of kubeboot's DaemonSets."""
+
+    deadline: float = 600.0
+    sentence: str = "kube-proxy and flannel to be replaced on every Node"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        try:
+            return next(_unfinished_rollouts(view.api, own=True), None)
+        except ApiUnavailable as error:
+            return error.message
+
+    def explain(self, view: View) -> str:
+        return "see `kubectl get daemonsets,pods -A -o wide`"
+
+
+def _unfinished_rollouts(api: ApiView, *, own: bool) -> Iterator[str]:
+    """DaemonSets in the system's namespaces without all of their current pods: kubeboot's, or the others."""
+    silent = waits.count_silent_nodes(api)
+    for each in (
+        each for namespace in SYSTEM_NAMESPACES for each in api.list("apps/v1", "DaemonSet", namespace)
+    ):
+        meta, status = each["metadata"], each.get("status", {})
+        if ((meta["namespace"], meta["name"]) in addons.daemon_sets()) is not own:
+            continue
+        wanted = status.get("desiredNumberScheduled", 0) - silent
+        done = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
+        if status.get("observedGeneration", 0) < meta.get("generation", 0):
+            yield f"{full_name(each)}: its change has not been noticed yet"
+        elif done < wanted:
+            by_hand = each.get("spec", {}).get("updateStrategy", {}).get("type") == "OnDelete"
+            note = " (updateStrategy OnDelete: delete the old ones)" if by_hand else ""
+            yield f"{full_name(each)}: {done} of {wanted} pods are replaced{note}"
+
+
+# Nobody waits for what others run beside kubeboot's pods: their DaemonSets may never be complete.
+
+
+def describe_other_daemon_sets(api: ApiView) -> str:
+    """Those in the system's namespaces without all of their current pods; empty if there is none."""
+    return "; ".join(_unfinished_rollouts(api, own=False))
+
+
+def describe_other_pods(api: ApiView, node: str) -> str:
+    """The pods of such DaemonSets on a Node that are not Ready; empty if there is none."""
+    others = (pod for pod, owner in daemon_pods(api, node) if owner not in addons.daemon_sets())
+    return shortened([full_name(pod) for pod in others if not waits.is_ready(pod)])

@@ -1,0 +1,243 @@
+"""SSH connections to many machines at once, and API requests through them."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractContextManager
+from types import TracebackType
+from typing import TypeVar
+
+from kubeboot import errors
+from kubeboot.config.node import Role
+from kubeboot.engine.events import Emit, HostStage
+from kubeboot.fleet.access.login import InteractiveOpener, LoginPrompter, OpenHost, open_host
+from kubeboot.host.api import HostTarget, HostView
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.model import Facts
+from kubeboot.host.ssh.batch import BatchView
+from kubeboot.host.ssh.host import SshHost
+from kubeboot.host.ssh.sessions import MAX_CONNECTIONS, Pool
+from kubeboot.inventory.model import Machine
+
+MAX_PARALLEL = 128
+"""Machines that are changed at once. Reads are limited by the number of connections (ROOM)."""
+LOGINS_PER_JUMP_HOST = 4
+"""Logins at once through one jump host: its sshd refuses more than ten (MaxStartups)."""
+EARLY_CONNECTIONS = 16
+"""Machines to connect before they are needed. In a large fleet the others wait until the cluster is known."""
+MAX_PROMPTS = 8
+"""Questions to the user about one machine; each answer may lead to the next jump host."""
+DISCOVERY_ROLES: tuple[Role, ...] = ("control_plane", "etcd")
+"""Roles of the machines from which the cluster is discovered."""
+
+K = TypeVar("K")
+T = TypeVar("T")
+
+
+@dataclasses.dataclass(frozen=True)
+class ConnectedMachine:
+    """A machine that answered."""
+
+    entry: Machine
+    """Its entry in the inventory."""
+    host: HostTarget
+    facts: Facts
+    clock_offset: float = 0.0
+    """Seconds by which its clock is ahead of this computer's, at least; negative if it is behind."""
+
+    @property
+    def name(self) -> str:
+        """Its name in the inventory."""
+        return self.entry.name
+
+    @property
+    def role(self) -> Role:
+        """Its main role in the inventory."""
+        return self.entry.role
+
+    def view(self) -> HostView:
+        """The machine without its writes; over SSH it reads in batches."""
+        if isinstance(self.host, SshHost):
+            return BatchView(self.host.connection)
+        return LocalView(self.host.name) if isinstance(self.host, LocalHost) else self.host
+
+    def keep_connected(self) -> AbstractContextManager[None]:
+        """Keep its connection open, even if others need one."""
+        return (
+            self.host.connection.keep_connected()
+            if isinstance(self.host, SshHost)
+            else contextlib.nullcontext()
+        )
+
+
+@dataclasses.dataclass(frozen=True)
+class ConnectResult:
+    """Machines that answered, in the inventory's order, and by name why the others did not."""
+
+    machines: tuple[ConnectedMachine, ...]
+    failures: Mapping[str, errors.KubebootError]
+
+
+class Connector:
+    """Connects to machines when they are needed, and closes all connections in the end.
+
+    `prepare` is called for each machine before anything else sees it; it may raise, as a connection does.
+    """
+
+    def __init__(
+        self,
+        emit: Emit,
+        opener: OpenHost,
+        prepare: Callable[[ConnectedMachine], ConnectedMachine] = lambda machine: machine,
+    ) -> None:
+        self.opener, self._prepare = opener, prepare
+        self._emit, self._pool = emit, Pool()
+        self._jump_hosts: dict[str, threading.Semaphore] = {"": threading.Semaphore(MAX_CONNECTIONS)}
+        self._hosts: dict[str, HostTarget] = {}
+        self._background = ThreadPoolExecutor(MAX_CONNECTIONS, thread_name_prefix="connect")
+        self._connecting: dict[str, Future[ConnectedMachine]] = {}
+
+    def __enter__(self) -> Connector:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._background.shutdown()
+        for host in self._hosts.values():
+            _close(host)
+
+    def connect_early(self, machines: Iterable[Machine]) -> None:
+        """Start to connect to the first of these machines in the background."""
+        new = (machine for machine in machines if machine.name not in self._connecting)
+        for machine in itertools.islice(new, EARLY_CONNECTIONS):
+            self._start(machine)
+
+    def connect_and_read(self, machine: Machine, look: Callable[[ConnectedMachine], T]) -> Future[T]:
+        """Connect in the background, and return what `look` reads from the machine."""
+        connecting = self._connecting.get(machine.name) or self._start(machine)
+        return self._background.submit(lambda: look(connecting.result()))
+
+    def connect(self, machine: Machine) -> ConnectedMachine:
+        """The connected machine with its facts; Unreachable or another KubebootError if that fails."""
+        connecting = self._connecting.get(machine.name)
+        return self._connect(machine) if connecting is None else connecting.result()
+
+    def connect_all(self, machines: Iterable[Machine]) -> ConnectResult:
+        """Connect to all of them at once."""
+        reached, lost = map_parallel(
+            {machine.name: machine for machine in machines}, self.connect, MAX_CONNECTIONS
+        )
+        return ConnectResult(tuple(reached.values()), lost)
+
+    def verified_keys(self) -> dict[str, tuple[str, ...]]:
+        """By machine, the host keys that were verified so far: its own, and those of its jump hosts."""
+        hosts = {name: host for name, host in self._hosts.items() if isinstance(host, SshHost)}
+        return {name: host.connection.verified_keys for name, host in hosts.items()}
+
+    def _start(self, machine: Machine) -> Future[ConnectedMachine]:
+        self._connecting[machine.name] = self._background.submit(self._connect, machine)
+        return self._connecting[machine.name]
+
+    def _connect(self, machine: Machine) -> ConnectedMachine:
+        connected = self._connect_with_prompts(machine)
+        if isinstance(self.opener, LoginPrompter):
+            self.opener.on_connected(connected.facts)
+        return self._prepare(connected)
+
+    def _connect_with_prompts(self, machine: Machine) -> ConnectedMachine:
+        """Connect, and try again as long as the user's answers help."""
+        self._emit(HostStage(machine.name, "connecting"))
+        for _ in range(MAX_PROMPTS):
+            host = self._open(machine)
+            try:
+                return self._log_in(machine, host)
+            except errors.KubebootError as error:
+                if not (isinstance(self.opener, InteractiveOpener) and self.opener.ask_about(error)):
+                    raise
+                _close(host)
+        return self._log_in(machine, self._open(machine))
+
+    def _open(self, machine: Machine) -> HostTarget:
+        host = self._hosts[machine.name] = self.opener(machine)
+        if isinstance(host, SshHost):
+            host.connection.use_pool(self._pool)
+        return host
+
+    def _log_in(self, machine: Machine, host: HostTarget) -> ConnectedMachine:
+        """Log in and read the facts. A dead machine does not delay others behind the same jump host."""
+        jump_host = host.connection.shared_route if isinstance(host, SshHost) else ""
+        limit = self._jump_hosts.setdefault(jump_host, threading.Semaphore(LOGINS_PER_JUMP_HOST))
+        if not (isinstance(host, SshHost) and host.connection.has_jump_hosts):
+            with limit:
+                return _read_facts(machine, host)
+        with host.connection.keep_connected():
+            with limit:
+                host.connection.connect_jump_hosts()
+            return _read_facts(machine, host)
+
+
+def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
+    """The clock was read at some time between `start` and `end`."""
+    start, facts, end = time.time(), host.facts(), time.time()
+    ahead = max(facts.clock - end, 0.0) or min(facts.clock - start, 0.0)
+    return ConnectedMachine(machine, host, facts, ahead if facts.clock else 0.0)
+
+
+def _close(host: HostTarget) -> None:
+    if isinstance(host, SshHost):
+        host.close()
+
+
+@contextlib.contextmanager
+def connect_all(
+    machines: Sequence[Machine], emit: Emit, opener: OpenHost = open_host
+) -> Iterator[ConnectResult]:
+    """Connect to all machines at once; the connections are closed in the end."""
+    with Connector(emit, opener) as connector:
+        yield connector.connect_all(machines)
+
+
+def map_parallel(
+    items: Mapping[str, K], work: Callable[[K], T], limit: int = MAX_PARALLEL
+) -> tuple[dict[str, T], dict[str, errors.KubebootError]]:
+    """Call `work` for all items, at most `limit` at once; returns results and errors by name."""
+    done: dict[str, T] = {}
+    failed: dict[str, errors.KubebootError] = {}
+    if not items:
+        return done, failed
+    with ThreadPoolExecutor(min(limit, len(items)), thread_name_prefix="machine") as pool:
+        running = {name: pool.submit(work, item) for name, item in items.items()}
+    for name, future in running.items():
+        try:
+            done[name] = future.result()
+        except errors.KubebootError as error:
+            failed[name] = error
+    return done, failed
+
+
+# The workstation needs no route to the cluster: SSH forwards its requests.
+
+
+@dataclasses.dataclass(frozen=True)
+class SshDialler:
+    """Opens TCP connections from the machines; `hosts` by their addresses."""
+
+    hosts: Mapping[str, HostView]
+
+    def dial(self, address: str, port: int, timeout: float) -> socket.socket:
+        """A socket opened by the machine with this address, else by any other; OSError if none can."""
+        last: OSError | errors.Unreachable = OSError(f"no connected machine can reach {address}")
+        for own in sorted(self.hosts, key=lambda own: own != address):
+            try:
+                return self.hosts[own].dial(address, port, timeout)
+            except (OSError, errors.Unreachable) as error:
+                last = error
+        raise last

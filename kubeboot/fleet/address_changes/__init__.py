@@ -1,0 +1,1 @@
+"""Repairs a cluster after the IP addresses of its machines have changed."""

@@ -1,0 +1,160 @@
+"""`kubeboot adopt --undo`: the stages in which a cluster is given back to kubeadm."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from kubeboot import errors
+from kubeboot.components.adoption import adopted_objects
+from kubeboot.components.kubelet.config import LOCAL_LB
+from kubeboot.engine import journal
+from kubeboot.engine.events import Emit
+from kubeboot.engine.undo import Undo
+from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access.locks import Locks
+from kubeboot.fleet.adopt import begin
+from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
+from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import Stage, node_of
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.host import batch_reads
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.plans import adoption as plans
+
+
+def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
+    """Give all machines and objects back as they were before the adoption; ConfigInvalid if that is past."""
+
+    def change(run: FleetRun, locks: Locks) -> None:
+        run.connect_pending()
+        record = _require_way_back(run)
+        begin.use_recorded_spec(run)
+        tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
+        journals, failed = connect.map_parallel(tasks, _read_journal)
+        run.results.fail(failed)
+        _require_all_adopted(run, tasks, journals, record)
+        rollback = ClusterReturn(run, tasks, journals, record)
+        rollback.run(rollback.stages(), locks)
+
+    return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)
+
+
+def _require_way_back(run: FleetRun) -> Adoption:
+    facts, record = staged_run.require_cluster(run).facts, begin.require_foreign(run)
+    if change := facts.upgrade or facts.rotation or facts.ipv6:
+        raise errors.ConfigInvalid(
+            f"the way back to kubeadm has ended with {change.sentence}",
+            hint="`kubeboot upgrade abort` goes back from an upgrade",
+            reason="KB_ADOPTION",
+        )
+    return dataclasses.replace(record, undone=True, finished=False)
+
+
+@dataclasses.dataclass(frozen=True)
+class MachineJournal:
+    """What a machine's journal says of its adoption. Data directories are not undone: pods go on in them."""
+
+    exists: bool = False
+    changes: tuple[tuple[str, Undo], ...] = ()
+    was_kubeadms: bool = True
+    """False for a machine that kubeboot has joined."""
+
+
+def _read_journal(task: Task) -> MachineJournal:
+    view = task.machine.view()
+    entries = batch_reads.fetch_and_read(view, lambda: journal.read_entries(view))
+    undo_list = batch_reads.fetch_and_read(view, lambda: journal.read_undos(view, "before"))
+    changes = tuple((step, undo) for step, undo in undo_list if not step.startswith("trees/"))
+    first = next((entry for entry in entries if entry.get("step", "").startswith("kubelet/")), None)
+    return MachineJournal(bool(entries), changes, was_kubeadms=first is None or "before" in first)
+
+
+def _require_all_adopted(
+    run: FleetRun, tasks: Mapping[str, Task], journals: Mapping[str, MachineJournal], record: Adoption
+) -> None:
+    """ConfigInvalid unless something was adopted, and every Node can be given back."""
+    if not record.started_at and not any(each.exists for each in journals.values()):
+        raise errors.ConfigInvalid(
+            "this cluster is kubeadm's, and was not adopted: there is nothing to undo", reason="KB_ADOPTION"
+        )
+    if joined := [name for name, each in journals.items() if not each.was_kubeadms]:
+        raise errors.ConfigInvalid(
+            f"kubeboot has joined {shortened(joined)} itself: there is no kubeadm to give them back to",
+            hint="`kubeboot node remove` takes them out of the cluster first",
+            reason="KB_ADOPTION",
+        )
+    known = {node_of(task).name for task in tasks.values()}
+    nodes = staged_run.require_cluster(run).api.list("v1", "Node", labels="=".join(LOCAL_LB), keep=_name)
+    if missing := [name for name in nodes if name not in known]:
+        raise errors.ConfigInvalid(
+            f"{shortened(missing)} were adopted too, and are not in the inventory, or do not answer",
+            hint="the way back needs all of them; for one that is gone: `kubectl delete node NAME`",
+            reason="KB_ADOPTION",
+        )
+
+
+def _name(node: Object) -> str:
+    return str(node["metadata"]["name"])
+
+
+class ClusterReturn(KubeletRestarts):
+    """The way back from an adoption. After a failure the remaining machines are reported as skipped."""
+
+    def __init__(
+        self,
+        run: FleetRun,
+        tasks: Mapping[str, Task],
+        journals: Mapping[str, MachineJournal],
+        record: Adoption,
+    ) -> None:
+        super().__init__(run, tasks, "back to kubeadm")
+        self._journals, self._record = journals, record
+
+    def stages(self) -> tuple[Stage, ...]:
+        """The cluster's objects come first: its pods must not need haproxy when that ends."""
+        machines = "kubelets and control planes as they were, one machine after the other"
+        return (
+            Stage(self.restore_objects),
+            Stage(self.restore_machines, notice=machines),
+            Stage(self.finish),
+        )
+
+    def restore_objects(self) -> None:
+        """Record the rollback, and restore the cluster's objects."""
+        lead = self._tasks[self._lead]
+        if self._record.started_at:
+            self._run_on_lead(plans.plan_record(lead.on, lead.plan, self._record), "recording")
+        former = adopted_objects.read_former(self._cluster.api)
+        if former is not None:
+            self._announce("kube-proxy, flannel, CoreDNS and the settings as they were")
+            self._run_on_lead(plans.plan_former_objects(lead.on, former), "restoring the cluster's objects")
+
+    def restore_machines(self) -> None:
+        """Restore the machines, first those whose kubelet an interrupted run has left stopped."""
+        planes = self._control_planes()
+        stopped = self._find_stopped()
+        for task in stopped:
+            self._give_back(task)
+        for task in (*(task for task in self._tasks.values() if task not in planes), *reversed(planes)):
+            if task not in stopped:
+                self._require_healthy()
+                self._give_back(task)
+
+    def finish(self) -> None:
+        """Remove what only kubeboot reads."""
+        lead, nodes = self._tasks[self._lead], [node_of(task).name for task in self._tasks.values()]
+        self._run_on_lead(plans.plan_end_of_return(lead.on, nodes), "removing kubeboot's records")
+        self.report_finished()
+
+    def _give_back(self, task: Task) -> None:
+        found, port = self._journals[task.name], self._cluster.facts.spec.api_server.bind_port
+        if found.exists:
+            with self._keeping_endpoints([task] if plans.has_own_kubelet(found.changes) else []):
+                plan = plans.plan_return(task.on, node_of(task), port, found.changes)
+                self._run_plan(task, plan, "giving it back to kubeadm")
+                self._stop_at_failure()

@@ -1,0 +1,408 @@
+"""Finds out whether the machines of a fleet belong to a cluster, and which Nodes that has."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import functools
+import posixpath
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.setup import preflight
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.etcd import external_etcd, local_member
+from kubeboot.fleet.access.connect import (
+    DISCOVERY_ROLES,
+    ConnectedMachine,
+    Connector,
+    ConnectResult,
+    SshDialler,
+    map_parallel,
+)
+from kubeboot.fleet.address_changes import moved_together
+from kubeboot.fleet.address_changes.moved_together import moved_addresses
+from kubeboot.fleet.discovery.machine_state import (
+    ControlPlaneState,
+    address_of,
+    read_control_plane,
+    read_etcd_machines,
+    role_in_cluster,
+)
+from kubeboot.host import batch_reads, model
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.clients.client import Client
+from kubeboot.kube.objects import cluster, own_node
+from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.pki import addresses, build, profiles, sealed
+from kubeboot.preflight.model import ClusterToJoin
+from kubeboot.steps.restarts import API_SERVER
+
+_SHORTEST_LIFE = datetime.timedelta(days=1)
+"""Of the certificates with which the cluster's API and etcd are asked."""
+ReadForeign = Callable[[cluster.ApiWithVersion, bytes, HostView], ClusterFacts]
+"""Reads the cluster of another installer, by its API, the PEM of its authority, and a control plane."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Cluster:
+    """A cluster with an API server that answers."""
+
+    lead: ConnectedMachine
+    """The control plane by which the cluster is reached, and whose lock stands for the whole fleet."""
+    api: Client
+    shared_files: Mapping[str, bytes] = dataclasses.field(repr=False)
+    """Certificates and keys that control planes share, by name. A new control plane gets them from this
+    process's memory: with root on all machines no Secret is needed."""
+    dialler: SshDialler
+    facts: ClusterFacts
+    surroundings: ClusterToJoin
+    moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The current address of each control plane that has got another one, by its former address."""
+
+    def access(self, holder: str) -> ClusterAccess:
+        """The lead's API server, and etcd. `holder`: who changes etcd's members, for the lease on that."""
+        if self.facts.spec.etcd.external is not None:
+            return ClusterAccess(self.api)
+        hosts = [address for address, _ in self.facts.control_planes]
+        if self.moved:  # etcd does not listen at the new address yet
+            hosts += dict.fromkeys(map(addresses.loopback, hosts))
+        etcd = cluster_access.connect_etcd(
+            self.shared_files, hosts, self.api, holder, dialler=self.dialler.dial
+        )
+        return ClusterAccess(self.api, etcd)
+
+    def second_addresses(self, machine: Facts) -> tuple[str, ...]:
+        """The former address of a control plane that still has it: others may know it by either."""
+        own = model.machine_addresses(machine)
+        return tuple(old for old, new in self.moved.items() if old in own and new in own)
+
+    def with_moved(self, moved: Mapping[str, str]) -> Cluster:
+        """With the current addresses of API servers, which Service `kubernetes` has some seconds later."""
+        servers = dict.fromkeys((moved.get(host, host), port) for host, port in self.facts.control_planes)
+        facts = dataclasses.replace(self.facts, control_planes=tuple(servers))
+        surroundings = dataclasses.replace(self.surroundings, control_planes=tuple(servers))
+        return dataclasses.replace(self, facts=facts, surroundings=surroundings, moved=moved)
+
+    def node_of(self, machine: Facts) -> cluster.NodeInfo | None:
+        """The machine's Node. An equal machine ID is not enough: the machine may be a clone of that Node."""
+        return own_node.find(self.surroundings.peers, machine)
+
+    def former_addresses(self, machine: Facts) -> tuple[str, ...]:
+        """Where the cluster looks for the machine, although it has got another address since."""
+        own, node = model.machine_addresses(machine), self.node_of(machine)
+        known = (*(node.addresses if node else ()), *(old for old, new in self.moved.items() if new in own))
+        return tuple(address for address in dict.fromkeys(known) if address not in own)
+
+
+@dataclasses.dataclass(frozen=True)
+class Discovery:
+    """`lead`: the control plane by which the cluster is reached; without a cluster, its first one to be."""
+
+    cluster: Cluster | None
+    lead: ConnectedMachine
+    moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """As in `Cluster`; also known while no API server answers."""
+
+
+def read_cluster(inventory: Inventory, connected: ConnectResult) -> Discovery:
+    """Read all connected control planes; Unreachable if they belong to a cluster that does not answer."""
+    names = {machine.name for machine in inventory.with_role("control_plane")}
+    planes = {reached.name: reached for reached in connected.machines if reached.name in names}
+    states, _ = map_parallel(planes, read_control_plane)
+    return _evaluate(inventory, connected, list(states.values()), None, corrected=True)
+
+
+def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
+    """What this computer signs must be valid on the machines at once, and for some hours."""
+    ahead = [-machine.clock_offset for machine in machines]
+    early = all(seconds > build.CLOCK_TOLERANCE.total_seconds() for seconds in ahead)
+    late = all(seconds < -_SHORTEST_LIFE.total_seconds() / 2 for seconds in ahead)
+    if ahead and (early or late):
+        here = build.utc_now()
+        there = here - datetime.timedelta(seconds=ahead[0])
+        raise errors.PreflightFailed(
+            f"this computer's clock shows {here:%Y-%m-%d %H:%M} UTC, and that of {machines[0].name} "
+            f"{there:%Y-%m-%d %H:%M}: certificates by it would not be valid there; nothing was changed",
+            hint="timedatectl set-ntp true, where the clock is wrong",
+        )
+
+
+def _evaluate(
+    inventory: Inventory,
+    connected: ConnectResult,
+    states: list[ControlPlaneState],
+    read_foreign: ReadForeign | None,
+    *,
+    corrected: bool = False,
+) -> Discovery:
+    existing, etcd = first_ready_api(states, read_foreign), read_etcd_machines(connected)
+    if existing is not None:
+        return _existing(existing, states, etcd, corrected=corrected)
+    if read_foreign is not None:
+        _require_answer(states)
+    require_own(states)
+    if not corrected:
+        moved_together.require_etcd_in_place(etcd, states)
+    moved = [state for state in states if state.has_lost_address]
+    if moved and not etcd:
+        moved_together.require_only_one(moved, states)
+    unfinished = [*moved, *(state for state in states if state.is_first)]
+    lead = unfinished[0].machine if unfinished else _first_control_plane(inventory, connected, states)
+    return Discovery(None, lead, moved_addresses(states))
+
+
+def _require_answer(states: Iterable[ControlPlaneState]) -> None:
+    """Why the cluster of another installer cannot be read, although it may be adopted."""
+    foreign = [state for state in states if state.foreign is not None]
+    require_signing_keys(foreign)
+    if foreign:
+        raise existing_cluster_error(state.machine.name for state in foreign)
+
+
+def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
+    """ConfigInvalid (KB_CA_KEY_MISSING) if a control plane of another installer lacks a shared file."""
+    for state in (state for state in states if state.foreign is not None):
+        view = state.machine.view()
+        is_external = (
+            batch_reads.fetch_and_read(view, functools.partial(external_etcd.read_manifest, view)) is not None
+        )
+        missing = [name for name in sealed.shared_files(is_external) if name not in state.shared_files]
+        if missing:
+            raise errors.ConfigInvalid(
+                f"{state.machine.name} lacks {', '.join(missing)} in {profiles.PKI_DIRECTORY}, with which "
+                "kubeboot signs certificates: nothing was changed",
+                hint=f"{_find_certificates(view, missing)}, then run the same command again",
+                reason="KB_CA_KEY_MISSING",
+            )
+
+
+def _find_certificates(view: HostView, missing: Sequence[str]) -> str:
+    """How the missing files get there: kubeadm may have been given another certificatesDir."""
+    flags, usual = local_member.manifest_flags(_read_api_server(view)), profiles.PKI_DIRECTORY
+    directory = posixpath.dirname(flags.get("service-account-key-file", ""))
+    if "sa.pub" not in missing or directory in ("", usual):
+        return "put the files back from where they are kept"
+    return f"they are in {directory}: on each machine that has it, run `ln -sT {directory} {usual}`"
+
+
+def _existing(
+    existing: Cluster,
+    states: Sequence[ControlPlaneState],
+    etcd: Sequence[ControlPlaneState],
+    *,
+    corrected: bool,
+) -> Discovery:
+    if not corrected:
+        moved_together.require_no_exchange(etcd or states, states if etcd else ())
+    return Discovery(existing, existing.lead, existing.moved)
+
+
+def require_own(states: Iterable[ControlPlaneState]) -> None:
+    """Occupied (KB_NOT_KUBEBOOT) if one of the control planes is in a cluster that kubeboot did not make."""
+    for state in states:
+        if state.foreign is not None:
+            raise state.foreign.refusal(state.machine.name)
+
+
+def _first_control_plane(
+    inventory: Inventory, connected: ConnectResult, states: Iterable[ControlPlaneState]
+) -> ConnectedMachine:
+    """Where a new cluster is created: never beside one whose API servers only do not answer now."""
+    members = [state.machine.name for state in states if state.shared_files]
+    members += [reached.name for reached in connected.machines if reached.facts.joined]
+    first = inventory.with_role("control_plane")[0].name
+    if members:
+        raise existing_cluster_error(dict.fromkeys(members))
+    if first in connected.failures:
+        raise connected.failures[first]
+    return next(reached for reached in connected.machines if reached.name == first)
+
+
+def require_no_cluster(others: Mapping[Machine, str]) -> None:
+    """Refuse a second cluster beside one whose control planes are missing in the inventory's group.
+
+    `others`: machines outside the group, with their roles in a cluster.
+    """
+    planes = ", ".join(machine.name for machine, role in others.items() if role == "control_plane")
+    if planes:
+        raise errors.Occupied(
+            f"a cluster has its control plane on {planes}, and none on the machines of the group "
+            "kube_control_plane; no second cluster is created, and nothing was changed",
+            hint=f"put {planes} back into the group kube_control_plane, beside the new ones, and run the "
+            "same command; once those have joined, it can be moved",
+            reason="KB_MEMBER",
+        )
+    nodes = ", ".join(machine.name for machine, role in others.items() if role)
+    if nodes:
+        raise errors.Unreachable(
+            f"there is a cluster already ({nodes}), and none of its control planes is in the group "
+            "kube_control_plane; no second cluster is created, and nothing was changed",
+            hint="put that cluster's control planes into the group kube_control_plane; if it is gone for "
+            f"good, run `sudo kubeboot reset` on {nodes} first",
+            reason="KB_NO_CONTROL_PLANE",
+        )
+
+
+def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
+    """The error for machines of a cluster that does not answer."""
+    return errors.Unreachable(
+        f"{', '.join(names)} belong to a cluster, and none of its API servers answers",
+        hint="bring a control plane back first; `kubeboot doctor` on it says what is wrong",
+        reason="KB_NO_CONTROL_PLANE",
+    )
+
+
+def first_ready_api(
+    states: list[ControlPlaneState], read_foreign: ReadForeign | None = None
+) -> Cluster | None:
+    """The cluster, by the first of its API servers that is ready. `read_foreign`: also that of others."""
+    serving = [state for state in states if state.has_api_server and (read_foreign or state.foreign is None)]
+    dialler = SshDialler(
+        {at: state.machine.host for state in serving for at in model.machine_addresses(state.machine.facts)}
+    )
+    for state in serving:
+        server = addresses.url(address_of(state.machine), state.port)
+        api = cluster_access.connect_with_ca_key(state.shared_files, server, dialler=dialler.dial)
+        if api.readiness_problem() is None:
+            moved = moved_addresses(states)
+            read = (
+                functools.partial(_read_any_facts, state.machine, read_foreign)
+                if read_foreign
+                else _read_facts
+            )
+            found = _read_cluster(state.machine, api, state.shared_files, dialler, moved, read)
+            if found is not None:
+                return found
+    return None
+
+
+def refresh(cluster: Cluster) -> Cluster:
+    """The cluster as it is now, after machines left it."""
+    found = _read_cluster(
+        cluster.lead, cluster.api, cluster.shared_files, cluster.dialler, cluster.moved, _read_facts
+    )
+    return found or cluster
+
+
+def _read_cluster(
+    lead: ConnectedMachine,
+    api: Client,
+    shared: Mapping[str, bytes],
+    dialler: SshDialler,
+    moved: Mapping[str, str],
+    read: Callable[[cluster.ApiWithVersion, bytes], ClusterFacts | None],
+) -> Cluster | None:
+    facts = read(api, shared["ca.crt"])
+    if facts is None:
+        return None
+    surroundings = preflight.load_join_context(api, facts)
+    found = Cluster(lead, api, shared, dialler, facts, surroundings).with_moved(moved)
+    available = cluster.with_unavailable(found.facts, surroundings.peers)
+    return dataclasses.replace(found, facts=available)
+
+
+def _read_facts(api: cluster.ApiWithVersion, authority: bytes) -> ClusterFacts | None:
+    """None if its creation ended before there was a description."""
+    try:
+        return cluster.read_facts(api, authority)
+    except errors.Unreachable as error:
+        if error.reason == cluster.NOT_KUBEBOOT and not isinstance(error, cluster.MadeByKubeadm):
+            return None
+        raise
+
+
+def _read_any_facts(
+    machine: ConnectedMachine, read_foreign: ReadForeign, api: cluster.ApiWithVersion, authority: bytes
+) -> ClusterFacts | None:
+    """Also those of another installer. Where the ConfigMaps could be anybody's, the manifest decides."""
+    view = machine.view()
+    try:
+        facts = _read_facts(api, authority)
+    except cluster.MadeByKubeadm:
+        return read_foreign(api, authority, view)
+    if facts is not None or foreign_cluster.is_own(_read_api_server(view)):
+        return facts
+    return read_foreign(api, authority, view)
+
+
+def _read_api_server(view: HostView) -> bytes:
+    return batch_reads.fetch_and_read(view, lambda: view.read(API_SERVER)) or b""
+
+
+# A dead control plane costs ten seconds: a run that can do without it does not wait for it.
+
+GRACE = 1.0
+"""Seconds to wait for the other control planes after the first one, even if the cluster is known by then."""
+MAX_WAIT = 10.0
+"""Seconds for which a new cluster waits for machines that may belong to another one."""
+
+
+def discover(
+    inventory: Inventory,
+    connector: Connector,
+    read_foreign: ReadForeign | None = None,
+    *,
+    corrected: bool = False,
+) -> tuple[ConnectResult, Discovery]:
+    """Connect to control planes and etcd machines, and find their cluster; errors as of `read_cluster`.
+
+    `read_foreign`: the cluster may be one of another installer.
+    Once the cluster is known, control planes that do not answer yet are left out of the first result.
+    `corrected`: etcd has recorded the current addresses of its members.
+    """
+    planes = inventory.with_role("control_plane")
+    reading = {machine.name: connector.connect_and_read(machine, read_control_plane) for machine in planes}
+    etcd = connector.connect_all(inventory.with_role("etcd"))
+    wait(reading.values(), return_when=FIRST_COMPLETED)
+    wait(reading.values(), GRACE)
+    while missing := [machine for machine in planes if not reading[machine.name].done()]:
+        existing = first_ready_api(_finished(reading), read_foreign)
+        if existing is not None and not _may_lead(missing, planes, existing):
+            present = [machine for machine in planes if machine not in missing]
+            reached, states = _combined(connector.connect_all(present), etcd), _finished(reading)
+            return reached, _existing(existing, states, read_etcd_machines(etcd), corrected=corrected)
+        wait((reading[machine.name] for machine in missing), return_when=FIRST_COMPLETED)
+    connected, states = _combined(connector.connect_all(planes), etcd), _finished(reading)
+    require_same_time(connected.machines)
+    if not any(state.has_api_server or state.is_first for state in states):
+        require_no_cluster(_other_roles(inventory, connector))
+    return connected, _evaluate(inventory, connected, states, read_foreign, corrected=corrected)
+
+
+def _other_roles(inventory: Inventory, connector: Connector) -> dict[Machine, str]:
+    """The roles in a cluster of machines that are to be workers or load balancers, if they answer in time.
+
+    --limit does not matter here: any of them may be a control plane that changed its group.
+    """
+    others = (machine for machine in inventory.machines if machine.role not in DISCOVERY_ROLES)
+    reading = {machine: connector.connect_and_read(machine, role_in_cluster) for machine in others}
+    done, _ = wait(reading.values(), MAX_WAIT)
+    failed = {future for future in done if isinstance(future.exception(), errors.KubebootError)}
+    for refused in (error for future in failed if isinstance(error := future.exception(), errors.Occupied)):
+        raise refused
+    return {machine: future.result() for machine, future in reading.items() if future in done - failed}
+
+
+def _combined(planes: ConnectResult, etcd: ConnectResult) -> ConnectResult:
+    return ConnectResult((*planes.machines, *etcd.machines), {**planes.failures, **etcd.failures})
+
+
+def _finished(reading: Mapping[str, Future[ControlPlaneState]]) -> list[ControlPlaneState]:
+    """The results that are there by now, in the inventory's order."""
+    done = (future for future in reading.values() if future.done())
+    return [future.result() for future in done if not isinstance(future.exception(), errors.KubebootError)]
+
+
+def _may_lead(missing: Iterable[Machine], planes: tuple[Machine, ...], existing: Cluster) -> bool:
+    """Whether a missing control plane may be the lead of another workstation, which would lock that one.
+
+    The lead is the first with an API server. Those that the cluster reports as silent have none.
+    """
+    silent, lead = existing.facts.unavailable, planes.index(existing.lead.entry)
+    return any(machine.address not in silent for machine in missing if planes.index(machine) < lead)

@@ -1,0 +1,112 @@
+"""`--from HOST`: inventory, cluster settings and checksums, read back from a cluster over SSH."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.artifacts.api import Catalog
+from kubeboot.config import included_files
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.discovery import record
+from kubeboot.inventory import ansible, host_keys
+from kubeboot.inventory.model import Access, Inventory, Machine
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.objects import cluster, configmaps
+
+_ADDRESS = re.compile(r"^(?:(?P<user>[^@]+)@)?(?P<host>\[[^]]+\]|[^:@]+)(?::(?P<port>\d+))?$")
+
+
+@dataclasses.dataclass(frozen=True)
+class StoredFleet:
+    """What a cluster stores about its fleet."""
+
+    inventory: Inventory
+    """With the cluster's settings."""
+    catalogs: Mapping[str, Catalog]
+    """Binaries and images of the machines, by architecture."""
+    host_keys: Mapping[str, tuple[str, ...]]
+    """Host keys that other workstations verified, by the machines' names in known-hosts files."""
+
+
+def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
+    """Read it from the control plane at [USER@]HOST[:PORT], as root. Unreachable if that is none."""
+    machine = _machine(where)
+    with connect.connect_all((machine,), lambda event: None, opener) as connected:
+        if connected.failures:
+            raise connected.failures[machine.name]
+        host = connected.machines[0].host
+        api = cluster_access.lazy_api(host, (ADMIN_CONF,), dialler=host.dial)
+        if host.stat(ADMIN_CONF) is None:
+            raise errors.Unreachable(
+                f"{where} is not a control plane: it has no {ADMIN_CONF}",
+                hint="name one of the cluster's control planes",
+                reason="KB_NO_CONTROL_PLANE",
+            )
+        spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
+        machines = stored.machines or _machines_of_nodes(api, machine)
+    has_etcd_machines = any(machine.role == "etcd" for machine in machines)
+    settings = {**_settings(spec, has_etcd_machines=has_etcd_machines), "node": stored.node}
+    inventory = Inventory(where, machines, _groups(machines), settings)
+    return StoredFleet(inventory, stored.catalogs, host_keys.keys_by_host(stored.host_keys))
+
+
+def _without_local_files(spec: ClusterSpec) -> ClusterSpec:
+    """The spec, unless it names files: they would be read on this workstation and sent to the machines.
+
+    `up` stores the content of such files, never their names.
+    """
+    if files := included_files.list_paths(spec):
+        names = ", ".join(f"{field}: {path}" for field, path in files.items())
+        raise errors.ConfigInvalid(
+            f"the cluster's configuration names files on this workstation; none of them was read: {names}",
+            hint="find out who wrote that into ConfigMap kube-system/kubeboot-config, and remove it;"
+            " name files of your own with --config, together with an --inventory of your own",
+            reason="KB_CLUSTER_FILES",
+        )
+    return spec
+
+
+def _settings(spec: ClusterSpec, *, has_etcd_machines: bool) -> dict[str, Any]:
+    """The spec as an inventory has it. The URLs of dedicated etcd machines follow from the inventory."""
+    if has_etcd_machines:
+        spec = spec.model_copy(update={"etcd": spec.etcd.model_copy(update={"external": None})})
+    document = configmaps.cluster_document(spec, spec.control_plane_endpoint or "")
+    return {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
+
+
+def _machine(where: str) -> Machine:
+    address = _ADDRESS.match(where)
+    if address is None:
+        raise errors.UsageProblem(f"--from {where}", hint="write it like ops@10.0.0.11 or [2001:db8::1]:22")
+    port = int(address["port"]) if address["port"] else None
+    access = Access(user=address["user"], port=port)
+    return Machine(address["host"].strip("[]"), frozenset({"control_plane"}), access)
+
+
+def _machines_of_nodes(api: ApiView, control_plane: Machine) -> tuple[Machine, ...]:
+    """A machine for each Node, with the control plane's login: no `up` has stored an inventory."""
+    return tuple(
+        record.validated(
+            Machine(
+                node.name,
+                frozenset({"control_plane" if node.control_plane else "worker"}),
+                dataclasses.replace(control_plane.access, host=next(iter(node.addresses), node.name)),
+                address=next(iter(node.addresses), None),
+            )
+        )
+        for node in cluster.list_nodes(api)
+    )
+
+
+def _groups(machines: tuple[Machine, ...]) -> dict[str, tuple[str, ...]]:
+    return {
+        name: tuple(machine.name for machine in machines if role in machine.roles)
+        for role, name in ansible.GROUP_OF_ROLE
+    }

@@ -1,0 +1,163 @@
+"""What a machine of a fleet has of a control plane, or of a dedicated etcd, by its own files."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from collections.abc import Mapping
+
+from kubeboot.actions.machine import cluster_access
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.cluster.foreign_cluster import ForeignCluster
+from kubeboot.components.etcd import external_etcd, local_member, moved_members
+from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, map_parallel
+from kubeboot.host import batch_reads, model
+from kubeboot.host.api import HostView
+from kubeboot.host.open_file import open_file
+from kubeboot.kube.etcd import etcd_snapshot
+from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.steps.restarts import API_SERVER
+
+SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
+
+
+@dataclasses.dataclass(frozen=True)
+class ControlPlaneState:
+    """What a machine has of a control plane; a dedicated etcd machine has only etcd."""
+
+    machine: ConnectedMachine
+    shared_files: Mapping[str, bytes] = dataclasses.field(repr=False)
+    """Certificates and keys that control planes share, by name."""
+    has_api_server: bool
+    """It runs an API server, and has all shared files."""
+    is_first: bool
+    """The cluster was created on it, or was to be."""
+    port: int = 6443
+    """Of its API server."""
+    foreign: ForeignCluster | None = None
+    """The cluster that another installer made it a part of."""
+    announced: str = ""
+    """The address at which its API server announces itself, or its dedicated etcd."""
+    translates_etcd: bool = False
+    """An interrupted run has not finished correcting the addresses of etcd's members."""
+
+    @property
+    def address(self) -> str:
+        """The address that it is to have: the inventory's, else the announced one while it has that."""
+        own = _addresses(self.machine)
+        return self.machine.entry.address or (self.announced if self.announced in own else own[0])
+
+    @property
+    def has_lost_address(self) -> bool:
+        """Whether no interface has the announced address any more, so that etcd cannot start."""
+        return bool(self.announced) and self.announced not in (self.address, *_addresses(self.machine))
+
+
+def read_control_plane(reached: ConnectedMachine) -> ControlPlaneState:
+    """Read what the machine has of a control plane."""
+    view = reached.view()
+    return batch_reads.fetch_and_read(view, lambda: _read_control_plane(reached, view))
+
+
+def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPlaneState:
+    super_admin, manifest, translation = batch_reads.read_together(
+        (
+            lambda: view.read(SUPER_ADMIN),
+            lambda: view.read(API_SERVER),
+            lambda: view.read(moved_members.UNIT_FILE),
+        )
+    )
+    external = external_etcd.read_manifest(view)
+    read_shared = functools.partial(cluster_access.read_shared_files, view, external)
+    batch_reads.read_together((read_shared, functools.partial(foreign_cluster.find, view)))
+    shared, foreign = read_shared(), foreign_cluster.find(view)
+    serves = manifest is not None and cluster_access.has_all_shared_files(shared, external)
+    flags = local_member.manifest_flags(manifest) if manifest else {}
+    return ControlPlaneState(
+        reached,
+        shared,
+        serves,
+        super_admin is not None,
+        int(flags.get("secure-port", 6443)),
+        foreign,
+        flags.get("advertise-address", ""),
+        translation is not None,
+    )
+
+
+def read_etcd_machine(reached: ConnectedMachine) -> ControlPlaneState:
+    """Read what a dedicated etcd machine has."""
+    view = reached.view()
+    return batch_reads.fetch_and_read(view, lambda: _read_etcd_machine(reached, view))
+
+
+def _read_etcd_machine(reached: ConnectedMachine, view: HostView) -> ControlPlaneState:
+    find_member = functools.partial(local_member.find_member, view)
+    find_translation = functools.partial(view.stat, moved_members.UNIT_FILE)
+    read_shared = functools.partial(cluster_access.read_shared_files, view)
+    batch_reads.read_together((find_member, find_translation, read_shared))
+    member = find_member()
+    return ControlPlaneState(
+        reached,
+        read_shared(),
+        has_api_server=False,
+        is_first=False,
+        announced=member.address if member else "",
+        translates_etcd=find_translation() is not None,
+    )
+
+
+def read_etcd_machines(connected: ConnectResult) -> list[ControlPlaneState]:
+    """Read all dedicated etcd machines that are connected."""
+    machines = {reached.name: reached for reached in connected.machines if reached.role == "etcd"}
+    return list(map_parallel(machines, read_etcd_machine)[0].values())
+
+
+def role_in_cluster(reached: ConnectedMachine) -> str:
+    """The machine's role in a cluster; empty if it is in none. Occupied if kubeboot did not make that."""
+    if not reached.facts.joined:
+        return ""
+    view = reached.view()
+    foreign_cluster.require_none(view, reached.name)
+    serves = batch_reads.fetch_and_read(view, lambda: view.stat(API_SERVER)) is not None
+    return "control_plane" if serves else "worker"
+
+
+def address_of(reached: ConnectedMachine) -> str:
+    """The machine's address in the inventory, else its first one."""
+    return reached.entry.address or next(iter(_addresses(reached)), "")
+
+
+def _addresses(reached: ConnectedMachine) -> tuple[str, ...]:
+    return model.machine_addresses(reached.facts)
+
+
+@dataclasses.dataclass(frozen=True)
+class StoredMembers:
+    """This machine's member of etcd, by its files. `entry`: the last one of the log in its data."""
+
+    local: LocalMember
+    id: str
+    entry: int
+    members: tuple[Member, ...]
+    """All of them, by then."""
+
+    @property
+    def others(self) -> frozenset[str]:
+        """The addresses of the other voters."""
+        voters = (member for member in self.members if member.id != self.id and not member.learner)
+        return frozenset(local_member.host_of(member.peer_urls[0]) for member in voters)
+
+
+def read_stored_members(host: HostView) -> StoredMembers | None:
+    """None on a machine without a member, or with damaged data. etcd need not run."""
+    local = local_member.find_member(host)
+    member_id = local_member.read_member_id(host, local.data_dir) if local else ""
+    file = open_file(host, local.database) if local and member_id else None
+    if local is None or file is None:
+        return None
+    try:
+        return StoredMembers(local, member_id, *etcd_snapshot.read_members(file, local.database))
+    except etcd_snapshot.InvalidDatabase:
+        return None

@@ -1,0 +1,60 @@
+"""The inventory's group `etcd` in a cluster whose etcd is its owner's, as after an adoption from kubespray.
+
+There the group says where etcd.service runs. kubeboot does not manage these members.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from concurrent.futures import as_completed
+
+from kubeboot import errors
+from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.etcd import external_etcd
+from kubeboot.config import cri
+from kubeboot.config.spec import ExternalEtcd
+from kubeboot.engine import journal
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.host import batch_reads
+from kubeboot.inventory.model import Inventory
+from kubeboot.steps.restarts import API_SERVER
+
+
+def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
+    """Whether the etcd machines of the inventory are such members, by the first control plane that knows."""
+    planes = inventory.with_role("control_plane") if inventory.with_role("etcd") else ()
+    for reading in as_completed([connector.connect_and_read(plane, _uses_owners_etcd) for plane in planes]):
+        if not isinstance(reading.exception(), errors.KubebootError) and reading.result() is not None:
+            return bool(reading.result())
+    return False
+
+
+def _uses_owners_etcd(machine: ConnectedMachine) -> bool | None:
+    """None without an API server. With kubeboot's etcd machines the certificates have the default paths."""
+    view = machine.view()
+    manifest, external = batch_reads.fetch_and_read(
+        view, lambda: (view.read(API_SERVER), external_etcd.read_manifest(view))
+    )
+    if manifest is None:
+        return None
+    is_from_kubeadm = _was_adopted(machine) or not foreign_cluster.is_own(manifest)
+    return external is not None and (
+        is_from_kubeadm or external != ExternalEtcd(endpoints=external.endpoints)
+    )
+
+
+def _was_adopted(machine: ConnectedMachine) -> bool:
+    if not cri.external_endpoint(machine.facts.cri_socket):
+        return bool(machine.facts.kept_containerd)
+    view = machine.view()
+    entries = batch_reads.fetch_and_read(view, lambda: journal.read_entries(view))
+    return any("before" in entry for entry in entries)
+
+
+def without_members(inventory: Inventory) -> Inventory:
+    """The inventory without the role etcd, and without the machines that have no other one."""
+    machines = (
+        dataclasses.replace(machine, roles=machine.roles - {"etcd"}) if machine.role == "etcd" else machine
+        for machine in inventory.machines
+    )
+    return dataclasses.replace(inventory, machines=tuple(machine for machine in machines if machine.roles))

@@ -1,0 +1,253 @@
+"""Secret kube-system/kubeboot-fleet: the inventory, host keys and checksums, for other workstations."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import json
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.artifacts.api import Catalog
+from kubeboot.components.network import coredns
+from kubeboot.config import cri, syntax
+from kubeboot.config.spec import NodeOptions
+from kubeboot.engine.plan import Plan
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs.tasks import Task, TaskFactory
+from kubeboot.inventory import host_keys, model
+from kubeboot.inventory.host_keys import KnownHostsLines
+from kubeboot.inventory.model import GROUPS, Access, Inventory, Machine, parse_host_key, unsafe_values
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.objects import configmaps
+from kubeboot.steps import objects
+
+NAME = configmaps.FLEET
+MACHINES_KEY = "machines.json"
+NODE_KEY = "node.json"
+HOST_KEYS_KEY = "host-keys.json"
+CATALOG_PREFIX = "artifacts-"
+
+
+@dataclasses.dataclass(frozen=True)
+class Record:
+    """What the last `up` stored; empty if there was none."""
+
+    machines: tuple[Machine, ...] = ()
+    node: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    """The section `node` of the configuration."""
+    catalogs: Mapping[str, Catalog] = dataclasses.field(default_factory=dict)
+    """By architecture."""
+    host_keys: KnownHostsLines = dataclasses.field(default_factory=dict)
+
+
+def read_machines(api: ApiView) -> tuple[Machine, ...]:
+    """The machines of the last `up`."""
+    return read_record(api).machines
+
+
+def read_record(api: ApiView) -> Record:
+    """Read what the last `up` stored."""
+    data = _read_secret(api)
+    catalogs = {
+        key.removeprefix(CATALOG_PREFIX).removesuffix(".json"): Catalog.from_data(from_field(text))
+        for key, text in data.items()
+        if key.startswith(CATALOG_PREFIX)
+    }
+    node = from_field(data[NODE_KEY]) if NODE_KEY in data else {}
+    machines = decode(data[MACHINES_KEY]) if MACHINES_KEY in data else ()
+    return Record(machines, node, catalogs, _read_host_keys(data))
+
+
+def read_node_options(api: ApiView) -> NodeOptions:
+    """The section `node` of the last `up`, which is for all machines."""
+    return NodeOptions.model_validate_json(
+        json.dumps(dict(read_record(api).node)), by_alias=True, by_name=False
+    )
+
+
+def _read_host_keys(data: Mapping[str, str]) -> KnownHostsLines:
+    return decode_keys(data[HOST_KEYS_KEY]) if HOST_KEYS_KEY in data else {}
+
+
+def _read_secret(api: ApiView) -> Mapping[str, str]:
+    secret = api.get("v1", "Secret", NAME, KUBE_SYSTEM) or {}
+    return dict(secret.get("data") or {})
+
+
+def record_task(
+    cluster: Cluster,
+    inventory: Inventory,
+    factory: TaskFactory,
+    verified_keys: KnownHostsLines,
+    leaving: tuple[Machine, ...] = (),
+) -> Task:
+    """The last task of a run: spread CoreDNS over several machines, and store the inventory.
+
+    `verified_keys`: host keys of this run, by machine; those of other machines stay. `leaving`: machines that
+    left the inventory and are still to be reset.
+    """
+    stored, machines = _read_secret(cluster.api), (*inventory.machines, *leaving)
+    stored_keys = _read_host_keys(stored)
+    keys = {
+        m.name: host_keys.merge(stored_keys.get(m.name, ()), verified_keys.get(m.name, ())) for m in machines
+    }
+    catalogs = {
+        f"{CATALOG_PREFIX}{arch}.json": to_field(dataclasses.asdict(catalog))
+        for arch, catalog in factory.sources.catalogs().items()
+    }
+    data = {
+        **{key: text for key, text in stored.items() if key.startswith(CATALOG_PREFIX)},
+        **catalogs,
+        MACHINES_KEY: encode(machines),
+        HOST_KEYS_KEY: to_field({name: lines for name, lines in keys.items() if lines}),
+        # Each machine records its own runtime, and one that joins later may have another.
+        NODE_KEY: to_field(
+            factory.spec.node.model_dump(
+                mode="json", by_alias=True, exclude_unset=True, exclude={"cri_socket"}
+            )
+        ),
+    }
+    secret = {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": NAME, "namespace": KUBE_SYSTEM},
+        "type": "Opaque",
+        "data": data,
+    }
+    lead = cluster.lead
+    step = dataclasses.replace(objects.ensure_object(secret, "fleet"), secret=True)
+    spread = (coredns.spread_step(),) if factory.spec.dns.managed else ()
+    plan = Plan("up", "finish the fleet", (*spread, step), {lead.name: "control_plane"})
+    return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
+
+
+# Whoever can write the Secret must not decide what a workstation executes. So it says only where a machine is
+# and what its role is, and nothing else is read from it.
+
+OPTIONS: Mapping[str, Callable[[str], bool]] = {"proxyjump": model.is_jump, "hostkeyalias": model.is_host}
+"""ssh options that say where a machine is, each with the check of its value."""
+
+
+def encode(machines: Iterable[Machine]) -> str:
+    """Machines as the Secret holds them: without passwords, commands and known-hosts files."""
+    return to_field([_data(machine) for machine in machines])
+
+
+def decode(text: str) -> tuple[Machine, ...]:
+    """The machines that `encode` wrote; ConfigInvalid (KB_FLEET_RECORD) for anything else."""
+    try:
+        return tuple(validated(_machine(data)) for data in from_field(text))
+    except (ValueError, TypeError, KeyError, AttributeError):
+        raise _invalid("Secret kube-system/kubeboot-fleet is damaged") from None
+
+
+def decode_keys(text: str) -> KnownHostsLines:
+    """Host keys by machine; ConfigInvalid (KB_FLEET_RECORD) for anything else."""
+    try:
+        return {str(name): host_keys.validated(lines) for name, lines in from_field(text).items()}
+    except (ValueError, TypeError, AttributeError):
+        raise _invalid("the host keys in Secret kube-system/kubeboot-fleet are not valid") from None
+
+
+def validated(machine: Machine) -> Machine:
+    """A machine that was read from the cluster; ConfigInvalid (KB_FLEET_RECORD) for unsafe values."""
+    problems = "; ".join(unsafe_values(machine))
+    if problems:
+        raise _invalid(f"the cluster's data about machine {machine.name!r} is not safe to use: {problems}")
+    return machine
+
+
+def _invalid(message: str) -> errors.ConfigInvalid:
+    return errors.ConfigInvalid(
+        message,
+        hint="find out who wrote it; `kubectl -n kube-system delete secret kubeboot-fleet` removes it, and"
+        " `kubeboot up` with your inventory writes it again",
+        reason="KB_FLEET_RECORD",
+    )
+
+
+def to_field(data: object) -> str:
+    """A Secret's field with this JSON."""
+    return base64.b64encode(json.dumps(data, sort_keys=True).encode()).decode()
+
+
+def from_field(text: str) -> Any:  # noqa: ANN401 - JSON
+    """JSON from a Secret's field."""
+    return json.loads(base64.b64decode(text))
+
+
+def with_common_ssh_options(machine: Machine, inventory: Inventory) -> Machine:
+    """The machine with the ssh options that all machines of the user's inventory have in common."""
+    common = {(other.access.options, other.access.config) for other in inventory.machines}
+    if len(common) != 1:
+        return machine
+    ((options, config),) = common
+    access = machine.access
+    access = dataclasses.replace(access, options=(*access.options, *options), config=config)
+    return dataclasses.replace(machine, access=access)
+
+
+def _data(machine: Machine) -> dict[str, Any]:
+    access = machine.access
+    return {
+        "name": machine.name,
+        "roles": sorted(GROUPS[role] for role in machine.roles),
+        "address": machine.address,
+        "labels": machine.labels,
+        "taints": machine.taints,
+        "bundle": machine.bundle,
+        "node_name": machine.node_name,
+        **({"cri_socket": machine.cri_socket} if machine.cri_socket else {}),
+        "access": {
+            "host": access.host or (machine.address if access.local else None),
+            "user": access.user,
+            "port": access.port,
+            "key_file": access.key_file,
+            "options": _safe_options(access.options),
+            "host_keys": access.host_keys,
+        },
+    }
+
+
+def _safe_options(options: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
+    """The ssh options that only say where a machine is. Their names are case-insensitive."""
+    checks = ((OPTIONS.get(name.lower()), name, value) for name, value in options)
+    return tuple((name, value) for is_valid, name, value in checks if is_valid and is_valid(value))
+
+
+def _node_name(name: str | None) -> str | None:
+    if name is not None and syntax.check_subdomain(name.lower()):
+        raise ValueError("no Node can have this name")
+    return name
+
+
+def _cri_socket(endpoint: str | None) -> str | None:
+    if endpoint is not None and not cri.is_endpoint(str(endpoint)):
+        raise ValueError("this is not the endpoint of a container runtime")
+    return endpoint
+
+
+def _machine(data: Mapping[str, Any]) -> Machine:
+    access = data["access"]
+    taints = None if data["taints"] is None else tuple((k, v, e) for k, v, e in data["taints"])
+    return Machine(
+        name=data["name"],
+        roles=frozenset(role for role, group in GROUPS.items() if group in data["roles"]),
+        access=Access(
+            host=access["host"],
+            user=access["user"],
+            port=int(access["port"]) if access["port"] else None,
+            key_file=access["key_file"],
+            options=_safe_options((name, value) for name, value in access["options"]),
+            host_keys=tuple(map(parse_host_key, access.get("host_keys", ()))),
+        ),
+        address=data["address"],
+        labels=tuple((name, value) for name, value in data["labels"]),
+        taints=taints,
+        bundle=data.get("bundle"),
+        cri_socket=_cri_socket(data.get("cri_socket")),
+        node_name=_node_name(data.get("node_name")),
+    )

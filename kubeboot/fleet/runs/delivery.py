@@ -1,0 +1,226 @@
+"""Binaries and images for the machines of a fleet: one source for each architecture, opened once."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from types import MappingProxyType
+
+from kubeboot import errors
+from kubeboot.actions.machine import artifact_source
+from kubeboot.artifacts import sources
+from kubeboot.artifacts.api import Binary, Catalog, Image, Source
+from kubeboot.artifacts.bundle import Bundle
+from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.config import addons
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.host.transfer import AssembledOnMachine, FileSlice, MachineDownload
+from kubeboot.steps import artifacts
+
+NO_CATALOGS: Mapping[str, Catalog] = MappingProxyType({})
+
+
+@dataclasses.dataclass(frozen=True)
+class OnMachineBundle:
+    """A bundle that the machine has too, at `path`: it reads the files there and checks their sums."""
+
+    bundle: Bundle
+    path: str
+
+    def catalog(self) -> Catalog:
+        return self.bundle.catalog()
+
+    def binary(self, binary: Binary) -> Iterable[bytes]:
+        return self._on_machine(binary, lambda: self.bundle.binary(binary))
+
+    def image(self, image: Image) -> Iterable[bytes]:
+        return self._on_machine(image, lambda: self.bundle.image(image))
+
+    def _on_machine(
+        self, artifact: Binary | Image, send: Callable[[], Iterable[bytes]]
+    ) -> AssembledOnMachine:
+        places = self.bundle.segments(artifact)
+        parts = (place if isinstance(place, bytes) else FileSlice(self.path, *place) for place in places)
+        return AssembledOnMachine(tuple(parts), send)
+
+    def identity(self) -> str:
+        return self.bundle.identity()
+
+    def verify(self) -> None:
+        self.bundle.verify()
+
+
+@dataclasses.dataclass(frozen=True)
+class KnownCatalog:
+    """The catalog that the cluster stores, so that nothing is downloaded for machines that have all of it."""
+
+    stored: Catalog
+    open_source: Callable[[], Source]
+    """Opens the source of the files."""
+
+    def catalog(self) -> Catalog:
+        return self.stored
+
+    def binary(self, binary: Binary) -> Iterable[bytes]:
+        return self.open_source().binary(binary)
+
+    def image(self, image: Image) -> Iterable[bytes]:
+        return self.open_source().image(image)
+
+    def identity(self) -> str:
+        return self.open_source().identity()
+
+    def verify(self) -> None:
+        """Each file is verified when it is sent."""
+
+
+@dataclasses.dataclass(frozen=True)
+class DownloadedByMachine:
+    """A release that the machine downloads itself; files that need credentials are sent to it."""
+
+    stock: ReleaseSource
+
+    def catalog(self) -> Catalog:
+        return self.stock.catalog()
+
+    def binary(self, binary: Binary) -> Iterable[bytes]:
+        return self._download(binary, lambda: self.stock.binary(binary))
+
+    def image(self, image: Image) -> Iterable[bytes]:
+        return self._download(image, lambda: self.stock.image(image))
+
+    def _download(self, artifact: Binary | Image, send: Callable[[], Iterable[bytes]]) -> Iterable[bytes]:
+        places = self.stock.download_parts(artifact)
+        parts = tuple(
+            p if isinstance(p, bytes) else MachineDownload(p.urls, p.sha256, p.member) for p in places
+        )
+        return AssembledOnMachine(parts, send) if parts else send()
+
+    def identity(self) -> str:
+        return self.stock.identity()
+
+    def verify(self) -> None:
+        """Each file is verified on the machine."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Extended:
+    """A source, and the images that it lacks from another one."""
+
+    source: Source
+    images: tuple[Image, ...]
+    images_from: Source
+
+    def catalog(self) -> Catalog:
+        catalog = self.source.catalog()
+        return dataclasses.replace(catalog, images=(*catalog.images, *self.images))
+
+    def binary(self, binary: Binary) -> Iterable[bytes]:
+        return self.source.binary(binary)
+
+    def image(self, image: Image) -> Iterable[bytes]:
+        return (self.images_from if image in self.images else self.source).image(image)
+
+    def identity(self) -> str:
+        return f"{self.source.identity()} {' '.join(image.digest for image in self.images)}"
+
+    def verify(self) -> None:
+        """Each file is verified when it is sent."""
+
+
+class ArtifactSources:
+    """The sources for all machines of a run. Safe to use from several threads.
+
+    `dry_run`: no server is contacted. `stored_catalogs`: those in the cluster, by architecture; a bundle or
+    directory of the user's own is used instead, unless `prefers_stored`.
+    """
+
+    def __init__(
+        self,
+        spec: ClusterSpec,
+        emit: Emit,
+        *,
+        dry_run: bool,
+        stored_catalogs: Mapping[str, Catalog] = NO_CATALOGS,
+        prefers_stored: bool = False,
+    ) -> None:
+        self._spec = spec
+        self._emit = emit
+        self._peek = dry_run
+        self._stored_catalogs = {} if spec.artifacts.is_offline and not prefers_stored else stored_catalogs
+        self._lock = threading.Lock()
+        self._sources: dict[str, Source] = {}
+
+    def source(self, arch: str) -> Source:
+        """The source for an architecture; it is complete before the first machine uses it."""
+        with self._lock:
+            if arch not in self._sources:
+                self._sources[arch] = self._find_source(arch)
+            return self._sources[arch]
+
+    def catalogs(self) -> dict[str, Catalog]:
+        """What the machines are made of, by the architectures of this run."""
+        with self._lock:
+            return {arch: source.catalog() for arch, source in self._sources.items()}
+
+    def bundle_to_send(self, arch: str) -> Bundle | None:
+        """The bundle that is sent to each machine as a whole, with `artifacts.delivery: bundle`."""
+        source = self.source(arch) if self._spec.artifacts.delivery == "bundle" else None
+        return source if isinstance(source, Bundle) else None
+
+    def source_for(self, machine: ConnectedMachine) -> Source:
+        """The source for one machine, which uses its own copy of the bundle or downloads, if it can."""
+        source, path = self.source(machine.facts.arch), machine.entry.bundle or self._spec.artifacts.bundle
+        if self._spec.artifacts.delivery == "fetch" and isinstance(source, ReleaseSource):
+            return DownloadedByMachine(source)
+        if self._spec.artifacts.delivery == "bundle" and isinstance(source, Bundle):
+            return OnMachineBundle(source, artifacts.bundle_path(source))
+        if self._peek or path is None or not isinstance(source, Bundle):
+            return source
+        copy = machine.host.stat(path)
+        is_same = copy is not None and copy.size == source.path.stat().st_size
+        return OnMachineBundle(source, path) if is_same else source
+
+    def _find_source(self, arch: str) -> Source:
+        catalog = self._stored_catalogs.get(arch)
+        if catalog is not None and self._is_complete(catalog):
+            known = KnownCatalog(catalog, functools.cache(lambda: self._open_source(arch, catalog)))
+            return self._with_later_images(known, arch)
+        return self._open_source(arch)
+
+    def _with_later_images(self, known: KnownCatalog, arch: str) -> Source:
+        """The source with images for components that the cluster's stored catalog does not know yet.
+
+        A cluster whose machines have everything else does not need them: without them it stays as it is.
+        """
+        missing = sources.missing_images(self._spec, known.stored)
+        if not missing:
+            return known
+        try:
+            more = artifact_source.open_source(self._spec, arch, self._emit, dry=self._peek)
+            if isinstance(more, ReleaseSource):
+                more = more.only(missing)
+            images = tuple(image for image in more.catalog().images if image.component in missing)
+            if not self._peek:
+                more.verify()
+        except errors.KubebootError as error:
+            names = ", ".join(sorted(missing))
+            self._emit(Notice("warning", f"{names} is not installed: {error.message}"))
+            return known
+        return Extended(known, images, more)
+
+    def _is_complete(self, catalog: Catalog) -> bool:
+        """Whether a stored catalog has this version, and the images of the addons that are enabled now."""
+        is_current = catalog.kubernetes_version == self._spec.kubernetes_version
+        return is_current and all(map(catalog.has_image, addons.images(self._spec)))
+
+    def _open_source(self, arch: str, stored: Catalog | None = None) -> Source:
+        source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._peek, stored=stored)
+        machines_download = self._spec.artifacts.delivery == "fetch"
+        if not (self._peek or machines_download or isinstance(source, Bundle)):
+            source.verify()
+        return source

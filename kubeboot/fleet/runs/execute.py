@@ -1,0 +1,121 @@
+"""Runs a task on its machine, or previews it; each machine's outcome is one event."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import threading
+import time
+
+from kubeboot import errors
+from kubeboot.actions.machine.run_plan import publish_progress, without_frame
+from kubeboot.engine import dry_run, failpoints, journal
+from kubeboot.engine.events import (
+    Emit,
+    Event,
+    HostFinished,
+    HostStage,
+    HostState,
+    StepFinished,
+)
+from kubeboot.engine.scheduler import HostContext, Outcome, run
+from kubeboot.engine.step import CLUSTER, Target, View
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.runs.results import failure
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.host.api import ConnectionLost
+from kubeboot.host.batch_reads import BatchedView
+from kubeboot.kube.clients.cached import CachedApi, CachedEtcd, ReadCache
+
+ATTEMPTS = 3
+"""Runs of one task, if the connection is lost each time."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Preview:
+    """What a task would do, step by step."""
+
+    task: Task
+    steps: tuple[StepFinished, ...]
+    refusal: errors.PreflightFailed | None = None
+    """Why the task may not run."""
+
+    @property
+    def clean(self) -> bool:
+        """Nothing would change."""
+        return all(step.state == "ok" for step in self.steps)
+
+    @property
+    def imports_images(self) -> bool:
+        """An image would be imported or replaced."""
+        return any(step.step.startswith("images/") and step.state == "drift" for step in self.steps)
+
+
+def preview(task: Task, answers: ReadCache) -> Preview:
+    """Run all checks of a task, on views that cannot change anything."""
+    host, etcd = task.machine.view(), CachedEtcd(task.access.etcd, answers)
+    own, shared = CachedApi(task.api, answers), CachedApi(task.access.api or task.api, answers)
+    views = {task.on: View(host, own, etcd), CLUSTER: View(host, shared, etcd)}
+    events: list[Event] = []
+
+    def fetch() -> None:
+        if isinstance(host, BatchedView):
+            host.fetch()
+        for server in (own, shared, etcd):
+            server.reads.wait()
+
+    with task.machine.keep_connected():
+        dry_run.preview(task.plan, views, events.append, fetch)
+    return Preview(task, tuple(event for event in events if isinstance(event, StepFinished)))
+
+
+@dataclasses.dataclass(frozen=True)
+class TaskRunner:
+    """Runs the tasks of one `kubeboot up` or `down`."""
+
+    emit: Emit
+    stop: threading.Event
+    timeout_scale: float = 1.0
+
+    def run(self, task: Task, stage: str) -> HostFinished:
+        """Run the task. After a lost connection it is run again: steps that are done change nothing."""
+        self.emit(HostStage(task.name, stage))
+        start = time.monotonic()
+        for attempts_left in reversed(range(ATTEMPTS)):
+            outcome = self._run_once(task)
+            is_lost = any(isinstance(error, ConnectionLost) for error in outcome.failures)
+            if not is_lost or not attempts_left or self.stop.is_set() or not self._reconnect(task.machine):
+                break
+        return _result(task, outcome, time.monotonic() - start)
+
+    def _run_once(self, task: Task) -> Outcome:
+        host, others = task.machine.host, task.access
+        undo_journal = journal.Journal(host)
+        undo_journal.begin(
+            task.plan.command,
+            remove_leftovers=any(step.on != CLUSTER for step in task.plan.steps),
+            adopted=task.plan.adopted,
+        )
+        sites = {
+            task.on: HostContext(Target(host, task.api, others.etcd), undo_journal),
+            CLUSTER: HostContext(Target(host, others.api or task.api, others.etcd), undo_journal),
+        }
+        watch = failpoints.create_hook(os.environ)
+        emit = publish_progress(host, without_frame(self.emit))
+        return run(task.plan, sites, emit, stop=self.stop, timeout_scale=self.timeout_scale, failpoints=watch)
+
+    def _reconnect(self, machine: ConnectedMachine) -> bool:
+        """Wait for the machine's connection; False if it does not come back."""
+        self.emit(HostStage(machine.name, "reconnecting"))
+        with contextlib.suppress(errors.Unreachable):
+            machine.host.facts()
+            return True
+        return False
+
+
+def _result(task: Task, outcome: Outcome, seconds: float) -> HostFinished:
+    if outcome.failures:
+        return failure(task.name, outcome.failures[0], outcome.ok, outcome.changed, seconds)
+    state: HostState = "skipped" if outcome.interrupted else "changed" if outcome.changed else "ok"
+    return HostFinished(task.name, state, outcome.ok, outcome.changed, seconds)

@@ -1,0 +1,483 @@
+"""One run of `up` or `plan`: how it begins, and what its phases share."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import threading
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from kubeboot import errors
+from kubeboot.actions.setup import existing_settings, kubelet_verification, packages, preflight
+from kubeboot.artifacts import sources
+from kubeboot.config import endpoint, existing_cluster
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice
+from kubeboot.engine.step import Step
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
+from kubeboot.fleet.address_changes import moves
+from kubeboot.fleet.discovery import discover, machine_state, owners_etcd, owners_parts, record
+from kubeboot.fleet.discovery.discover import Cluster, Discovery
+from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.purpose import UP, Purpose
+from kubeboot.fleet.runs.results import MachineResults
+from kubeboot.fleet.runs.tasks import Task, TaskFactory
+from kubeboot.fleet.up import etcd, hooks, kubespray_settings, remove, topology
+from kubeboot.fleet.up.etcd import EtcdMachines
+from kubeboot.fleet.up.hooks import Hooks
+from kubeboot.host import batch_reads
+from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
+from kubeboot.inventory.model import Machine
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.plans import settings
+from kubeboot.preflight import checks
+from kubeboot.preflight.joining import CLONE_CHECKS
+from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
+
+Stage = Callable[[Task], str]
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    """What the user asks for, checked before the first connection.
+
+    `given`: the options as they were given. `options`: the same, completed by the roles in the inventory.
+    `machines`: those selected by --limit, and all control planes and etcd machines.
+    """
+
+    given: FleetOptions
+    options: FleetOptions
+    machines: tuple[Machine, ...]
+    hooks: Hooks
+
+
+def check_request(given: FleetOptions, emit: Emit) -> Request:
+    """The request; ConfigInvalid if the inventory, a bundle or a playbook cannot be used."""
+    sources.require_paths(given.spec.artifacts)
+    spec, inventory = topology.with_inventory_roles(given.spec, given.inventory), given.inventory
+    selected = {machine.name for machine in inventory.select(given.limit)}
+    machines = tuple(m for m in inventory.machines if m.name in selected or m.role in connect.DISCOVERY_ROLES)
+    playbooks = hooks.load(spec, inventory, emit, given.timeout_scale)
+    return Request(given, dataclasses.replace(given, spec=spec), machines, playbooks)
+
+
+def discover_cluster(
+    request: Request,
+    connector: Connector,
+    runner: TaskRunner,
+    purpose: Purpose = UP,
+    *,
+    dry_run: bool = False,
+    corrected: bool = False,
+) -> FleetRun:
+    """Connect to control planes and etcd machines, and read from them which cluster exists.
+
+    `dry_run`: no artifact server is contacted. `corrected`: as of `discover.discover`.
+    """
+    request = _decide_etcd_roles(request, connector, runner.emit)
+    options = request.options
+    reached, found = discover.discover(
+        options.inventory, connector, purpose.read_foreign, corrected=corrected
+    )
+    if found.cluster is not None:
+        unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
+    remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
+    spec = _resolve_settings(request, found, runner.emit, adds_ipv6=purpose.changes_settings)
+    options = dataclasses.replace(options, spec=spec)
+    if found.cluster is not None and purpose.changes_settings:
+        options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
+    artifacts = ArtifactSources(options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs)
+    factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
+    factory = dataclasses.replace(
+        factory,
+        is_new_cluster=found.cluster is None,
+        signs_kubelets=_signs_kubelets(options, found.cluster),
+        timeout_scale=options.timeout_scale,
+    )
+    return FleetRun(
+        options,
+        request.machines,
+        factory,
+        runner,
+        connector,
+        reached,
+        found.cluster,
+        found.lead,
+        moved=found.moved,
+        purpose=purpose,
+        given_spec=request.given.spec,
+    )
+
+
+def _decide_etcd_roles(request: Request, connector: Connector, emit: Emit) -> Request:
+    """Only the control planes know whether the inventory's group etcd is for kubeboot."""
+    inventory = request.given.inventory
+    if not owners_etcd.is_in_inventory(inventory, connector):
+        topology.require_etcd_roles(request.given.spec, inventory)
+        return request
+    names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
+    emit(Notice("info", f"etcd on {names} is yours: kubeboot leaves it as it is"))
+    given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
+    return check_request(given, emit)
+
+
+def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ipv6: bool) -> ClusterSpec:
+    """The request over the existing cluster's settings; ConfigInvalid for a change of a fixed field.
+
+    `adds_ipv6`: IPv6 ranges beside those of IPv4 are no such change.
+    """
+    options, cluster, host = request.options, found.cluster, found.lead.host
+    is_inferred = not request.given.spec.control_plane_endpoint
+    wanted = settings.Request(
+        options.spec,
+        options.skip,
+        options.doubts,
+        has_inferred_endpoint=is_inferred,
+        has_etcd_machines=bool(options.inventory.with_role("etcd")),
+    )
+    stored = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(host, ())
+    if stored is None:
+        wanted = kubespray_settings.for_new_cluster(wanted, options.inventory, emit)
+        return settings.resolve_cluster(wanted, settings.NoCluster(existing_settings.has_authority(host)))
+    if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
+        stored = existing_cluster.with_adoption_choices(stored, options.spec)
+    kubespray_settings.report_differences(options.spec, stored, options.inventory, emit)
+    existing = settings.ExistingCluster(
+        stored,
+        nodes=cluster.surroundings.peers if cluster else (),
+        moved=moves.current_addresses(stored, found),
+        primary_address=_primary_address(found),
+        node_options=record.read_node_options(cluster.api) if cluster else None,
+        with_ipv6=_with_ipv6(stored, options.spec, cluster) if cluster and adds_ipv6 else None,
+    )
+    return settings.resolve_cluster(wanted, existing)
+
+
+def _primary_address(found: Discovery) -> str:
+    """The primary control plane's address in the inventory, else that of its Node."""
+    lead = found.lead
+    node = found.cluster.node_of(lead.facts) if found.cluster else None
+    return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))
+
+
+def _with_ipv6(existing: ClusterSpec, requested: ClusterSpec, cluster: Cluster) -> ClusterSpec:
+    """The cluster's spec with the IPv6 ranges that this run adds, or an earlier one has begun to add."""
+    record = cluster.facts.ipv6
+    if record is None or record.finished:
+        return existing_cluster.with_added_ipv6(existing, requested)
+    ranges = {"pod_subnet": record.pods, "service_subnet": record.services}
+    return existing.model_copy(update={"networking": existing.networking.model_copy(update=ranges)})
+
+
+def _signs_kubelets(options: FleetOptions, cluster: Cluster | None) -> bool:
+    """Not while --limit leaves the control planes of an older cluster as they are."""
+    selected = {machine.name for machine in options.inventory.select(options.limit)}
+    return (
+        cluster is None
+        or cluster.lead.name in selected
+        or "serverTLSBootstrap" in cluster.facts.kubelet_config
+    )
+
+
+def _decide_verification(spec: ClusterSpec, cluster: Cluster, runner: TaskRunner) -> ClusterSpec:
+    lead, view = cluster.node_of(cluster.lead.facts), cluster.lead.view()
+    name, nodes = lead.name if lead else None, cluster.surroundings.peers
+    return batch_reads.fetch_and_read(
+        view, lambda: kubelet_verification.decide(spec, view, name, nodes, runner.emit)
+    )
+
+
+@dataclasses.dataclass
+class FleetRun:
+    """What the phases of a run share, and how they work on several machines at once."""
+
+    options: FleetOptions
+    machines: tuple[Machine, ...]
+    factory: TaskFactory
+    runner: TaskRunner
+    connector: Connector
+    discovered: ConnectResult
+    """Control planes and etcd machines, as far as they answered in time."""
+    cluster: Cluster | None
+    """The cluster as it was discovered; None: it is still to be created."""
+    lead: ConnectedMachine
+    """The control plane by which the cluster is reached, or on which it is created."""
+    etcd: EtcdMachines | None = None
+    """Dedicated etcd machines."""
+    removal_results: tuple[HostFinished, ...] = ()
+    """The outcome of each machine that left the inventory."""
+    moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The current address of each control plane that has got another one, by its former address."""
+    purpose: Purpose = UP
+    given_spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
+    """Only what the user has set. `options.spec` has the cluster's settings too."""
+
+    def __post_init__(self) -> None:
+        self.results = MachineResults(self.runner.emit)
+        self.arrivals = NewMachines()
+        self._installations: dict[str, tuple[Step, Cluster | None]] = {}
+        """By machine, the step for what preflight has found missing, and the cluster of that check."""
+        self.results.fail(self.discovered.failures)
+        selected = self.options.inventory.select(self.options.limit)
+        names = {machine.name for machine in selected}
+        self.selected = {r.name: r for r in self.discovered.machines if r.name in names}
+        """Selected machines that are connected."""
+        contacted = {*self.discovered.failures, *(reached.name for reached in self.discovered.machines)}
+        self.pending = tuple(machine for machine in selected if machine.name not in contacted)
+        """Selected machines still to be connected: workers, load balancers and slow control planes."""
+
+    def discover_etcd(self) -> None:
+        """Read which dedicated etcd machines are members. An existing cluster does without their answer."""
+        try:
+            self.etcd = etcd.discover(self.options.inventory, self.discovered)
+        except errors.Unreachable as error:
+            if self.cluster is None:
+                raise
+            silent = [reached.name for reached in self.discovered.machines if reached.role == "etcd"]
+            self.results.fail(dict.fromkeys(silent, error))
+
+    def connect_pending(self) -> None:
+        """Connect to the remaining selected machines. Those that do not answer have failed."""
+        reached = self.connector.connect_all(self.pending)
+        self.results.fail(reached.failures)
+        self.selected |= {machine.name: machine for machine in reached.machines}
+        self.pending = ()
+
+    def final_results(self) -> tuple[HostFinished, ...]:
+        """The outcome of each machine, in the inventory's order; those that left it come last."""
+        return (*self.results.in_order(machine.name for machine in self.machines), *self.removal_results)
+
+    def drop_failed(self) -> None:
+        """Leave machines that failed out of all later phases."""
+        self.pending = tuple(machine for machine in self.pending if self.results.is_good(machine.name))
+        self.selected = self.results.without_failed(self.selected)
+
+    def plan_tasks(
+        self, machines: Mapping[str, ConnectedMachine], make: Callable[[ConnectedMachine], Task]
+    ) -> dict[str, Task]:
+        """A task for each machine; a machine that cannot be planned for has failed."""
+        tasks, failed = connect.map_parallel(machines, make)
+        self.results.fail(failed)
+        return tasks
+
+    def join_task(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
+        """A machine's task in an existing cluster."""
+        if machine.role == "etcd" and self.etcd is not None:
+            return self.factory.set_up_etcd(machine, self.etcd)
+        return self.factory.join(machine, cluster)
+
+    def plan_etcd_machines(self, cluster: Cluster) -> dict[str, Task]:
+        """A task for each dedicated etcd machine."""
+        machines = self.results.without_failed(self.selected)
+        etcd = {name: machine for name, machine in machines.items() if machine.role == "etcd"}
+        return self.plan_tasks(etcd, lambda machine: self.join_task(machine, cluster))
+
+    def plan_machines(
+        self, cluster: Cluster, members: Mapping[str, Task], removed: tuple[Machine, ...] = ()
+    ) -> dict[str, Task]:
+        """A task for each machine. `members`: those of etcd's, whose future members all others must know."""
+        if self.etcd is not None:
+            joining = [task.node.address for task in members.values() if task.node and not task.is_member]
+            leaving = [machine.name for machine in removed]
+            self.factory = self.factory.with_etcd_members(self.etcd, cluster.facts.spec, joining, leaving)
+        machines = self.results.without_failed(self.selected)
+        others = {name: machine for name, machine in machines.items() if machine.role != "etcd"}
+        return {**members, **self.plan_tasks(others, lambda machine: self.join_task(machine, cluster))}
+
+    def run_preflight(self, tasks: Mapping[str, Task], cluster: Cluster | None) -> None:
+        """Run preflight on all machines at once, before anything is written."""
+        for task in tasks.values():
+            self.arrivals.add(task)
+        _, failed = connect.map_parallel(tasks, lambda task: self.check_machine(task, cluster))
+        self.results.fail(failed)
+
+    def check_machine(self, task: Task, cluster: Cluster | None) -> None:
+        """Run preflight on one machine; PreflightFailed for its errors.
+
+        With --install-packages, what a package corrects is no error: `install_packages` must follow.
+        """
+        findings = self._find_problems(task, cluster)
+        if self.options.install_packages and task.node is not None:
+            context, ignored = self.factory.preflight_context(task, task.node, cluster), self.factory.ignored
+            installation = packages.plan_installation(context, findings, ignored)
+            step, findings = installation.step, installation.remaining
+            if "preflight" in self.factory.skip:
+                step = preflight.find_missing_packages(context, ignored)
+            if step is not None and not installation.is_blocked and not task.is_member:
+                self._installations[task.name] = (step, cluster)
+                return
+        preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
+
+    def install_packages(self, task: Task) -> None:
+        """Install what a new machine lacks, and check it again with these tools. It must be locked."""
+        if task.name not in self._installations:
+            return
+        step, cluster = self._installations.pop(task.name)
+        runner, host = self.runner, task.machine.host
+        runner.emit(HostStage(task.name, "installing packages"))
+        done = packages.install(step, host, runner.emit, runner.stop)
+        self.results.add(HostFinished(task.name, "changed", done.ok, done.changed, done.seconds), last=False)
+        task = dataclasses.replace(task, machine=dataclasses.replace(task.machine, facts=host.facts()))
+        findings = self._find_problems(task, cluster)
+        preflight.raise_for_findings(findings, runner.emit, emit_errors=True, installed=True)
+
+    def install_all_packages(self, tasks: Mapping[str, Task]) -> None:
+        """The same on all of these machines at once, but for those that have failed."""
+        pending = {name: task for name, task in tasks.items() if name in self._installations}
+        _, failed = connect.map_parallel(self.results.without_failed(pending), self.install_packages)
+        self.results.fail(failed)
+
+    def with_missing_packages(self, task: Task) -> Task:
+        """With --install-packages, the task with a first step that installs what the machine lacks."""
+        if not self.options.install_packages or task.node is None:
+            return task
+        context = self.factory.preflight_context(task, task.node, self.cluster)
+        step = preflight.find_missing_packages(context, self.factory.ignored)
+        return dataclasses.replace(task, plan=packages.with_installation(task.plan, step))
+
+    def _find_problems(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
+        self.runner.emit(HostStage(task.name, "preflight"))
+        earlier = () if task.is_member else self.arrivals.add(task)
+        findings = self.factory.run_preflight(task, cluster)
+        if "preflight" not in self.factory.skip:
+            findings += check_new_machines(task, earlier, self.factory.ignored)
+            findings += self._find_missing_proxy(task, cluster)
+        return findings
+
+    def _find_missing_proxy(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
+        if cluster is None or task.is_member or task.machine.role != "worker":
+            return ()
+        return tuple(
+            checks.with_level(dataclasses.replace(each, level="error", host=task.name), self.factory.ignored)
+            for each in owners_parts.find_local_proxy(cluster.api, self.factory.spec)
+        )
+
+    def find_changes(
+        self, members: Mapping[str, Task], answers: ReadCache, cluster: Cluster
+    ) -> dict[str, Task]:
+        """Tasks that would change something; the other machines are finished."""
+        changes, failed = connect.map_parallel(
+            members, lambda task: self.find_change(task, answers, cluster), MAX_CONNECTIONS
+        )
+        self.results.fail(failed)
+        return {name: task for name, task in changes.items() if task is not None}
+
+    def find_change(self, task: Task, answers: ReadCache, cluster: Cluster) -> Task | None:
+        """The task if it would change something; else the machine is finished."""
+        preview = self.examine(task, answers, cluster)
+        if preview.refusal is not None:
+            raise preview.refusal
+        if not preview.clean:
+            return dataclasses.replace(preview.task, lacks_images=preview.imports_images)
+        self.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
+        return None
+
+    def examine(self, task: Task, answers: ReadCache, cluster: Cluster | None) -> execute.Preview:
+        """What the task would change, and whether preflight allows that.
+
+        Raises for a copy of a Node's machine, and for an address that another machine has: the plan for such
+        a machine would be wrong.
+        """
+        self.runner.emit(HostStage(task.name, "checking"))
+        self._check_identity(task, cluster)
+        with task.machine.keep_connected():
+            preview = execute.preview(self.with_missing_packages(task), answers)
+            if task.former_addresses:
+                moves.require_no_conflict(preview.steps)
+            elif not preview.clean:
+                try:
+                    self.check_machine(task, cluster)
+                except errors.PreflightFailed as error:
+                    return dataclasses.replace(preview, refusal=error)
+        return preview
+
+    def _check_identity(self, task: Task, cluster: Cluster | None) -> None:
+        if cluster is not None and task.former_addresses:
+            known = moves.require_possible(task, cluster, self.options.inventory, self.connector)
+            self.check_machine(task, known)
+        elif cluster is not None and not task.is_member:
+            findings = _find_duplicates(task, ClusterToJoin(cluster.surroundings.peers), self.factory.ignored)
+            preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
+
+    def run_tasks(self, tasks: Mapping[str, Task], stage: Stage, last: Collection[str] | None = None) -> None:
+        """Run all tasks at once. `last`: machines that are finished afterwards; all by default."""
+
+        def run(task: Task) -> None:
+            self.run_task(task, stage(task), last=last is None or task.name in last)
+
+        _, failed = connect.map_parallel(tasks, run)
+        self.results.fail(failed)
+
+    def run_task(self, task: Task, stage: str, *, last: bool = True) -> None:
+        """Run one task. `last`: the machine is finished afterwards."""
+        self.results.add(self.runner.run(task, stage), last=last)
+
+    def join_all(self, tasks: Mapping[str, Task]) -> None:
+        """Join all machines at once; workers that need a load balancer join after those."""
+        needs_balancer = not endpoint.runs_haproxy(self.factory.spec, "worker")
+        workers = {n: t for n, t in tasks.items() if needs_balancer and t.machine.role == "worker"}
+        self.run_tasks({n: t for n, t in tasks.items() if n not in workers}, lambda task: "joining")
+        self.run_tasks(workers, lambda task: "joining")
+
+    def preview_inventory(self, cluster: Cluster) -> execute.Preview:
+        """What would change in the inventory that the cluster stores."""
+        with ReadCache() as answers:
+            return execute.preview(self._record_task(cluster), answers)
+
+    def save_inventory(self, cluster: Cluster, leaving: tuple[Machine, ...] = ()) -> None:
+        """Store the inventory in the cluster. `leaving`: removed machines that are still to be reset."""
+        result = self.runner.run(self._record_task(cluster, leaving), "finishing")
+        if result.message:
+            message = f"the inventory could not be stored in the cluster: {result.message}"
+            self.runner.emit(Notice("warning", message))
+
+    def _record_task(self, cluster: Cluster, leaving: tuple[Machine, ...] = ()) -> Task:
+        return record.record_task(
+            cluster, self.options.inventory, self.factory, self.connector.verified_keys(), leaving
+        )
+
+
+# Before there is a cluster, duplicates can only be found among the new machines themselves.
+
+
+class NewMachines:
+    """New machines in the order in which they were checked. Safe to use from several threads."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._tasks: dict[str, Task] = {}
+
+    def add(self, task: Task) -> tuple[Task, ...]:
+        """Add a machine, unless it is known; returns those before it."""
+        with self._lock:
+            self._tasks.setdefault(task.name, task)
+            return tuple(itertools.takewhile(lambda other: other.name != task.name, self._tasks.values()))
+
+
+def check_new_machines(task: Task, earlier: Sequence[Task], ignored: frozenset[str]) -> tuple[Finding, ...]:
+    """Find duplicate machine IDs and addresses, and a clock that differs from the first machine's."""
+    if task.node is None or not earlier:
+        return ()
+    peers = tuple(
+        NodeInfo(other.node.name, other.machine.facts.machine_id, addresses=(other.node.address,))
+        for other in earlier
+        if other.node is not None
+    )
+    surroundings = ClusterToJoin(
+        peers, clock_skew=task.machine.clock_offset - earlier[0].machine.clock_offset
+    )
+    return _find_duplicates(task, surroundings, ignored)
+
+
+def _find_duplicates(task: Task, others: ClusterToJoin, ignored: frozenset[str]) -> tuple[Finding, ...]:
+    if task.node is None:
+        return ()
+    facts, view = task.machine.facts, task.machine.view()
+    context = PreflightContext(ClusterSpec(), task.node, facts, view, cluster=others)
+    return checks.run_checks(context, CLONE_CHECKS, ignored)

@@ -1,0 +1,319 @@
+"""What is to be done on one machine of a fleet: a plan, and the servers that its steps use."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from types import MappingProxyType
+
+from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.setup import existing_settings, preflight
+from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.config import etcd_access
+from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
+from kubeboot.engine.plan import Plan
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.up import kubespray_settings
+from kubeboot.fleet.up.etcd import EtcdMachines
+from kubeboot.fleet.up.hooks import Hooks
+from kubeboot.kube.clients.api import Api, NoApi
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.pki import addresses
+from kubeboot.plans import init as init_plan
+from kubeboot.plans import settings, up
+from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
+from kubeboot.steps import artifacts
+
+NO_FILES: Mapping[str, bytes] = MappingProxyType({})
+BEFORE, AFTER = ("before_host",), ("after_host",)
+"""Hooks of every machine."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Task:
+    """A plan for one machine."""
+
+    machine: ConnectedMachine
+    on: str
+    """The machine's name in the plan."""
+    plan: Plan
+    api: Api
+    """For the machine's steps: a control plane uses its own API server."""
+    access: ClusterAccess = dataclasses.field(default_factory=ClusterAccess)
+    """For the cluster's steps."""
+    node: NodeSettings | None = None
+    """None if the machine is only reset, or only works on others."""
+    is_member: bool = False
+    """The machine has joined in this role already."""
+    former_addresses: tuple[str, ...] = ()
+    """Where the cluster looks for a member that has got another address since."""
+    shared_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
+    """Certificates and keys that control planes share, by name."""
+    etcd_is_later: bool = False
+    """An external etcd need not answer yet."""
+    etcd_peers: tuple[tuple[str, int], ...] = ()
+    """The etcd members that a new one must reach."""
+    lacks_images: bool = False
+    """The member's plan imports an image."""
+
+    @property
+    def name(self) -> str:
+        """The machine's name in the inventory."""
+        return self.machine.name
+
+    @property
+    def is_control_plane(self) -> bool:
+        """The machine is a control plane, or becomes one."""
+        return self.node is not None and self.node.role == "control_plane"
+
+
+@dataclasses.dataclass(frozen=True)
+class TaskFactory:
+    """Creates the tasks of a run."""
+
+    spec: ClusterSpec
+    sources: ArtifactSources
+    hooks: Hooks
+    ignored: frozenset[str] = frozenset()
+    """Preflight findings that are only warnings."""
+    skip: frozenset[str] = frozenset()
+    upgrading: bool = False
+    """The machines get another Kubernetes version."""
+    signs_kubelets: bool = True
+    """Control planes approve kubelets' serving certificates, or will after this run."""
+    timeout_scale: float = 1.0
+    is_new_cluster: bool = False
+
+    def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
+        """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
+        spec, node = self._settings(machine, None)
+        plan = up.plan_first_control_plane(spec, node, self.sources.source_for(machine), client_files)
+        plan = self._complete(machine, node, plan, (*BEFORE, "before_init"), ("after_init", *AFTER))
+        access = _own_member(machine)
+        if access is not None:
+            plan = init_plan.with_member(plan, node)
+        return Task(
+            machine,
+            node.name,
+            plan,
+            self._own_api(machine, node),
+            access or ClusterAccess(),
+            node,
+            shared_files=client_files,
+        )
+
+    def set_up_etcd(self, machine: ConnectedMachine, etcd: EtcdMachines) -> Task:
+        """Create etcd on its first dedicated machine, or join it."""
+        hosts = etcd_member.member_hosts(etcd.invitation)
+        is_member = machine.name in etcd.members and etcd.invitation is not None
+        spec, node = self._settings(machine, None, hosts[0] if hosts else None, is_running=is_member)
+        merged = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
+        spec = etcd_access.with_machine_settings(spec, merged)
+        plan = self._complete(
+            machine,
+            node,
+            up.plan_etcd_machine(spec, node, self.sources.source_for(machine), etcd.invitation),
+        )
+        former = tuple(old for old, new in etcd.moved.items() if is_member and new == node.address)
+        members = tuple((host, CLIENT_PORT) for host in hosts)
+        return Task(
+            machine, node.name, plan, NoApi(), etcd.access, node, is_member, former, etcd_peers=members
+        )
+
+    def prepare(self, machine: ConnectedMachine) -> Task:
+        """Install everything that needs no cluster."""
+        spec, node = self._settings(machine, None)
+        plan = self._complete(
+            machine, node, up.plan_preparation(spec, node, self.sources.source_for(machine)), after=()
+        )
+        return Task(machine, node.name, plan, NoApi(), node=node, etcd_is_later=True)
+
+    def join(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
+        """Join an existing cluster, or bring a member to its described state."""
+        is_member = _is_member(machine, cluster, machine.role)
+        spec, node = self._settings(machine, cluster, is_running=is_member)
+        source = self.sources.source_for(machine)
+        wanted = up.with_requested_spec(spec, cluster.facts, signs_kubelets=self.signs_kubelets)
+        others = cluster.access(node.name)
+        former = cluster.former_addresses(machine.facts) if is_member else ()
+        if node.role != "control_plane":
+            plan = _PLANS[node.role](wanted.spec, node, source, wanted)
+            plan = self._complete(machine, node, plan)
+            return Task(machine, node.name, plan, cluster.api, others, node, is_member, former)
+        is_lead = machine.name == cluster.lead.name
+        node = dataclasses.replace(
+            node, other_addresses=(*node.other_addresses, *cluster.second_addresses(machine.facts))
+        )
+        plan = up.plan_control_plane(wanted.spec, node, source, wanted, cluster.shared_files, is_lead)
+        plan = self._complete(machine, node, plan, after=("after_init", *AFTER) if is_lead else AFTER)
+        api = cluster.api if is_lead else self._own_api(machine, node)
+        return Task(machine, node.name, plan, api, others, node, is_member, former, cluster.shared_files)
+
+    def _complete(
+        self,
+        machine: ConnectedMachine,
+        node: NodeSettings,
+        plan: Plan,
+        before: tuple[str, ...] = BEFORE,
+        after: tuple[str, ...] = AFTER,
+    ) -> Plan:
+        """The plan with the bundle and the user's playbooks, and without skipped phases."""
+        bundle = self.sources.bundle_to_send(machine.facts.arch)
+        plan = plan if bundle is None else artifacts.with_bundle_first(plan, node.name, bundle)
+        return self.hooks.add_to(plan, machine, node.name, before, after).without(self.skip)
+
+    def with_etcd_members(
+        self,
+        etcd: EtcdMachines,
+        existing_spec: ClusterSpec,
+        joining: Iterable[str] = (),
+        removed: Iterable[str] = (),
+    ) -> TaskFactory:
+        """The same with the client URLs of all future etcd members; parameters as in EtcdMachines."""
+        return dataclasses.replace(
+            self, spec=etcd.with_member_urls(self.spec, existing_spec, joining, removed)
+        )
+
+    def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
+        """Run all preflight checks of a machine."""
+        machine = task.machine
+        if cluster is not None and task.is_member and machine.role != "etcd":
+            # the Node may be left over from before the machine was reset and joined another cluster
+            membership.require_same_cluster(membership.find(machine.view()), cluster.shared_files["ca.crt"])
+        if "preflight" in self.skip or task.node is None:
+            return ()
+        if cluster is not None and task.node.role in ("control_plane", "worker"):
+            kube_cluster.require_free_name(cluster.api, task.node.name, machine.facts.machine_id)
+        findings = preflight.run_checks(self.preflight_context(task, task.node, cluster), self.ignored)
+        if task.is_member and (machine.facts.joined or machine.role in ("etcd", "load_balancer")):
+            findings = tuple(map(self._tolerate_peer, findings))
+        return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
+
+    def _tolerate_peer(self, finding: Finding) -> Finding:
+        """A finding about another machine of the fleet is a warning, because this run may repair it.
+
+        The health check before each control plane and etcd machine stops the run if it does not.
+        """
+        is_own_etcd = finding.name.startswith("ExternalEtcd") and self.hooks.inventory.with_role("etcd")
+        is_peer = is_own_etcd or finding.name.startswith("PeerUnreachable")
+        return dataclasses.replace(finding, level="warning") if is_peer else finding
+
+    def preflight_context(self, task: Task, node: NodeSettings, cluster: Cluster | None) -> PreflightContext:
+        """The input of a machine's preflight checks."""
+        machine = task.machine
+        surroundings = _surroundings(machine, cluster)
+        if node.role == "etcd":
+            surroundings = surroundings or ClusterToJoin()
+            surroundings = dataclasses.replace(surroundings, control_planes=task.etcd_peers)
+        spec = self._machine_spec(machine)
+        places = cluster_access.shared_file_paths(spec.etcd.external)
+        files = {places[name]: data for name, data in task.shared_files.items() if name in places}
+        # the workstation's environment is not the machine's
+        return PreflightContext(
+            spec,
+            node,
+            machine.facts,
+            machine.view(),
+            cluster=surroundings,
+            new_files=files,
+            planned_nodes=self._count_nodes() if cluster is None else 1,
+            downloads_artifacts=spec.artifacts.delivery == "fetch"
+            and not spec.artifacts.is_offline
+            and not machine.entry.access.local,
+        )
+
+    def _count_nodes(self) -> int:
+        inventory = self.hooks.inventory
+        return len(inventory.with_role("control_plane")) + len(inventory.with_role("worker"))
+
+    def _settings(
+        self,
+        machine: ConnectedMachine,
+        cluster: Cluster | None,
+        peer: str | None = None,
+        *,
+        is_running: bool = False,
+    ) -> tuple[ClusterSpec, NodeSettings]:
+        """The machine's spec and settings. An existing Node keeps its name and address.
+
+        `peer`: an address that the machine must reach; by default that of a control plane.
+        """
+        spec = self._machine_spec(machine)
+        if peer is None and cluster is not None and cluster.facts.control_planes:
+            peer = cluster.facts.control_planes[0][0]
+        source = machine.host.route_source(peer) if peer and not machine.entry.address else None
+        applied = etcd_machine.read_description(machine.view()) if machine.role == "etcd" else None
+        found = settings.Machine(
+            machine.facts, machine.role, _read_node(machine, cluster), source, is_running, applied
+        )
+        stored = cluster.facts.spec if cluster else None
+        return settings.resolve_machine(spec, found, stored=stored, timeout_scale=self.timeout_scale)
+
+    def _machine_spec(self, machine: ConnectedMachine) -> ClusterSpec:
+        entry = kubespray_settings.with_runtime(machine, self.spec, is_new_cluster=self.is_new_cluster)
+        return up.machine_spec(self.spec, entry)
+
+    def _own_api(self, machine: ConnectedMachine, node: NodeSettings) -> Api:
+        server = addresses.url(node.address, self.spec.api_server.bind_port)
+        return cluster_access.lazy_api(
+            machine.host, (SUPER_ADMIN, ADMIN_CONF), server, dialler=machine.host.dial
+        )
+
+
+def _read_node(machine: ConnectedMachine, cluster: Cluster | None) -> settings.ExistingNode | None:
+    """The Node that the machine is; without a cluster, by the machine's files."""
+    view = machine.view()
+    if cluster is None:
+        return existing_settings.read_node(view, membership.find(view))
+    node = cluster.node_of(machine.facts)
+    if node is None:
+        return None
+    role: Role = "control_plane" if node.control_plane else "worker"
+    found = existing_settings.read_node(view, membership.Member(role, False, node.name), (node,))
+    if found is None or cluster.facts.adoption is None:
+        return found
+    # kubeadm keeps no record of a Node's taints on its machine
+    fields = ({"key": key, "value": value, "effect": effect} for key, value, effect in node.taints)
+    taints = tuple(map(Taint.model_validate, fields))
+    options = (found.options or NodeOptions()).model_copy(update={"taints": taints})
+    return dataclasses.replace(found, options=options)
+
+
+def _own_member(machine: ConnectedMachine) -> ClusterAccess | None:
+    """Access to etcd on a machine that is its member already: the creation of its cluster was interrupted, or
+    the machine has moved."""
+    member = local_member.find_member(machine.host)
+    shared = cluster_access.read_shared_files(machine.host) if member else {}
+    if member is None or not {"etcd/ca.crt", "etcd/ca.key"} <= shared.keys():
+        return None
+    hosts = (addresses.loopback(member.address),)
+    return ClusterAccess(etcd=cluster_access.connect_etcd(shared, hosts, dialler=machine.host.dial))
+
+
+def _surroundings(machine: ConnectedMachine, cluster: Cluster | None) -> ClusterToJoin | None:
+    """The cluster as the machine sees it: its clock is compared with the cluster's, not this computer's."""
+    surroundings = cluster.surroundings if cluster else None
+    if surroundings is None or surroundings.clock_skew is None:
+        return surroundings
+    return dataclasses.replace(surroundings, clock_skew=surroundings.clock_skew + machine.clock_offset)
+
+
+def _is_member(machine: ConnectedMachine, cluster: Cluster, role: Role) -> bool:
+    """Whether the machine has joined in this role; Occupied if it has another, and must be reset first."""
+    node = cluster.node_of(machine.facts)
+    if node is not None and (role == "control_plane" or (role == "worker" and not node.control_plane)):
+        return True
+    member = membership.find(machine.view())
+    membership.require_joinable(member, role, cluster.shared_files["ca.crt"])
+    return member is not None and member.role == role == "load_balancer"
+
+
+_PLANS = {"worker": up.plan_worker, "load_balancer": up.plan_load_balancer}

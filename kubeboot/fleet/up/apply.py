@@ -1,0 +1,95 @@
+"""`kubeboot up`: brings all machines to their described state, from one workstation.
+
+Each machine has its own engine run. In one graph for all of them a dead machine would hold a thread that
+another one needs, and a machine's plan for joining depends on what the cluster is by then.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+
+from kubeboot.actions.machine.run_plan import interruptible
+from kubeboot.engine.events import Emit
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.locks import Locks
+from kubeboot.fleet.address_changes import moved_members
+from kubeboot.fleet.address_changes.moved_together import MovedTogether
+from kubeboot.fleet.ipv6 import apply as add_ipv6
+from kubeboot.fleet.ipv6 import begin as ipv6
+from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.runs import health, workers
+from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.results import run_finished, run_started
+from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
+from kubeboot.fleet.up.create import NewCluster
+from kubeboot.fleet.up.packages import RequireIp
+from kubeboot.fleet.up.update import ClusterUpdate
+
+
+def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
+    """All phases of `kubeboot up`, in order.
+
+    A machine that fails takes no part in later phases; the result has the outcome of each. Raises if nothing
+    can be done at all: no control plane answers, or another run has locked the fleet.
+    """
+    start = time.monotonic()
+    request = check_request(options, emit)
+    emit(run_started("up", request.options, request.machines))
+    with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
+        connector.connect_early(workers.probably_new(request.machines))
+        runner = TaskRunner(emit, stop, options.timeout_scale)
+        try:
+            run = discover_cluster(request, connector, runner)
+        except MovedTogether as moved:
+            moved_members.correct(moved, runner)
+            run = discover_cluster(request, connector, runner, corrected=True)
+        connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
+        run.discover_etcd()
+        if ipv6.is_wanted(run):
+            if not add_ipv6.add(run):
+                return _finish(run, emit, start, stop)
+            run = _after_addition(run, discover_cluster(request, connector, runner))
+        with Locks(run.lead, "up") as locks:
+            if run.cluster is None:
+                with NewCluster(run, locks) as new:
+                    new.run_preflight()
+                    new.lock_machines()
+                    new.install_packages()
+                    with new.preparing_workers():
+                        new.create_first_machine()
+                        new.join_etcd_machines()
+                        new.create_control_plane()
+                    new.join_machines()
+                    new.save_inventory()
+            else:
+                update = ClusterUpdate(run, run.cluster, locks)
+                with update.connecting_leaving_machines():
+                    update.reset_demoted_control_planes()
+                    update.remove_dead_machines()
+                    update.plan_machines()
+                    with update.joining_new_workers() as (turns, answers):
+                        update.find_changes(turns, answers)
+                    update.lock_machines()
+                    update.install_packages()
+                    update.roll_out_changes()
+                    update.join_machines()
+                    update.remove_machines()
+                    update.save_inventory()
+            health.report_missing_network(run)
+        return _finish(run, emit, start, stop)
+
+
+def _after_addition(earlier: FleetRun, run: FleetRun) -> FleetRun:
+    """The run that brings all machines to their described state, now that the cluster has IPv6."""
+    run.discover_etcd()
+    for result in earlier.final_results():
+        run.results.add(result, last=False)
+    return run
+
+
+def _finish(run: FleetRun, emit: Emit, start: float, stop: threading.Event) -> FleetResult:
+    result = FleetResult(run.final_results(), time.monotonic() - start)
+    emit(run_finished(result, interrupted=stop.is_set()))
+    return result

@@ -1,0 +1,115 @@
+"""Dedicated etcd machines of a fleet: which are members, how others join, and how control planes connect."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Container, Iterable, Mapping
+
+from kubeboot import errors
+from kubeboot.actions.etcd import member
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.config.etcd_access import EtcdInvitation
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDialler, map_parallel
+from kubeboot.fleet.address_changes.moved_together import moved_addresses
+from kubeboot.fleet.discovery.machine_state import read_etcd_machine
+from kubeboot.fleet.up import topology
+from kubeboot.host import model
+from kubeboot.inventory.model import Inventory
+from kubeboot.kube.etcd import etcd_api
+from kubeboot.pki import addresses, build, sealed
+
+
+@dataclasses.dataclass(frozen=True)
+class EtcdMachines:
+    """The dedicated etcd machines as they are now."""
+
+    first: ConnectedMachine
+    """The first member, or the machine that is to be it."""
+    members: frozenset[str]
+    dialler: SshDialler
+    invitation: EtcdInvitation | None = dataclasses.field(default=None, repr=False)
+    """With this a machine can join; None if no member answers."""
+    moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The current address of each member's machine that has got another one, by its former address."""
+
+    @property
+    def access(self) -> ClusterAccess:
+        """A client of the members, by any that answers."""
+        if self.invitation is None:
+            return ClusterAccess()
+        authority = member.shared_authority_files(
+            build.KeyPair(self.invitation.authority, self.invitation.key)
+        )
+        hosts = member.member_hosts(self.invitation)
+        return ClusterAccess(etcd=cluster_access.connect_etcd(authority, hosts, dialler=self.dialler.dial))
+
+    @property
+    def client_files(self) -> Mapping[str, bytes]:
+        """The client certificate of the first control plane, by the names that all control planes use."""
+        if self.invitation is None:
+            return {}
+        return dict(
+            zip(sealed.EXTERNAL_ETCD_FILES, member.create_client_access(self.invitation).files, strict=True)
+        )
+
+    def with_member_urls(
+        self, spec: ClusterSpec, existing_spec: ClusterSpec, joining: Iterable[str], removed: Iterable[str]
+    ) -> ClusterSpec:
+        """The spec with the client URLs of all future members.
+
+        `existing_spec`: the cluster's. `joining`: addresses of new members. `removed`: names of old ones.
+        """
+        members, leaving = self.access.etcd.members() if self.invitation else (), frozenset(removed)
+        staying = (m for m in members if m.client_urls and not m.learner and m.name not in leaving)
+        hosts = (local_member.host_of(m.client_urls[0]) for m in staying)
+        current = (self.moved.get(host, host) for host in hosts)
+        existing = existing_spec.etcd.external.endpoints if existing_spec.etcd.external else ()
+        urls = (addresses.url(host, etcd_api.CLIENT_PORT) for host in (*current, *joining))
+        return topology.with_etcd(spec, topology.in_existing_order(existing, urls))
+
+
+def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | None:
+    """Read the dedicated etcd machines, if there are any; Unreachable if the first member must answer."""
+    machines = inventory.with_role("etcd")
+    if not machines:
+        return None
+    names = {machine.name for machine in machines}
+    reached = {reached.name: reached for reached in connected.machines if reached.name in names}
+    is_member, _ = map_parallel(reached, lambda each: etcd_machine.read_description(each.host) is not None)
+    members = {name: reached[name] for name, answer in is_member.items() if answer}
+    dialler = SshDialler(
+        {at: each.host for each in reached.values() for at in model.machine_addresses(each.facts)}
+    )
+    states = map_parallel(members, read_etcd_machine)[0].values()
+    lost = {state.announced for state in states if state.has_lost_address}
+    for each in members.values():
+        if (invitation := _invitation(each, lost)) is not None:
+            return EtcdMachines(each, frozenset(members), dialler, invitation, moved_addresses(states))
+    first = _unfinished_first(members) or machines[0].name
+    if first in connected.failures:
+        raise connected.failures[first]
+    return EtcdMachines(reached[first], frozenset(members), dialler)
+
+
+def _invitation(reached: ConnectedMachine, lost: Container[str]) -> EtcdInvitation | None:
+    """None if its member does not answer. `lost`: addresses at which no member can answer any more."""
+    try:
+        invited = member.create_invitation(reached.host, reached.host.dial)
+    except errors.KubebootError:
+        return None
+    there = (url for url in invited.endpoints if local_member.host_of(url) not in lost)
+    return dataclasses.replace(invited, endpoints=tuple(there))
+
+
+def _unfinished_first(members: Mapping[str, ConnectedMachine]) -> str | None:
+    """The first member, if its creation has not finished. Several silent members are an etcd that is down."""
+    if len(members) > 1:
+        raise errors.Unreachable(
+            f"{', '.join(members)} are etcd machines, and none of them answers",
+            hint="bring etcd back first; `kubeboot doctor` on one of them says what is wrong",
+            reason="KB_ETCD_SILENT",
+        )
+    return next(iter(members), None)

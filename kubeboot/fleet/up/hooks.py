@@ -1,0 +1,306 @@
+"""The user's own playbooks (`hooks`), as steps of the machines' plans.
+
+As steps they are shown by `plan`, fail by themselves, and run again if they failed after the cluster was
+created. Ansible runs once for each machine, because machines do not wait for each other.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import hashlib
+import json
+import os
+import shlex
+import tempfile
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, State, StepFinished, StepStarted
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Step, StepRef
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.host.ssh.host import SshHost
+from kubeboot.inventory import ansible, ansible_programs, ansible_values
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.steps.playbooks import ClusterHook, MachineHook, hook_mark
+
+
+@dataclasses.dataclass(frozen=True)
+class Hooks:
+    """The playbooks, by the names of their hooks (`before_host`, `after_init`, …)."""
+
+    inventory: Inventory
+    emit: Emit
+    playbooks: Mapping[str, Path] = dataclasses.field(default_factory=dict)
+    timeout_scale: float = 1.0
+
+    def add_to(
+        self,
+        plan: Plan,
+        machine: ConnectedMachine,
+        on: str,
+        before: tuple[str, ...] = (),
+        after: tuple[str, ...] = (),
+    ) -> Plan:
+        """The plan with the hooks `before` ahead of all its steps, and the hooks `after` behind them."""
+        first = tuple(self._steps(before, machine, on, frozenset()))
+        refs = frozenset(_ref(step) for step in first)
+        steps = tuple(dataclasses.replace(step, requires=step.requires | refs) for step in plan.steps)
+        last = tuple(self._steps(after, machine, on, frozenset(_ref(step) for step in steps)))
+        roles = {on: "", **plan.roles}
+        return dataclasses.replace(plan, steps=(*first, *steps, *last), roles=roles) if plan.steps else plan
+
+    def _steps(
+        self, hooks: Iterable[str], machine: ConnectedMachine, on: str, requires: frozenset[StepRef]
+    ) -> Iterator[Step]:
+        """A step for each hook that has a playbook, one after the other."""
+        for hook in hooks:
+            if hook in self.playbooks:
+                step = self._step(hook, machine, on, requires)
+                yield step
+                requires = frozenset({_ref(step)})
+
+    def _step(self, hook: str, machine: ConnectedMachine, on: str, requires: frozenset[StepRef]) -> Step:
+        playbook, step_id = self.playbooks[hook], f"hook/{hook}"
+        digest = hashlib.sha256(playbook.read_bytes()).hexdigest()
+        playbook_run = PlaybookRun(self.inventory, machine, playbook, on, step_id, self.timeout_scale)
+        run = functools.partial(run_playbook, playbook_run, self.emit)
+        title = f"Run {playbook.name} ({hook})"
+        if hook == "after_init":
+            return ClusterHook(
+                id=step_id,
+                title=title,
+                on=CLUSTER,
+                requires=requires,
+                obj=hook_mark(hook, digest),
+                playbook=playbook.name,
+                hook=hook,
+                run_playbook=run,
+            )
+        return MachineHook(
+            id=step_id,
+            title=title,
+            on=on,
+            requires=requires,
+            digest=digest,
+            playbook=playbook.name,
+            hook=hook,
+            run_playbook=run,
+        )
+
+
+def load(
+    spec: ClusterSpec,
+    inventory: Inventory,
+    emit: Emit,
+    timeout_scale: float = 1.0,
+    names: tuple[str, ...] = (),
+) -> Hooks:
+    """The playbooks of these hooks, by default of all; ConfigInvalid if one does not exist or cannot run."""
+    configured = spec.hooks.model_dump()
+    paths = {hook: path for hook, path in configured.items() if path and hook in (names or configured)}
+    if paths:
+        ansible.require_ansible("what `hooks` names", "remove `hooks` from the configuration")
+    playbooks = {hook: _find_playbook(hook, path, inventory) for hook, path in paths.items()}
+    return Hooks(inventory, emit, playbooks, timeout_scale)
+
+
+def _find_playbook(hook: str, name: str, inventory: Inventory) -> Path:
+    """Relative to the current directory, else to the inventory."""
+    path = Path(name).expanduser()
+    for candidate in (path, Path(inventory.source).parent / path):
+        if candidate.is_file():
+            return candidate.absolute()
+    raise errors.ConfigInvalid(
+        f"hooks.{hook}: no such playbook: {name}",
+        hint="name a file relative to the current directory or to the inventory",
+        reason="KB_HOOK",
+    )
+
+
+def _ref(step: Step) -> StepRef:
+    return f"{step.on}:{step.id}"
+
+
+# One playbook on one machine, by ansible-runner.
+
+SYSTEM_KNOWN_HOSTS = "/etc/ssh/ssh_known_hosts"
+TIMEOUT = 3600
+"""Seconds for one playbook on one machine, before scaling."""
+PARALLEL_RUNS = threading.BoundedSemaphore(8)
+"""Each run is a Python process that keeps a processor busy."""
+_STATES: Mapping[str, State] = {
+    "runner_on_ok": "ok",
+    "runner_on_skipped": "skipped",
+    "runner_on_failed": "failed",
+    "runner_on_unreachable": "failed",
+}
+
+
+class HookFailed(errors.KubebootError):
+    """A playbook of the user's failed on a machine."""
+
+    reason = "KB_HOOK"
+
+
+@dataclasses.dataclass(frozen=True)
+class PlaybookRun:
+    """One playbook on one machine. Its events have `on` as their host and `step` as their step."""
+
+    inventory: Inventory
+    machine: ConnectedMachine
+    playbook: Path
+    on: str
+    step: str
+    timeout_scale: float = 1.0
+
+
+@dataclasses.dataclass(frozen=True)
+class AnsibleLogin:
+    """How Ansible logs in and becomes root."""
+
+    known: tuple[str, ...] = ()
+    """Lines for its known-hosts file."""
+    root: bool = True
+    """The login is root's."""
+    sudo_password: str | None = dataclasses.field(default=None, repr=False)
+    passphrase: str | None = dataclasses.field(default=None, repr=False)
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """For ansible-playbook."""
+        become = () if self.root else ("--become",)
+        return (*become, *(("--ask-become-pass",) if self.sudo_password else ()))
+
+    @property
+    def passwords(self) -> dict[str, str]:
+        """Passwords by the prompts of Ansible's terminal: they are in no file, argument or variable."""
+        prompts = (
+            (r"BECOME password.*:\s*$", self.sudo_password),
+            (r"Enter passphrase for .*:\s*$", self.passphrase),
+        )
+        return {prompt: password for prompt, password in prompts if password}
+
+
+def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
+    """Run the playbook; HookFailed with the message of the task that failed."""
+    import ansible_runner
+
+    events, ansible_login = AnsibleEvents(playbook_run, emit), _login(playbook_run.machine)
+    with PARALLEL_RUNS, tempfile.TemporaryDirectory(prefix="kubeboot-hook-") as name:
+        folder = Path(name)
+        (folder / "known_hosts").write_text("".join(f"{line}\n" for line in ansible_login.known))
+        source, variables = ansible_inventory(playbook_run, folder)
+        result = ansible_runner.run(
+            private_data_dir=name,
+            project_dir=str(playbook_run.playbook.parent),
+            playbook=str(playbook_run.playbook),
+            inventory=source,
+            limit=playbook_run.machine.name,
+            cmdline=shlex.join((*ansible_login.arguments, *variables)),
+            passwords=ansible_login.passwords,
+            envvars={
+                "PATH": ansible.search_path(),
+                **ansible_programs.LOCALE,
+                **ansible_values.config_variables(playbook_run.playbook.parent),
+            },
+            timeout=int(TIMEOUT * playbook_run.timeout_scale),
+            event_handler=events.handle,
+            suppress_env_files=True,
+            quiet=True,
+        )
+    if result.status != "successful":
+        raise events.failure(result.status)
+
+
+def _login(machine: ConnectedMachine) -> AnsibleLogin:
+    """As the machine's connection has it; Ansible trusts only host keys that were verified for that."""
+    if not isinstance(machine.host, SshHost):
+        return AnsibleLogin(root=os.geteuid() == 0)
+    connection = machine.host.connection
+    user, how = connection.address.partition("@")[0], connection.login
+    return AnsibleLogin(connection.host_keys(), user == "root", how.sudo_password, how.passphrase)
+
+
+def ansible_inventory(playbook_run: PlaybookRun, folder: Path) -> tuple[str, tuple[str, ...]]:
+    """The inventory for Ansible, and arguments that belong to it.
+
+    This is the user's, if that is an Ansible inventory with this machine; else one that is written for this
+    run. Either way ssh gets a configuration with kubeboot's login. Beside the user's inventory that takes
+    `--extra-vars`: nothing else overrides an inventory's variables.
+    """
+    given, machine = playbook_run.inventory, playbook_run.machine.entry
+    known_hosts = f'GlobalKnownHostsFile {SYSTEM_KNOWN_HOSTS} "{folder}/known_hosts"'
+
+    def ssh_config(machine: Machine) -> str:
+        return f"{known_hosts}\n{login.ssh_config(machine)}"
+
+    if not given.ansible_path or machine not in given.machines:
+        more = () if machine in given.machines else (machine,)
+        return str(ansible.write_inventory(given, folder, ssh_config, more)), ()
+    if machine.access.local:
+        return given.ansible_path, ()
+    file, variables = folder / "ssh_config", folder / "variables.json"
+    names = " ".join(filter(None, (machine.name, machine.access.host)))  # Ansible dials the address
+    file.write_text(ssh_config(machine).replace(f"Host {machine.name}\n", f"Host {names}\n", 1))
+    variables.write_text(json.dumps({"ansible_ssh_extra_args": shlex.join(("-F", str(file)))}))
+    return given.ansible_path, ("--extra-vars", f"@{variables}")
+
+
+class AnsibleEvents:
+    """Turns Ansible's events into kubeboot's: each task is a step. Keeps the output for an error."""
+
+    def __init__(self, playbook_run: PlaybookRun, emit: Emit) -> None:
+        self._part, self._emit = playbook_run, emit
+        self._failed = ""
+        self._output: list[str] = []
+
+    def handle(self, event: Mapping[str, Any]) -> bool:
+        """Handle one event of Ansible's; False, so that ansible-runner writes no file of it."""
+        kind, data = str(event.get("event")), event.get("event_data") or {}
+        self._output = [*self._output, *str(event.get("stdout") or "").splitlines()][-40:]
+        title = f"{self._part.playbook.name}: {data.get('task') or data.get('name')}"
+        if kind == "playbook_on_task_start":
+            self._emit(StepStarted(self._part.step, self._part.on, title))
+        if kind in _STATES:
+            self._emit(self._finished(title, kind, data))
+        return False
+
+    def _finished(self, title: str, kind: str, data: Mapping[str, Any]) -> StepFinished:
+        result = data.get("res") or {}
+        state, message = _STATES[kind], _message(result)
+        if state == "failed" and data.get("ignore_errors"):
+            state, message = "ok", f"failed, which the playbook ignores: {message}"
+        elif state == "ok" and result.get("changed"):
+            state = "changed"
+        elif state == "failed":
+            self._failed = f"task `{data.get('task')}`: {message}"
+        step = f"{self._part.step}/{data.get('task')}"
+        seconds = float(data.get("duration") or 0.0)
+        return StepFinished(step, self._part.on, title, state, seconds, 0.0, message if state != "ok" else "")
+
+    def failure(self, status: str) -> HookFailed:
+        """The error of the task that failed; without one, Ansible's last line of output."""
+        last = next((line for line in reversed(self._output) if line.strip()), status)
+        why = self._failed or ("it took too long" if status == "timeout" else last)
+        return HookFailed(
+            f"{self._part.playbook.name}: {why}",
+            hint="fix the playbook or the machine, then run the same command again",
+            host=self._part.machine.name,
+            output="\n".join(self._output),
+        )
+
+
+def _message(result: Mapping[str, Any]) -> str:
+    """A task's result in one line: its message, else the last line of its output."""
+    for name in ("msg", "stderr", "module_stderr", "stdout"):
+        lines = [line for line in str(result.get(name) or "").splitlines() if line.strip()]
+        if lines:
+            return lines[-1] if name != "msg" else lines[0]
+    return ""

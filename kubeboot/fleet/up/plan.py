@@ -1,0 +1,197 @@
+"""`kubeboot plan`: what `up` would do on each machine, without doing it."""
+
+from __future__ import annotations
+
+import dataclasses
+import threading
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from kubeboot.config.node import Role
+from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
+from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.ipv6 import apply as add_ipv6
+from kubeboot.fleet.ipv6 import begin as ipv6
+from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.runs import workers
+from kubeboot.fleet.runs.execute import Preview, TaskRunner
+from kubeboot.fleet.runs.purpose import PLAN
+from kubeboot.fleet.runs.results import run_finished, run_started
+from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import remove, update
+from kubeboot.fleet.up.packages import RequireIp
+from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
+from kubeboot.inventory.model import Machine
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.steps import playbooks
+
+_REMOVED = "would be removed from the cluster"
+_REFUSED = "`kubeboot up` would refuse this machine, because it fails preflight"
+_DEMOTED = "would leave etcd and the control plane, be reset, and join again in its new role"
+
+
+def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
+    """Compare every reachable machine with the description. Those that differ have the state `drift`."""
+    start = time.monotonic()
+    request = check_request(options, emit)
+    emit(run_started("plan", request.options, request.machines))
+    with connect.Connector(emit, opener, RequireIp(request.options, emit, dry_run=True)) as connector:
+        connector.connect_early(
+            machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
+        )
+        runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
+        run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
+        run.discover_etcd()
+        removed = update.removed_machines(run, run.cluster) if run.cluster else ()
+        demoted = remove.find_demoted(run.cluster, run.pending, connector) if run.cluster else ()
+        run.pending = tuple(machine for machine in run.pending if machine not in demoted)
+        if ipv6.is_wanted(run):
+            tasks = add_ipv6.preview(run)
+        else:
+            tasks = _cluster_tasks(run, run.cluster, removed) if run.cluster else _new_cluster_tasks(run)
+        for preview in _previews(run, tasks, (*removed, *demoted)):
+            _report(run, preview)
+        run.removal_results = (
+            *(HostFinished(machine.name, "drift", message=_REMOVED) for machine in removed),
+            *(HostFinished(machine.name, "drift", message=_DEMOTED) for machine in demoted),
+        )
+        for result in run.removal_results:
+            emit(result)
+        stored = _stored_inventory(run, run.cluster) if run.cluster else ()
+    total = FleetResult((*run.final_results(), *stored), time.monotonic() - start)
+    emit(run_finished(total))
+    return total
+
+
+def _cluster_tasks(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ...]) -> dict[str, Task]:
+    return run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
+
+
+def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
+    """Control planes are configured with the addresses that etcd's machines will have."""
+    etcd = run.etcd
+    members = {name: m for name, m in run.selected.items() if etcd and m.role == "etcd"}
+    tasks: dict[str, Task] = {}
+    if etcd is not None:
+        first = etcd.first.name
+        tasks = run.plan_tasks(
+            members,
+            lambda m: (
+                run.factory.set_up_etcd(m, etcd)
+                if etcd.invitation or m.name == first
+                else run.factory.prepare(m)
+            ),
+        )
+        joining = [task.node.address for task in tasks.values() if task.node and not task.is_member]
+        run.factory = run.factory.with_etcd_members(etcd, run.factory.spec, joining)
+    etcd_is_later = etcd is not None and etcd.invitation is None
+    given = etcd.client_files if etcd else {}
+    others = {name: machine for name, machine in run.selected.items() if name not in members}
+
+    def make(machine: ConnectedMachine) -> Task:
+        return (
+            dataclasses.replace(run.factory.create_cluster(machine, given), etcd_is_later=etcd_is_later)
+            if machine.name == run.lead.name
+            else run.factory.prepare(machine)
+        )
+
+    return {**tasks, **run.plan_tasks(others, make)}
+
+
+def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> Iterable[Preview]:
+    """Of all machines, in their order. Those that are connected only now delay nobody but themselves.
+
+    A machine may have the address of another that is `leaving`.
+    """
+    cluster = _without_nodes(
+        run.cluster, {peer.name for machine in leaving for peer in _nodes_of(run, machine)}
+    )
+    machines = {m.name: m for m in run.machines if m.name in tasks or m in run.pending}
+    for task in tasks.values():
+        if not task.is_member:
+            run.arrivals.add(task)
+
+    def examine(machine: Machine) -> Preview:
+        task = tasks.get(machine.name) or make_task(run.connector.connect(machine))
+        return run.examine(task, answers, cluster)
+
+    def make_task(reached: ConnectedMachine) -> Task:
+        return run.join_task(reached, run.cluster) if run.cluster else workers.preparation_task(run, reached)
+
+    with ReadCache() as answers:
+        previews, failed = connect.map_parallel(machines, examine, MAX_CONNECTIONS)
+    run.results.fail(failed)
+    return previews.values()
+
+
+def _without_nodes(cluster: Cluster | None, names: set[str]) -> Cluster | None:
+    if cluster is None:
+        return None
+    peers = tuple(peer for peer in cluster.surroundings.peers if peer.name not in names)
+    return dataclasses.replace(cluster, surroundings=dataclasses.replace(cluster.surroundings, peers=peers))
+
+
+def _nodes_of(run: FleetRun, machine: Machine) -> Iterator[NodeInfo]:
+    """The Nodes with the machine's name or address."""
+    for peer in run.cluster.surroundings.peers if run.cluster else ():
+        if peer.name == remove.node_name(machine) or machine.address in peer.addresses:
+            yield peer
+
+
+def _report(run: FleetRun, preview: Preview) -> None:
+    """Emit a machine's steps, and those that follow once there is a cluster to join."""
+    later = (
+        tuple(_later_steps(preview.task, run.factory.hooks.playbooks))
+        if _is_preparation(preview.task)
+        else ()
+    )
+    for step in (*preview.steps, *later):
+        run.runner.emit(step)
+    changes = sum(step.state != "ok" for step in preview.steps) + len(later)
+    ok = len(preview.steps) + len(later) - changes
+    result = HostFinished(preview.task.name, "drift" if changes else "ok", ok, changes)
+    if (error := preview.refusal) is not None:
+        run.runner.emit(Notice("warning", f"{_REFUSED}; {error.hint}", result.host))
+        result = dataclasses.replace(result, message=_REFUSED, hint=error.hint, reason=error.reason)
+    run.results.add(result)
+
+
+def _is_preparation(task: Task) -> bool:
+    """Whether the machine is only prepared for joining."""
+    return (
+        task.node is not None
+        and not task.is_member
+        and task.access.api is None
+        and task.plan.command == "join"
+    )
+
+
+def _later_steps(task: Task, paths: Mapping[str, Path]) -> Iterator[StepFinished]:
+    role = task.node.role if task.node else "worker"
+    yield StepFinished("join", task.name, f"Join as {_ROLES[role]}", "later", 0.0, 0.0)
+    if "after_host" in paths:
+        title = playbooks.describe_hook(paths["after_host"].name, "after_host")
+        yield StepFinished("hook/after_host", task.name, title, "later", 0.0, 0.0)
+
+
+_ROLES: Mapping[Role, str] = {
+    "control_plane": "a control plane",
+    "worker": "a worker",
+    "etcd": "an etcd member",
+    "load_balancer": "a load balancer",
+}
+
+
+def _stored_inventory(run: FleetRun, cluster: Cluster) -> tuple[HostFinished, ...]:
+    """The outcome `@cluster`, if the inventory that the cluster stores would change."""
+    preview = run.preview_inventory(cluster)
+    if run.options.limit or preview.clean:
+        return ()
+    for step in preview.steps:
+        run.runner.emit(step)
+    return (HostFinished("@cluster", "drift", changed=1),)

@@ -1,0 +1,308 @@
+"""The phases in which `up` changes an existing cluster; `fleet/up/apply.py` has their order."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Container, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+
+from kubeboot import errors
+from kubeboot.actions.setup import moved_machine
+from kubeboot.engine.events import HostFinished, Notice
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
+from kubeboot.fleet.access.locks import Locks
+from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs import health, workers
+from kubeboot.fleet.runs.batches import worker_batches
+from kubeboot.fleet.runs.results import MachineResults
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import remove
+from kubeboot.inventory.model import Machine
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.plans import up as plans
+
+
+class ClusterUpdate:
+    """An existing cluster that is being changed. Without a change nothing is locked."""
+
+    def __init__(self, run: FleetRun, cluster: Cluster, locks: Locks) -> None:
+        self._run, self._cluster, self._locks = run, cluster, locks
+        self._removed: tuple[Machine, ...] = ()
+        self._demoted: tuple[Machine, ...] = ()
+        self._leaving: Mapping[str, ConnectedMachine] = {}
+        self._tasks: dict[str, Task] = {}
+        self._changes: dict[str, Task] = {}
+        self._new: dict[str, Task] = {}
+        self._has_changes = False
+
+    @contextlib.contextmanager
+    def connecting_leaving_machines(self) -> Iterator[None]:
+        """Connect to machines that left the inventory or the control plane, if the user confirms that."""
+        run = self._run
+        self._removed = _confirm_removal(run, removed_machines(run, self._cluster))
+        self._demoted = _confirm_demotion(run, self._cluster)
+        leaving = (*self._removed, *self._demoted)
+        with connect.connect_all(leaving, run.runner.emit, run.connector.opener) as reached:
+            self._leaving = {
+                machine.name: machine
+                for machine in reached.machines
+                if remove.is_still_there(self._cluster, machine, run.options.inventory)
+            }
+            yield
+
+    def reset_demoted_control_planes(self) -> None:
+        """Take them out of the cluster; they join again in their new role."""
+        if self._demoted:
+            self._remove(self._demoted, self._run.results)
+            self._run.drop_failed()
+            self._cluster = discover.refresh(self._cluster)
+
+    def remove_dead_machines(self) -> None:
+        """Remove those that do not answer before any other machine changes: they count for etcd's quorum."""
+        dead = tuple(machine for machine in self._removed if machine.name not in self._leaving)
+        if dead:
+            self._run.removal_results = self._remove(dead)
+            self._cluster = discover.refresh(self._cluster)
+
+    def plan_machines(self) -> None:
+        """Plan a task for each connected machine; new etcd machines must pass preflight first."""
+        run, cluster = self._run, self._cluster
+        members = run.plan_etcd_machines(cluster)
+        run.run_preflight({name: task for name, task in members.items() if not task.is_member}, cluster)
+        self._tasks = run.plan_machines(cluster, run.results.without_failed(members), self._removed)
+
+    @contextlib.contextmanager
+    def joining_new_workers(self) -> Iterator[tuple[workers.NewcomersFirst, ReadCache]]:
+        """Meanwhile connect to the other machines: new ones join at once, existing ones are compared.
+
+        Gives their order, and what has been read from the cluster's servers.
+        """
+        newcomers = workers.new_machines(self._cluster, self._run.pending)
+        turns = workers.NewcomersFirst(machine.name for machine in newcomers)
+        with ReadCache() as answers, ThreadPoolExecutor(1) as background:
+            joining = background.submit(workers.join, self._run, self._cluster, self._locks, answers, turns)
+            yield turns, answers
+            results = joining.result()
+        self._changes |= results.changes
+        self._new |= results.new
+        self._has_changes = results.any_new
+
+    def find_changes(self, turns: workers.NewcomersFirst, answers: ReadCache) -> None:
+        """Run preflight on new control planes, and compare existing machines with the description."""
+        self._new = {name: task for name, task in self._tasks.items() if not task.is_member}
+        unchecked = {name: task for name, task in self._new.items() if not _is_etcd(task)}
+        self._run.run_preflight(unchecked, self._cluster)
+        turns.wait()
+        members = {name: task for name, task in self._tasks.items() if task.is_member}
+        self._changes = self._run.find_changes(members, answers, self._cluster)
+
+    def lock_machines(self) -> None:
+        """Lock the machines that will change against other runs."""
+        tasks = self._run.results.without_failed({**self._changes, **self._new})
+        if tasks:
+            self._has_changes = True
+            self._run.results.fail(self._locks.lock_all(task.machine for task in tasks.values()))
+
+    def install_packages(self) -> None:
+        """Install what preflight has found missing on new machines, and check those again."""
+        self._run.install_all_packages(self._new)
+
+    def roll_out_changes(self) -> None:
+        """Change etcd machines, control planes, load balancers, then workers; stop at a failure."""
+        run = self._run
+        new_members = {name: task for name, task in self._new.items() if _is_etcd(task)}
+        waves = _waves(
+            self._cluster, run.results.without_failed(self._changes), run.results.without_failed(new_members)
+        )
+        problem = self._refused_member() or self._import_images()
+        moved = {task.on for task in self._changes.values() if task.former_addresses}
+        for wave in waves:
+            if problem is None and _is_vital(wave[0]):
+                problem = self._wait_until_healthy(moved)
+            moved -= {task.on for task in wave}
+            if problem is not None:
+                run.results.skip([task.name for task in wave], problem)
+                continue
+            run.run_tasks({task.name: task for task in wave}, _stage)
+            problem = _failure_of(run, wave)
+
+    def _refused_member(self) -> str | None:
+        """The reason to skip the rollout if a control plane or an etcd member has failed preflight.
+
+        The other machines would otherwise get settings that this one, or the stored configuration, lacks.
+        """
+        members = (task for task in self._tasks.values() if task.is_member and _is_vital(task))
+        reason_of, preflight = self._run.results.failure_reason, errors.PreflightFailed.reason
+        return _failure_of(self._run, (task for task in members if reason_of(task.name) == preflight))
+
+    def _import_images(self) -> str | None:
+        """Import new images on the other machines if the primary control plane gets any.
+
+        That control plane applies the DaemonSets, which then replace their pods on all Nodes, and a Node may
+        have no registry to pull from. etcd members import one at a time, because a busy disk slows them down.
+        Returns the reason to skip the rollout if an import fails.
+        """
+        run, primary = self._run, self._cluster.lead.name
+        changes = run.results.without_failed(self._changes)
+        if primary not in changes or not changes[primary].lacks_images:
+            return None
+        tasks = [
+            dataclasses.replace(task, plan=plans.plan_images(task.plan))
+            for name, task in changes.items()
+            if task.lacks_images and name != primary
+        ]
+        vital = [task for task in tasks if _is_vital(task)]
+        for batch in (*([task] for task in vital), [task for task in tasks if not _is_vital(task)]):
+            run.run_tasks({task.name: task for task in batch}, lambda task: "preparing", last=())
+        return _failure_of(run, tasks)
+
+    def join_machines(self) -> None:
+        """Join new control planes, and workers that had to wait for a load balancer."""
+        new = {name: task for name, task in self._new.items() if not _is_etcd(task)}
+        self._run.join_all(self._run.results.without_failed(new))
+
+    def remove_machines(self) -> None:
+        """Drain and reset machines that left the inventory."""
+        living = tuple(machine for machine in self._removed if machine.name in self._leaving)
+        if living:
+            self._run.removal_results += self._remove(living)
+
+    def save_inventory(self) -> None:
+        """Store the inventory in the cluster, with removed machines that are still to be reset.
+
+        It is wrong if it gives a machine the address of a copy.
+        """
+        run = self._run
+        reasons = {run.results.failure_reason(machine.name) for machine in run.machines}
+        if moved_machine.IS_COPY in reasons:
+            return
+        if not self._has_changes and not self._removed and run.preview_inventory(self._cluster).clean:
+            return
+        self._locks.lock_fleet()
+        done = remove.names_of_removed(run.removal_results)
+        run.save_inventory(
+            self._cluster, tuple(machine for machine in self._removed if machine.name not in done)
+        )
+
+    def _remove(
+        self, machines: tuple[Machine, ...], results: MachineResults | None = None
+    ) -> tuple[HostFinished, ...]:
+        run = self._run
+        self._locks.lock_fleet()
+        return remove.remove_machines(
+            self._cluster, run.etcd, machines, self._leaving, run.runner, run.factory.hooks, results
+        )
+
+    def _wait_until_healthy(self, moved: Container[str]) -> str | None:
+        unreachable = _unreachable_members(self._run, self._cluster)
+        problem = health.wait_until_healthy(self._run, self._cluster, unreachable, moved)
+        return f"the cluster is not healthy: {problem}" if problem else None
+
+
+def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
+    """Machines that left the inventory. ConfigInvalid if it has no etcd machine any more.
+
+    They hold the cluster's data, so that is a mistake in the inventory.
+    """
+    options = run.options
+    removed = () if options.limit else remove.find_removed(cluster, options.inventory, run.connector)
+    etcd = [machine.name for machine in removed if machine.role == "etcd"]
+    if etcd and not options.inventory.with_role("etcd"):
+        raise errors.ConfigInvalid(
+            f"the inventory no longer has any etcd machine: {', '.join(etcd)} hold this cluster's data",
+            hint="put them back into the group etcd; `kubeboot down` removes the whole cluster",
+            reason="KB_FLEET_ROLE",
+        )
+    return removed
+
+
+def _confirm_removal(run: FleetRun, removed: tuple[Machine, ...]) -> tuple[Machine, ...]:
+    """The machines, if the user agrees."""
+    names = tuple(machine.name for machine in removed)
+    if not removed or run.options.confirm_reset(names):
+        return removed
+    message = f"no longer in the inventory, and left as they are: {', '.join(names)}; --yes removes them"
+    run.runner.emit(Notice("warning", message))
+    return ()
+
+
+def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
+    """Control planes with another role in the inventory, if the user agrees; else they have failed."""
+    demoted = remove.find_demoted(cluster, run.options.inventory.select(run.options.limit), run.connector)
+    if not demoted or run.options.confirm_reset(tuple(machine.name for machine in demoted)):
+        return demoted
+    run.results.fail({machine.name: _demotion_refused(machine) for machine in demoted})
+    run.drop_failed()
+    return ()
+
+
+def _demotion_refused(machine: Machine) -> errors.KubebootError:
+    return errors.Occupied(
+        f"{machine.name} is a control plane of this cluster, and the inventory has it as {machine.role}",
+        hint="--yes lets it leave etcd and the control plane, resets it and joins it again; or put it back "
+        "into the group kube_control_plane",
+        reason="KB_MEMBER",
+    )
+
+
+def _waves(
+    cluster: Cluster, changes: Mapping[str, Task], new_members: Mapping[str, Task]
+) -> Iterator[list[Task]]:
+    """Groups of tasks that run at once. Only workers change together, after a first one.
+
+    Machines that have moved come first: until then etcd lacks their members.
+    """
+    tasks = sorted(changes.values(), key=lambda task: not task.former_addresses)
+    planes = sorted(
+        (task for task in tasks if task.is_control_plane),
+        key=lambda task: (not task.former_addresses, task.name != cluster.lead.name),
+    )
+    balancers = [task for task in tasks if task.machine.role == "load_balancer"]
+    workers = [task for task in tasks if task.machine.role == "worker"]
+    waves = (
+        *([task] for task in tasks if _is_etcd(task)),
+        list(new_members.values()),
+        *([task] for task in (*planes, *balancers)),
+        *worker_batches(workers),
+    )
+    return (wave for wave in waves if wave)
+
+
+def _failure_of(run: FleetRun, tasks: Iterable[Task]) -> str | None:
+    failed = [task.name for task in tasks if not run.results.is_good(task.name)]
+    return f"{', '.join(failed)} failed before" if failed else None
+
+
+def _is_etcd(task: Task) -> bool:
+    return task.machine.role == "etcd"
+
+
+def _is_vital(task: Task) -> bool:
+    return task.is_control_plane or _is_etcd(task)
+
+
+def _stage(task: Task) -> str:
+    return "changing" if task.is_member else "joining etcd"
+
+
+def _unreachable_members(run: FleetRun, cluster: Cluster) -> dict[str, str]:
+    """Control planes and etcd machines that do not answer: name in the cluster, and remedy."""
+    machines = run.options.inventory.machines
+    silent = [m for m in machines if m.role in DISCOVERY_ROLES and run.results.is_unreachable(m.name)]
+    return {name: _remedy(machine, name) for machine in silent for name in _names(machine, cluster)}
+
+
+def _names(machine: Machine, cluster: Cluster) -> Iterator[str]:
+    yield machine.name
+    yield from (peer.name for peer in cluster.surroundings.peers if machine.address in peer.addresses)
+
+
+def _remedy(machine: Machine, name: str) -> str:
+    remove_it = "remove it from the inventory"
+    if machine.role == "control_plane":
+        remove_it = f"remove it with `kubeboot node remove {name} --force` on another control plane"
+    return f"{name} does not answer: bring it back, or {remove_it}"

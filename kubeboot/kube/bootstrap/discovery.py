@@ -1,0 +1,313 @@
+"""Discovery of the cluster by a joining machine, as in kubeadm, always with a pinned authority.
+
+1. Read cluster-info without verification. 2. Its authority must be pinned. 3. It must be signed with the
+token. 4. Read it again over TLS verified by the pinned authority: it must be the same.
+The token itself is only sent over verified TLS.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+import time
+from collections.abc import Callable, Iterable, Sequence
+
+from kubeboot import errors
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients.api import AnswerTooLarge, ApiAccessDenied, ApiUnavailable
+from kubeboot.kube.clients.http import (
+    CERTIFICATE_DATES,
+    REQUIRES_CLIENT_CERTIFICATE,
+    TLS_FAILED,
+    UNTRUSTED_CERTIFICATE,
+    Endpoint,
+    Response,
+    Session,
+)
+from kubeboot.kube.objects import configmaps
+from kubeboot.pki import kubeconfig, profiles, tokens
+from kubeboot.pki.tokens import BootstrapToken
+
+CLUSTER_INFO_PATH = f"/api/v1/namespaces/{rbac.KUBE_PUBLIC}/configmaps/{configmaps.CLUSTER_INFO}"
+ANSWER_TIMEOUT = 2.0
+"""Seconds to wait for an answer."""
+MAX_CLUSTER_INFO = 4 << 20
+"""Bytes; a ConfigMap has 1 MB at most."""
+RETRY_SECONDS = 3.0
+"""Seconds of retries when nothing answers, for a load balancer that is changing to another API server."""
+SIGNED_WITHIN = 60.0
+"""Seconds to wait for the signature of a token that the cluster accepts."""
+STALE_SIGNATURE_SECONDS = 2.0
+"""Seconds for which a signature may be outdated after a change of cluster-info."""
+
+_SERVER_ERRORS = range(500, 600)
+_PEM = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----\s*", re.DOTALL)
+
+
+@dataclasses.dataclass(frozen=True)
+class Discovery:
+    """The parameters of a discovery."""
+
+    address: str
+    token: BootstrapToken
+    pins: Sequence[str]
+    dialler: http.Dialler = dataclasses.field(default=http.dial_directly, repr=False)
+    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
+    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
+    timeout_scale: float = 1.0
+
+    def session(self, authority: bytes = b"", token: str = "") -> Session:
+        """A connection to the address; without an authority, the server's certificate is not verified."""
+        endpoint = Endpoint(
+            f"https://{self.address}",
+            authority,
+            token=token,
+            tls_server_name=profiles.SERVER_NAME,
+            insecure=not authority,
+        )
+        return Session(endpoint, self.dialler, self.timeout_scale)
+
+
+def discover(search: Discovery) -> tuple[client.Client, bytes]:
+    """A client with the token as credential, and the cluster's authorities (PEM)."""
+    cluster_info = _read_signed(search)
+    verified = _read_data(search, cluster_info.pinned)
+    if verified.get(configmaps.CLUSTER_INFO_KEY) != cluster_info.text:
+        raise cluster_info_changed(search.address)
+    _authenticate(search, cluster_info.pinned)
+    return client.Client(
+        search.session(cluster_info.authorities, search.token.text)
+    ), cluster_info.authorities
+
+
+@dataclasses.dataclass(frozen=True)
+class _ClusterInfo:
+    """cluster-info: its kubeconfig, the authorities in it (PEM), and the pinned ones of these."""
+
+    text: str
+    authorities: bytes
+    pinned: bytes
+
+
+def _read_signed(search: Discovery) -> _ClusterInfo:
+    """Read cluster-info until it is signed with the token; fail at once when the token is rejected."""
+    started, token_accepted = search.clock(), False
+    while True:
+        data = _read_data(search)
+        cluster_info = _parse_cluster_info(search, data)
+        signature = data.get(tokens.SIGNATURE_PREFIX + search.token.id)
+        if signature is not None and tokens.verify_cluster_info(signature, cluster_info.text, search.token):
+            return cluster_info
+        if signature is None and not token_accepted:
+            _authenticate(search, cluster_info.pinned)
+            token_accepted = True
+        waited = search.clock() - started
+        if signature is None and waited > SIGNED_WITHIN * search.timeout_scale:
+            raise unsigned_token(search.address, SIGNED_WITHIN * search.timeout_scale)
+        if signature is not None and waited > STALE_SIGNATURE_SECONDS * search.timeout_scale:
+            raise wrong_token_secret(search.address, search.token)
+        search.pause(0.5)
+
+
+def _parse_cluster_info(search: Discovery, data: dict[str, str]) -> _ClusterInfo:
+    text = data.get(configmaps.CLUSTER_INFO_KEY, "")
+    authorities = _authorities(search, text)
+    return _ClusterInfo(text, authorities, _pinned_authorities(search, authorities))
+
+
+def _read_data(search: Discovery, authority: bytes = b"") -> dict[str, str]:
+    """The data of ConfigMap cluster-info."""
+    with contextlib.closing(search.session(authority)) as session:
+        answer = _request(search, session)
+    body = http.json_object(answer.body) or {}
+    if answer.status == 200 and body.get("kind") == "ConfigMap":
+        return _string_values(body.get("data"))
+    if body.get("kind") != "Status":
+        why = f"it answers {answer.status} to a request for cluster-info"
+        raise not_kubernetes(search.address, why)
+    if answer.status == 404:
+        raise no_cluster_info(search.address)
+    raise cluster_info_forbidden(search.address, str(body.get("message")))
+
+
+def _string_values(data: object) -> dict[str, str]:
+    """A ConfigMap's string values. The server is not verified yet, so the data may be anything."""
+    items = data.items() if isinstance(data, dict) else ()
+    return {str(key): value for key, value in items if isinstance(value, str)}
+
+
+def _request(search: Discovery, session: Session) -> Response:
+    started = search.clock()
+    while True:
+        try:
+            answer = session.request(
+                "GET", CLUSTER_INFO_PATH, timeout=ANSWER_TIMEOUT, max_size=MAX_CLUSTER_INFO
+            )
+            if answer.status not in _SERVER_ERRORS:
+                return answer
+            why = f"it is not ready ({answer.status})"
+        except AnswerTooLarge:
+            raise not_kubernetes(search.address, "it sends more than a ConfigMap can have") from None
+        except ApiUnavailable as error:
+            if error.reason == CERTIFICATE_DATES:
+                raise
+            if error.reason in (TLS_FAILED, UNTRUSTED_CERTIFICATE):
+                raise unverified_server(search.address, error) from None
+            why = error.message.partition(" does not answer: ")[2] or error.message
+        if search.clock() - started >= RETRY_SECONDS * search.timeout_scale:
+            raise unreachable(search.address, why)
+        search.pause(1.0)
+
+
+def _authorities(search: Discovery, text: str) -> bytes:
+    try:
+        authorities = kubeconfig.decode(text).authority
+    except ValueError:
+        authorities = b""
+    if not _PEM.search(authorities):
+        raise no_authority(search.address)
+    return authorities
+
+
+def _pinned_authorities(search: Discovery, authorities: bytes) -> bytes:
+    """The pinned ones of these authorities."""
+    certificates = _PEM.findall(authorities)
+    pinned = b"".join(
+        certificate for certificate in certificates if tokens.is_pinned(certificate, search.pins)
+    )
+    if pinned:
+        return pinned
+    raise not_pinned(search.address, search.pins, map(_pin_or_unreadable, certificates))
+
+
+def _pin_or_unreadable(certificate: bytes) -> str:
+    try:
+        return tokens.pin(certificate)
+    except ValueError:
+        return "an unreadable certificate"
+
+
+def _authenticate(search: Discovery, pinned: bytes) -> None:
+    """Check over verified TLS that the cluster accepts the token."""
+    try:
+        with contextlib.closing(client.Client(search.session(pinned, search.token.text))) as api:
+            api.version()
+    except ApiAccessDenied as error:
+        if error.status == 401:
+            raise unknown_token(search.address, search.token) from None
+    except ApiUnavailable as error:
+        raise (
+            unverified_server(search.address, error) if error.reason == UNTRUSTED_CERTIFICATE else error
+        ) from None
+
+
+# The errors of discovery.
+
+NEW_TOKEN = "`kubeboot token create --print-join-command` on a control plane prints a new one"  # noqa: S105
+
+
+def unreachable(address: str, why: str) -> errors.Unreachable:
+    """Nothing answers at the address."""
+    return errors.Unreachable(
+        f"cannot reach a cluster at {address}: {why}",
+        hint="check the address and the port (8443 for haproxy, 6443 for an API server), that a control "
+        f"plane runs there and that no firewall blocks it: `curl -k https://{address}/readyz`",
+        reason="KB_DISCOVERY_UNREACHABLE",
+    )
+
+
+def unverified_server(address: str, error: ApiUnavailable) -> errors.Unreachable:
+    """The server's certificate is not from the pinned authority, or it does not speak TLS."""
+    if error.reason == TLS_FAILED:
+        known = REQUIRES_CLIENT_CERTIFICATE in error.message
+        return not_kubernetes(address, REQUIRES_CLIENT_CERTIFICATE if known else "it does not speak TLS")
+    return errors.Unreachable(
+        f"{address} has a certificate that the pinned authority did not issue: {error.message}",
+        hint="someone may be intercepting the connection; check before you try again",
+        reason="KB_DISCOVERY_UNTRUSTED",
+    )
+
+
+def not_kubernetes(address: str, why: str) -> errors.Unreachable:
+    """The server is not a Kubernetes API server."""
+    return errors.Unreachable(
+        f"the server at {address} is not a Kubernetes API server: {why}",
+        hint="give the address and port of a control plane's haproxy (8443) or API server (6443)",
+        reason="KB_DISCOVERY_NOT_KUBERNETES",
+    )
+
+
+def unknown_token(address: str, token: BootstrapToken) -> errors.Unreachable:
+    """The cluster rejects the token."""
+    return errors.Unreachable(
+        f"the cluster at {address} does not accept the token {token.id}: it has expired, or never existed",
+        hint=NEW_TOKEN,
+        reason="KB_TOKEN_UNKNOWN",
+    )
+
+
+def wrong_token_secret(address: str, token: BootstrapToken) -> errors.Unreachable:
+    """The cluster has a token with this id and another secret."""
+    return errors.Unreachable(
+        f"the token's secret is wrong: the cluster at {address} has another secret for {token.id}",
+        hint=f"check what comes after the dot; {NEW_TOKEN}",
+        reason="KB_TOKEN_INVALID",
+    )
+
+
+def unsigned_token(address: str, waited: float) -> errors.TimedOut:
+    """cluster-info was not signed with the token within `waited` seconds."""
+    return errors.TimedOut(
+        f"waited {waited:.0f}s for cluster-info at {address} to be signed with the token",
+        hint="kube-controller-manager signs it: check that it runs on a control plane",
+        reason="KB_TOKEN_UNSIGNED",
+    )
+
+
+def no_cluster_info(address: str) -> errors.Unreachable:
+    """The cluster has no ConfigMap cluster-info."""
+    return errors.Unreachable(
+        f"the cluster at {address} has no ConfigMap kube-public/cluster-info, which joining needs",
+        hint="was this cluster made by kubeboot or kubeadm?",
+        reason="KB_NO_CLUSTER_INFO",
+    )
+
+
+def cluster_info_forbidden(address: str, why: str) -> errors.Unreachable:
+    """Anonymous clients may not read cluster-info; `why` is the server's message."""
+    return errors.Unreachable(
+        f"the API server at {address} does not allow reading cluster-info: {why}",
+        hint="let anonymous clients read ConfigMap kube-public/cluster-info while machines join",
+        reason="KB_DISCOVERY_FORBIDDEN",
+    )
+
+
+def no_authority(address: str) -> errors.Unreachable:
+    """cluster-info has no certificate authority."""
+    return errors.Unreachable(
+        f"cluster-info at {address} has no certificate authority",
+        hint="run `kubeboot init` on a control plane: it repairs ConfigMap kube-public/cluster-info",
+        reason="KB_NO_CLUSTER_INFO",
+    )
+
+
+def not_pinned(address: str, pins: Iterable[str], found: Iterable[str]) -> errors.Unreachable:
+    """None of the cluster's authorities is pinned."""
+    return errors.Unreachable(
+        f"the cluster at {address} has an authority other than the pinned one: "
+        f"expected {', '.join(pins)}, found {', '.join(found)}",
+        hint="take --discovery-token-ca-cert-hash from that cluster: "
+        "`kubeboot token create --print-join-command` on a control plane prints it",
+        reason="KB_CA_PIN_MISMATCH",
+    )
+
+
+def cluster_info_changed(address: str) -> errors.Unreachable:
+    """cluster-info was different over verified TLS."""
+    return errors.Unreachable(
+        f"{address} returned another cluster-info over verified TLS than before",
+        hint="someone may be intercepting the connection; check before you try again",
+        reason="KB_DISCOVERY_CHANGED",
+    )

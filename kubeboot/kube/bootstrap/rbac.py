@@ -1,0 +1,190 @@
+"""A cluster's RBAC objects: kubeadm's, and those that kubeboot adds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from types import MappingProxyType
+from typing import Any
+
+from kubeboot.kube.clients.api import Object
+
+API_GROUP = "rbac.authorization.k8s.io"
+API_VERSION = f"{API_GROUP}/v1"
+KUBE_SYSTEM = "kube-system"
+KUBE_PUBLIC = "kube-public"
+SYSTEM_NAMESPACES = (KUBE_SYSTEM, "kube-flannel")
+"""Where the cluster's own pods are."""
+
+BOOTSTRAPPERS = ("Group", "system:bootstrappers:kubeadm:default-node-token")
+"""Machines that join with a bootstrap token."""
+NODES = ("Group", "system:nodes")
+
+LOAD_BALANCER = "kubeboot-load-balancer"
+LOAD_BALANCER_USER = f"system:serviceaccount:{KUBE_SYSTEM}:{LOAD_BALANCER}"
+"""Machines that run haproxy alone."""
+
+ADMINISTRATORS = "kubeadm:cluster-admins"
+"""The group of admin.conf's user, and the ClusterRoleBinding that gives it its permissions."""
+
+Subject = tuple[str, str]
+Rule = Mapping[str, list[str]]
+
+_CSR_ROLE = "system:certificates.k8s.io:certificatesigningrequests"
+
+_CLUSTER_ROLE_BINDINGS: tuple[tuple[str, str, Subject], ...] = (
+    (ADMINISTRATORS, "cluster-admin", ("Group", ADMINISTRATORS)),
+    ("kubeadm:kubelet-bootstrap", "system:node-bootstrapper", BOOTSTRAPPERS),
+    ("kubeadm:get-nodes", "kubeadm:get-nodes", BOOTSTRAPPERS),
+    ("kubeboot:list-nodes", "kubeboot:list-nodes", BOOTSTRAPPERS),
+    ("kubeadm:node-autoapprove-bootstrap", f"{_CSR_ROLE}:nodeclient", BOOTSTRAPPERS),
+    ("kubeadm:node-autoapprove-certificate-rotation", f"{_CSR_ROLE}:selfnodeclient", NODES),
+    (
+        "kubeadm:apiserver-kubelet-client",
+        "system:kubelet-api-admin",
+        ("User", "kube-apiserver-kubelet-client"),
+    ),
+)
+"""ClusterRoleBindings: name, ClusterRole, subject."""
+
+
+def _get_rule(resource: str, name: str, group: str = "") -> Rule:
+    return {"apiGroups": [group], "resourceNames": [name], "resources": [resource], "verbs": ["get"]}
+
+
+def _watch_rule(*names: str) -> Rule:
+    """Read ConfigMaps as a kubelet does for its pods."""
+    verbs = ["get", "list", "watch"]
+    return {"apiGroups": [""], "resourceNames": [*names], "resources": ["configmaps"], "verbs": verbs}
+
+
+_NODE_POD_CONFIG_MAPS = ("coredns", "kube-proxy", "kube-root-ca.crt", "kubeboot-local-lb")
+"""ConfigMaps that pods on every Node mount, including Nodes that kubeadm joined."""
+
+_ROLES: tuple[tuple[str, str, Rule, tuple[Subject, ...]], ...] = (
+    (
+        KUBE_PUBLIC,
+        "kubeadm:bootstrap-signer-clusterinfo",
+        _get_rule("configmaps", "cluster-info"),
+        (("User", "system:anonymous"),),
+    ),
+    (
+        KUBE_SYSTEM,
+        "kubeadm:nodes-kubeadm-config",
+        _get_rule("configmaps", "kubeadm-config"),
+        (BOOTSTRAPPERS, NODES),
+    ),
+    (
+        KUBE_SYSTEM,
+        "kubeadm:kubelet-config",
+        _get_rule("configmaps", "kubelet-config"),
+        (NODES, BOOTSTRAPPERS),
+    ),
+    (
+        KUBE_SYSTEM,
+        "kubeboot:cluster-config",
+        _get_rule("configmaps", "kubeboot-config"),
+        (BOOTSTRAPPERS, NODES),
+    ),
+    # the API server may see a Node's pod later than the kubelet, which tries again only after 1.5 seconds
+    (KUBE_SYSTEM, "kubeboot:node-pods", _watch_rule(*_NODE_POD_CONFIG_MAPS), (NODES,)),
+    (
+        "default",
+        "kubeboot:api-servers",
+        _get_rule("endpointslices", "kubernetes", "discovery.k8s.io"),
+        (BOOTSTRAPPERS, NODES),
+    ),
+)
+"""Roles with a RoleBinding of the same name: namespace, name, rule, subjects."""
+
+_CLUSTER_ROLES: Mapping[str, Rule] = MappingProxyType(
+    {
+        "kubeadm:get-nodes": {"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]},
+        # a joining machine checks that it is not a clone of a Node
+        "kubeboot:list-nodes": {"apiGroups": [""], "resources": ["nodes"], "verbs": ["list"]},
+    }
+)
+
+
+def objects() -> tuple[Object, ...]:
+    """All objects. The first one makes the user of admin.conf an administrator."""
+    return (
+        *(
+            _binding("ClusterRoleBinding", name, "ClusterRole", role, (subject,))
+            for name, role, subject in _CLUSTER_ROLE_BINDINGS
+        ),
+        *(_role("ClusterRole", name, rule) for name, rule in _CLUSTER_ROLES.items()),
+        *(_role("Role", name, rule, namespace) for namespace, name, rule, _ in _ROLES),
+        *(
+            _binding("RoleBinding", name, "Role", name, subject, namespace)
+            for namespace, name, _, subject in _ROLES
+        ),
+    )
+
+
+def load_balancer_objects() -> tuple[Object, ...]:
+    """A ServiceAccount for machines that run haproxy alone: it reads endpoints and requests its next token.
+
+    Joining machines may request the first one.
+    """
+    user = ("User", LOAD_BALANCER_USER)
+    endpoints, tokens = "kubeboot:balancer-endpoints", "kubeboot:balancer-tokens"
+    token_request: Rule = {**_get_rule("serviceaccounts/token", LOAD_BALANCER), "verbs": ["create"]}
+    account = {"apiVersion": "v1", "kind": "ServiceAccount"}
+    return (
+        {
+            **account,
+            "metadata": {"name": LOAD_BALANCER, "namespace": KUBE_SYSTEM},
+            "automountServiceAccountToken": False,
+        },
+        _role("Role", endpoints, _get_rule("endpointslices", "kubernetes", "discovery.k8s.io"), "default"),
+        _binding("RoleBinding", endpoints, "Role", endpoints, (user,), "default"),
+        _role("Role", tokens, token_request, KUBE_SYSTEM),
+        _binding("RoleBinding", tokens, "Role", tokens, (BOOTSTRAPPERS, user), KUBE_SYSTEM),
+    )
+
+
+def token_request(account: str, namespace: str, *, seconds: int) -> Object:
+    """Asks for a token of a ServiceAccount; the server may choose a shorter lifetime."""
+    return {
+        "apiVersion": "authentication.k8s.io/v1",
+        "kind": "TokenRequest",
+        "metadata": {"name": account, "namespace": namespace},
+        "spec": {"expirationSeconds": seconds},
+    }
+
+
+def reader_role(
+    name: str, resource: str, object_name: str, subjects: tuple[Subject, ...]
+) -> tuple[Object, Object]:
+    """A Role in kube-system that allows reading one object, and its RoleBinding."""
+    binding = _binding("RoleBinding", name, "Role", name, subjects, KUBE_SYSTEM)
+    return _role("Role", name, _get_rule(resource, object_name), KUBE_SYSTEM), binding
+
+
+def cluster_role(name: str, rule: Rule, subjects: tuple[Subject, ...]) -> tuple[Object, Object]:
+    """A ClusterRole with one rule, and its ClusterRoleBinding."""
+    return _role("ClusterRole", name, rule), _binding(
+        "ClusterRoleBinding", name, "ClusterRole", name, subjects
+    )
+
+
+def _role(kind: str, name: str, rule: Rule, namespace: str | None = None) -> Object:
+    return {**_metadata(kind, name, namespace), "rules": [dict(rule)]}
+
+
+def _binding(
+    kind: str, name: str, role_kind: str, role: str, subjects: Iterable[Subject], namespace: str | None = None
+) -> Object:
+    return {
+        **_metadata(kind, name, namespace),
+        "roleRef": {"apiGroup": API_GROUP, "kind": role_kind, "name": role},
+        "subjects": [
+            {"apiGroup": API_GROUP, "kind": subject_kind, "name": subject_name}
+            for subject_kind, subject_name in subjects
+        ],
+    }
+
+
+def _metadata(kind: str, name: str, namespace: str | None) -> dict[str, Any]:
+    optional = {"namespace": namespace} if namespace else {}
+    return {"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name, **optional}}

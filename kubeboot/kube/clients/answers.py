@@ -1,0 +1,129 @@
+"""An API server's answers that are no success: what is wrong, and how to fix it."""
+
+from __future__ import annotations
+
+import json
+
+from kubeboot import errors
+from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiUnavailable
+from kubeboot.kube.clients.http import Response
+
+BUSY_STATUSES = frozenset({429, 503, 504})
+
+
+def is_temporary(answer: Response) -> bool:
+    """Whether a retry may succeed soon."""
+    if answer.status == 429:
+        return DISRUPTION_BUDGET not in cause_reasons(answer.body)
+    asked = answer.status >= 500 and answer.retry_after is not None
+    electing = answer.status == 500 and is_election_error(status_message(answer.body))
+    return asked or electing or answer.status in BUSY_STATUSES
+
+
+_RENEW_CREDENTIALS = (
+    "they have expired or belong to another cluster; `sudo kubeboot init` on a control plane renews its "
+    "/etc/kubernetes/admin.conf"
+)
+_USE_ADMINISTRATOR = (
+    "run this on a control plane with sudo, or name an administrator's kubeconfig: --kubeconfig"
+)
+_ADMINISTRATOR_REFUSED = 'User "kubernetes-admin" cannot '
+_RESTORE_BINDING = (
+    f"admin.conf has no permissions, because ClusterRoleBinding {ADMINISTRATORS} or ClusterRole "
+    "cluster-admin was deleted or changed; `sudo kubeboot init` on a control plane, or `kubeboot up`, "
+    "restores them, and old copies of admin.conf then work again"
+)
+_CHANGE_ADMISSION = (
+    "an admission rule of the cluster denies this to every user: change the rule or the object"
+)
+_TRY_LATER = "run the same command again in {}; `sudo kubeboot doctor` on a control plane finds the cause"
+_MINUTE = 60.0
+_QUOTA_EXCEEDED = "database space exceeded"
+_FREE_SPACE = "`sudo kubeboot doctor` on a control plane prints the commands that free space in etcd"
+_CHECK_ADDRESS = "check the address in the kubeconfig, and that no proxy answers instead of the server"
+
+
+def response_error(server: str, answer: Response) -> errors.KubebootError:
+    """The error for an answer with a status of 400 or above."""
+    reason = status_message(answer.body)
+    if answer.status == 401:
+        text = f"{server} does not accept these credentials (401)"
+        return ApiAccessDenied(text, status=401, hint=_RENEW_CREDENTIALS)
+    if answer.status == 403:
+        hint = _forbidden_hint(reason)
+        return ApiAccessDenied(f"{server} does not allow this (403): {reason}", status=403, hint=hint)
+    if is_temporary(answer):
+        wait = f"{answer.retry_after:.0f} s" if (answer.retry_after or 0) > _MINUTE else "a minute"
+        text = f"{server} is too busy to answer ({answer.status}): {reason}"
+        return ApiUnavailable(text, hint=_TRY_LATER.format(wait))
+    text = f"the API server says: {reason} ({answer.status})"
+    return ApiError(text, status=answer.status, hint=_FREE_SPACE if _QUOTA_EXCEEDED in reason else None)
+
+
+def _forbidden_hint(reason: str) -> str:
+    if _denied_by_admission(reason):
+        return _CHANGE_ADMISSION
+    return _RESTORE_BINDING if _ADMINISTRATOR_REFUSED in reason else _USE_ADMINISTRATOR
+
+
+def _denied_by_admission(reason: str) -> bool:
+    """Whether admission denied it, and not an authorizer, which says `User "x" cannot get …`."""
+    return "denied the request" in reason or (" is forbidden: " in reason and " cannot " not in reason)
+
+
+def not_kubernetes(server: str) -> ApiUnavailable:
+    """The error for an answer that is not an API object."""
+    return ApiUnavailable(f"{server} answers, but is not a Kubernetes API server", hint=_CHECK_ADDRESS)
+
+
+# Text from Status objects and from /readyz.
+
+DISRUPTION_BUDGET, NAMESPACE_TERMINATING = "DisruptionBudget", "NamespaceTerminating"
+"""Cause types in a Status (k8s.io/api, policy/v1 and core/v1)."""
+_LEADER_ERRORS = tuple(
+    f"etcdserver: {words}"
+    for words in ("no leader", "leader changed", "server stopped", "request timed out", "too many requests")
+)
+"""etcd's errors during a leader election; API servers return them with status 500."""
+
+
+def status_message(body: bytes) -> str:
+    """The message of a Status object, or the beginning of any other body."""
+    try:
+        return str(json.loads(body)["message"])
+    except (ValueError, KeyError, TypeError):
+        return " ".join(body.decode(errors="replace").split())[:200] or "nothing"
+
+
+def message_with_causes(body: bytes) -> str:
+    """The message of a Status with its causes: which PodDisruptionBudget, and what it needs."""
+    try:
+        causes = json.loads(body)["details"]["causes"]
+        return " ".join((status_message(body), *(str(cause["message"]) for cause in causes)))
+    except (ValueError, KeyError, TypeError):
+        return status_message(body)
+
+
+def cause_reasons(body: bytes) -> frozenset[str]:
+    """The types of a Status's causes."""
+    try:
+        return frozenset(str(cause.get("reason")) for cause in json.loads(body)["details"]["causes"])
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return frozenset()
+
+
+def is_election_error(text: str) -> bool:
+    """Whether an error comes from etcd's leader election, and so is temporary."""
+    return any(words in text for words in _LEADER_ERRORS)
+
+
+def readyz_failure(url: str, status: int, body: bytes) -> str:
+    """Why a server is not ready: the failed checks that /readyz lists, else the status.
+
+    A ClusterRole lets everybody read /readyz; a starting API server answers 403 until it has loaded it.
+    """
+    lines = body.decode(errors="replace").splitlines()
+    failed = [line[3:].split()[0] for line in lines if line.startswith("[-]")]
+    why = ", ".join(failed) or ("it is starting: RBAC is not loaded yet" if status == 403 else "")
+    return f"{url} answers {status}{f': {why}' if why else ''}"

@@ -1,0 +1,130 @@
+"""Reads of the API and of etcd in background threads, each of them once: for many checks at the same time."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from types import TracebackType
+from typing import Any, TypeVar
+
+from kubeboot.host.api import NotFetchedYet
+from kubeboot.kube.clients.api import ApiView, LazyApi, Object, whole
+from kubeboot.kube.etcd.etcd_api import EtcdView, Member, MemberStatus
+
+T = TypeVar("T")
+
+CONCURRENT_READS = 8
+"""A client has as many connections."""
+
+
+class ReadCache:
+    """Results of reads, shared by any number of threads; an error is a result too."""
+
+    def __init__(self) -> None:
+        self._pool = ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="api")
+        self._lock = threading.Lock()
+        self._futures: dict[tuple[int, Hashable], tuple[object, Future[Any]]] = {}
+
+    def __enter__(self) -> ReadCache:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._pool.shutdown(cancel_futures=True)
+
+    def submit(self, server: object, name: Hashable, read: Callable[[], T]) -> Future[T]:
+        """The result of this read, which starts unless another caller has started it."""
+        key = (id(server), name)  # the server is referenced below, so that its id stays unique
+        with self._lock:
+            if key not in self._futures:
+                self._futures[key] = (server, self._pool.submit(read))
+            return self._futures[key][1]
+
+
+class BackgroundReads:
+    """One caller's reads from one server. A missing result raises Unread, which ends the check for now."""
+
+    def __init__(self, server: object, answers: ReadCache) -> None:
+        self._server = server
+        self._answers = answers
+        self._pending: list[Future[Any]] = []
+
+    def read(self, name: Hashable, read: Callable[[], T]) -> T:
+        """The result, or its error."""
+        future = self._answers.submit(self._server, name, read)
+        if not future.done():
+            self._pending.append(future)
+            raise NotFetchedYet
+        return future.result()
+
+    def wait(self) -> None:
+        """Wait for the reads that raised Unread."""
+        pending, self._pending = self._pending, []
+        wait(pending)
+
+
+class CachedApi:
+    """Cached reads of the API. Credentials that do not exist yet are looked up once."""
+
+    def __init__(self, api: ApiView, answers: ReadCache) -> None:
+        self._source = api
+        self.reads = BackgroundReads(api, answers)
+
+    def _resolved(self) -> ApiView:
+        source = self._source
+        return self.reads.read("credentials", source.resolve) if isinstance(source, LazyApi) else source
+
+    def readiness_problem(self) -> str | None:
+        return self.reads.read("ready", self._resolved().readiness_problem)
+
+    def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
+        api, query = self._resolved(), (api_version, kind, name, namespace)
+        return self.reads.read(("get", *query), lambda: api.get(*query))
+
+    def list(
+        self,
+        api_version: str,
+        kind: str,
+        namespace: str | None = None,
+        labels: str | None = None,
+        fields: str | None = None,
+        *,
+        keep: Callable[[Object], Any] = whole,
+    ) -> Sequence[Any]:
+        """One whole list for all checks, whatever each of them keeps."""
+        api, query = self._resolved(), (api_version, kind, namespace, labels, fields)
+        return list(map(keep, self.reads.read(("list", *query), lambda: api.list(*query))))
+
+    def dry_run(self, obj: Object) -> Object:
+        api, name = self._resolved(), ("dry-run", json.dumps(obj, sort_keys=True, default=str))
+        return self.reads.read(name, lambda: api.dry_run(obj))
+
+    def ask(self, path: str) -> Mapping[str, Any]:
+        api = self._resolved()
+        return self.reads.read(("ask", path), lambda: api.ask(path))
+
+
+class CachedEtcd:
+    """Cached reads of etcd."""
+
+    def __init__(self, etcd: EtcdView, answers: ReadCache) -> None:
+        self._etcd = etcd
+        self.reads = BackgroundReads(etcd, answers)
+
+    def members(self) -> tuple[Member, ...]:
+        return self.reads.read("members", self._etcd.members)
+
+    def member_status(self, member: Member) -> MemberStatus:
+        return self.reads.read(("status", member.id), lambda: self._etcd.member_status(member))
+
+    def health_problem(self, member: Member) -> str | None:
+        return self.reads.read(("healthy", member.id), lambda: self._etcd.health_problem(member))
+
+    def value_heads(self, prefix: str) -> Mapping[str, bytes]:
+        return self.reads.read(("values", prefix), lambda: self._etcd.value_heads(prefix))
+
+    def read_values(self, prefix: str) -> Mapping[str, bytes]:
+        return self.reads.read(("whole values", prefix), lambda: self._etcd.read_values(prefix))

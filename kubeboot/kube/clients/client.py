@@ -1,0 +1,362 @@
+"""A client of the Kubernetes API: requests, retries, and errors that say what to do."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+from urllib.parse import urlencode
+
+from kubeboot import errors
+from kubeboot.kube.clients import http, kinds, kubeconfig, port_forward
+from kubeboot.kube.clients.answers import (
+    DISRUPTION_BUDGET,
+    NAMESPACE_TERMINATING,
+    cause_reasons,
+    message_with_causes,
+    not_kubernetes,
+    readyz_failure,
+    response_error,
+)
+from kubeboot.kube.clients.api import FIELD_MANAGER, AnswerTooLarge, ApiError, Object, whole
+from kubeboot.kube.clients.http import Endpoint, Response, Session
+from kubeboot.kube.clients.port_forward import PodPort
+from kubeboot.kube.clients.retries import RetryPolicy
+
+# This client does not use lightkube, which needs generated classes where a plan has dictionaries, supports
+# neither `tls-server-name` nor /readyz, reads client keys only from files, and is slow to import.
+
+APPLY = "application/apply-patch+yaml"
+MERGE = "application/merge-patch+json"
+JSON = "application/json"
+READYZ_TIMEOUT = 2.0
+"""Seconds."""
+MAX_READYZ = 64 << 10
+"""Bytes; it lists some dozens of checks."""
+FORWARD_TIMEOUT = 60.0
+"""Seconds for an answer to begin. Queries of VictoriaMetrics and VictoriaLogs may take 30 s."""
+ADMISSION = 40.0
+"""Seconds for a dry run: a server waits up to 30 for a webhook, and then says which did not answer."""
+PAGE = 500
+"""Objects in one answer to a list, as kubectl asks for them; fewer where they are large."""
+
+
+class Client:
+    """A client of one API server or load balancer, with one identity. Thread-safe."""
+
+    def __init__(self, session: Session, retries: RetryPolicy | None = None) -> None:
+        self._session = session
+        self._retries = retries or RetryPolicy()
+        self._kinds = kinds.Kinds(self._api_resources)
+
+    @property
+    def server(self) -> str:
+        """The server's URL."""
+        return self._session.endpoint.server
+
+    def close(self) -> None:
+        """Drop every connection; the next request makes new ones."""
+        self._session.close()
+
+    def readiness_problem(self, path: str = "/readyz") -> str | None:
+        try:
+            answer = self._session.request("GET", path, timeout=READYZ_TIMEOUT, max_size=MAX_READYZ)
+        except errors.KubebootError as error:
+            return error.message
+        if answer.status == 200:
+            self._retries.mark_available()
+            return None
+        return readyz_failure(f"{self.server}{path}", answer.status, answer.body)
+
+    def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
+        resource = self._kinds.find(api_version, kind)
+        if resource is None:
+            return None
+        answer = self._request("GET", resource.path(namespace, name))
+        return None if answer.status == 404 else self._decode(answer)
+
+    def list(
+        self,
+        api_version: str,
+        kind: str,
+        namespace: str | None = None,
+        labels: str | None = None,
+        fields: str | None = None,
+        *,
+        keep: Callable[[Object], Any] = whole,
+    ) -> Sequence[Any]:
+        resource = self._kinds.find(api_version, kind)
+        if resource is None:
+            return []
+        selectors = {"labelSelector": labels, "fieldSelector": fields}
+        query = {name: value for name, value in selectors.items() if value}
+
+        def read(item: dict[str, Any]) -> Any:  # noqa: ANN401 - whatever the caller keeps
+            item.get("metadata", {}).pop("managedFields", None)
+            return keep({"apiVersion": api_version, "kind": kind, **item})
+
+        return self._read_pages(resource.path(namespace), query, read)
+
+    def _read_pages(
+        self, path: str, query: Mapping[str, str], read: Callable[[dict[str, Any]], Any]
+    ) -> Sequence[Any]:
+        """What `read` returns for each item of a list.
+
+        The server remembers the state of a list for some minutes. Later it answers 410, with a token for the
+        rest of the list as it has become; without one, the list has to be read from its beginning.
+        """
+        values: list[Any] = []
+        token, limit, restarted = "", PAGE, False
+        while True:
+            position = {"continue": token} if token else {}
+            try:
+                answer = self._request("GET", path, {**query, "limit": str(limit), **position})
+            except AnswerTooLarge:
+                if limit == 1:
+                    raise
+                limit = max(limit // 8, 1)
+                continue
+            if answer.status == 410 and token:
+                token = _next_page(http.json_object(answer.body))
+                if not token:
+                    if restarted:
+                        raise response_error(self.server, answer)
+                    values, restarted = [], True
+                continue
+            body = self._decode(answer)
+            values.extend(map(read, body.get("items") or ()))
+            token = _next_page(body)
+            if not token:
+                return values
+
+    def dry_run(self, obj: Object) -> Object:
+        return self._apply(obj, {"dryRun": "All"}, ADMISSION)
+
+    def dry_run_replace(self, obj: Object) -> Object:
+        """The object that the server would store in place of the existing one, whoever owns its fields."""
+        meta = obj["metadata"]
+        path = self._resource(obj["apiVersion"], obj["kind"]).path(meta.get("namespace"), meta["name"])
+        query = {"fieldManager": FIELD_MANAGER, "dryRun": "All"}
+        return self._decode(self._request("PUT", path, query, obj, JSON, timeout=ADMISSION))
+
+    def ask(self, path: str) -> Mapping[str, Any]:
+        return self._decode(self._send("GET", path))
+
+    def forward(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        reader: socket.socket | None = None,
+    ) -> AbstractContextManager[http.Stream]:
+        """Send somebody else's request as it is, and pass on what comes, for as long as `reader` is there."""
+        return self._session.stream(method, path, body, headers, FORWARD_TIMEOUT, reader)
+
+    def forward_port(self, port: PodPort, client: socket.socket) -> None:
+        """Connect somebody to a pod's port until one of them ends the connection."""
+        port_forward.forward(self._session, port, client)
+
+    def apply(self, obj: Object) -> Object:
+        return self._apply(obj, {})
+
+    def create(self, obj: Object) -> Object:
+        path = self._creation_path(obj["apiVersion"], obj["kind"], obj["metadata"])
+        attempts = itertools.count()
+
+        def send() -> Response:
+            """A retry may find the object that the first attempt created."""
+            is_retry = next(attempts) > 0
+            answer = self._send("POST", path, {"fieldManager": FIELD_MANAGER}, obj, JSON)
+            if answer.status != 409 or not is_retry:
+                return answer
+            existing = self._send("GET", f"{path}/{obj['metadata']['name']}")
+            return existing if existing.status == 200 and _contains(self._decode(existing), obj) else answer
+
+        return self._decode(self._retries.call(send))
+
+    def patch_merge(
+        self, api_version: str, kind: str, name: str, patch: Object, namespace: str | None = None
+    ) -> Object:
+        path = self._resource(api_version, kind).path(namespace, name)
+        query = {"fieldManager": FIELD_MANAGER}
+        return self._decode(self._request("PATCH", path, query=query, data=patch, content=MERGE))
+
+    def delete(
+        self,
+        api_version: str,
+        kind: str,
+        name: str,
+        namespace: str | None = None,
+        *,
+        now: bool = False,
+        uid: str = "",
+    ) -> bool:
+        resource = self._kinds.find(api_version, kind)
+        if resource is None:
+            return False
+        path, attempts = resource.path(namespace, name), itertools.count()
+        fields = {**({"gracePeriodSeconds": 0} if now else {}), **_precondition(uid)}
+        if kind == "Job":
+            fields["propagationPolicy"] = "Background"  # by default its pods would stay
+        options = {"apiVersion": "v1", "kind": "DeleteOptions", **fields} if fields else None
+
+        def send() -> Response:
+            next(attempts)
+            return self._send("DELETE", path, data=options, content=JSON)
+
+        answer = self._retries.call(send)
+        if answer.status == 404 or (uid and answer.status == 409):
+            return next(attempts) > 1  # the first attempt, whose answer was lost, deleted it
+        self._decode(answer)
+        return True
+
+    def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
+        path = self._resource("v1", "Pod").path(namespace, name) + "/eviction"
+        meta = {"name": name, "namespace": namespace}
+        eviction: Object = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": meta}
+        eviction = {**eviction, "deleteOptions": _precondition(uid)} if uid else eviction
+        answer = self._request("POST", path, data=eviction, content=JSON)
+        if answer.status == 409 or cause_reasons(answer.body) & {DISRUPTION_BUDGET, NAMESPACE_TERMINATING}:
+            return message_with_causes(answer.body)
+        if answer.status != 404:
+            self._decode(answer)
+        return None
+
+    def version(self) -> str:
+        """The server's version, such as `v1.37.3`."""
+        return str(self._decode(self._request("GET", "/version"))["gitVersion"])
+
+    def service_account_key_ids(self) -> frozenset[str]:
+        """The ids (RFC 7517) of the keys with which the server verifies ServiceAccount tokens."""
+        answer = self._request("GET", "/openid/v1/jwks", accept="application/jwk-set+json")
+        keys = self._decode(answer).get("keys", ())
+        return frozenset(str(key.get("kid")) for key in keys)
+
+    def clock(self) -> float | None:
+        """The server's time, in whole seconds since the epoch."""
+        return self._request("GET", "/version").date
+
+    def _creation_path(self, api_version: str, kind: str, meta: Mapping[str, Any]) -> str:
+        """The path to POST an object to: its collection, or its parent's for a subresource."""
+        subresource = kinds.SUBRESOURCES.get((api_version, kind))
+        if subresource is None:
+            return self._resource(api_version, kind).path(meta.get("namespace"))
+        parent = self._resource(*subresource.parent).path(meta.get("namespace"), meta["name"])
+        return f"{parent}/{subresource.name}"
+
+    def _apply(self, obj: Object, query: Mapping[str, str], timeout: float = http.ANSWER) -> Object:
+        meta = obj["metadata"]
+        path = self._resource(obj["apiVersion"], obj["kind"]).path(meta.get("namespace"), meta["name"])
+        parameters = {"fieldManager": FIELD_MANAGER, "force": "true", **query}
+        answer = self._request("PATCH", path, query=parameters, data=obj, content=APPLY, timeout=timeout)
+        return self._decode(answer)
+
+    def _request(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None = None,
+        data: Object | None = None,
+        content: str = "",
+        accept: str = "",
+        timeout: float = http.ANSWER,
+    ) -> Response:
+        """An idempotent request, with retries. `accept`: the type of the answer, if it is not JSON."""
+        return self._retries.call(lambda: self._send(method, path, query, data, content, accept, timeout))
+
+    def _send(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None = None,
+        data: Object | None = None,
+        content: str = "",
+        accept: str = "",
+        timeout: float = http.ANSWER,
+    ) -> Response:
+        body = json.dumps(data).encode() if data is not None else None
+        target = f"{path}?{urlencode(query)}" if query else path
+        named = {"Content-Type": content, "Accept": accept}
+        headers = {name: value for name, value in named.items() if value}
+        return self._session.request(method, target, body, headers, timeout)
+
+    def _decode(self, answer: Response) -> dict[str, Any]:
+        if answer.status >= 400:
+            raise response_error(self.server, answer)
+        body = http.json_object(answer.body)
+        if body is None:
+            raise not_kubernetes(self.server)
+        return body
+
+    def _resource(self, api_version: str, kind: str) -> kinds.Resource:
+        resource = self._kinds.find(api_version, kind)
+        if resource is None:
+            raise ApiError(f"the API server has no {kind} in {api_version}", status=404)
+        return resource
+
+    def _api_resources(self, path: str) -> Sequence[Mapping[str, Any]]:
+        answer = self._request("GET", path)
+        rows: Sequence[Mapping[str, Any]] = () if answer.status == 404 else self._decode(answer)["resources"]
+        return rows
+
+
+def _next_page(body: Mapping[str, Any] | None) -> str:
+    """The token for the rest of a list; empty at its end."""
+    return str(((body or {}).get("metadata") or {}).get("continue") or "")
+
+
+def _precondition(uid: str) -> dict[str, Any]:
+    """The part of DeleteOptions that protects a newer object of the same name."""
+    return {"preconditions": {"uid": uid}} if uid else {}
+
+
+def _contains(existing: Any, sent: Any) -> bool:  # noqa: ANN401 - JSON
+    """Whether an object has all fields that were sent."""
+    if isinstance(sent, Mapping):
+        return isinstance(existing, Mapping) and all(
+            key in existing and _contains(existing[key], value) for key, value in sent.items()
+        )
+    return bool(existing == sent)
+
+
+def connect(
+    endpoint: Endpoint,
+    dialler: http.Dialler = http.dial_directly,
+    timeout_scale: float = 1.0,
+    *,
+    retry_connection: bool = False,
+) -> Client:
+    """A client, which connects with its first request. `retry_connection`: the server exists, wait for it."""
+    return Client(
+        Session(endpoint, dialler, timeout_scale), RetryPolicy(retry_connection, scale=timeout_scale)
+    )
+
+
+def readiness_problem(
+    endpoint: Endpoint, dialler: http.Dialler = http.dial_directly, path: str = "/readyz"
+) -> str | None:
+    """Why GET /readyz of a server, or another `path`, fails; None when it succeeds. Never raises."""
+    with contextlib.closing(connect(endpoint, dialler)) as api:
+        return api.readiness_problem(path)
+
+
+def from_kubeconfig(
+    data: bytes,
+    dialler: http.Dialler = http.dial_directly,
+    read: Callable[[str], bytes | None] | None = None,
+    server: str | None = None,
+    timeout_scale: float = 1.0,
+    *,
+    retry_connection: bool = False,
+) -> Client:
+    """A client for a kubeconfig's current context, or for another `server` with the same credentials.
+
+    `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
+    """
+    endpoint = kubeconfig.to_endpoint(data, read or (lambda path: None), server)
+    return connect(endpoint, dialler, timeout_scale, retry_connection=retry_connection)

@@ -1,0 +1,440 @@
+"""HTTP to API servers and etcd: connections, TLS, and their errors."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import dataclasses
+import datetime
+import email.utils
+import errno
+import json
+import os
+import socket
+import ssl
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import unquote, urlsplit
+
+from kubeboot import errors, tls
+from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
+from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiUnavailable
+from kubeboot.pki import addresses
+
+if TYPE_CHECKING:
+    import httpcore2
+
+T = TypeVar("T")
+
+
+# TCP connections: from this machine, or from another one (HostView.dial).
+
+_MAX_HEAD = 1 << 14
+
+Dialler = Callable[[str, int, float], socket.socket]
+"""Connects to (address, port) within a timeout in seconds; OSError or errors.Unreachable when it cannot."""
+
+
+def dial_directly(address: str, port: int, timeout: float) -> socket.socket:
+    """Connect from this machine."""
+    return socket.create_connection((address, port), timeout)
+
+
+def via_proxy(proxy: str, dialler: Dialler) -> Dialler:
+    """Connect through an HTTP proxy with CONNECT (RFC 9110, 9.3.6)."""
+    url = urlsplit(proxy)
+    user_and_password = ":".join(unquote(part) for part in (url.username or "", url.password or ""))
+    authorization = (
+        f"Proxy-Authorization: Basic {base64.b64encode(user_and_password.encode()).decode()}\r\n"
+        if url.username
+        else ""
+    )
+
+    def dial(address: str, port: int, timeout: float) -> socket.socket:
+        sock = dialler(url.hostname or "", url.port or 80, timeout)
+        try:
+            target = addresses.join(address, port)
+            sock.sendall(f"CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{authorization}\r\n".encode())
+            head = _read_head(sock, AnswerLimits(timeout, _MAX_HEAD))
+            status = b"".join(head.split(None, 2)[1:2]).decode(errors="replace")
+            if not status.startswith("2"):
+                raise OSError(errno.ECONNREFUSED, f"the proxy {url.hostname} answers {status or 'nothing'}")
+        except BaseException:
+            sock.close()
+            raise
+        return sock
+
+    return dial
+
+
+def _read_head(sock: socket.socket, limits: AnswerLimits) -> bytes:
+    """Read an answer's status and headers, and no byte after them."""
+    head, read = b"", from_socket(sock, 1)
+    while not head.endswith(b"\r\n\r\n") and len(head) < _MAX_HEAD and (byte := limits.receive(read)):
+        head += byte
+    return head
+
+
+# HTTPS requests to one server, from any thread, over kept-alive connections.
+#
+# It uses httpcore2, the engine of httpx2, because httpx2's own transport does not accept connections that
+# were dialled elsewhere, such as through another machine. The library is imported with the first request;
+# kube/clients/client.py has the import times.
+
+CONNECT = 1.0
+"""Seconds for a TCP connection, and again for the TLS handshake."""
+ANSWER = 10.0
+"""Seconds to wait for an answer, and for each byte of it."""
+MAX_ANSWER = 16 << 20
+"""Bytes. The largest objects have 1.5 MB, the limit of etcd."""
+CONNECTIONS = 8
+"""The maximum for one session's requests. Streams have connections of their own."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Response:
+    """A status and the whole body."""
+
+    status: int
+    body: bytes
+    retry_after: float | None = None
+    date: float | None = None
+    """The server's clock, in whole seconds since the epoch."""
+    headers: tuple[tuple[bytes, bytes], ...] = dataclasses.field(default=(), repr=False, compare=False)
+
+
+@dataclasses.dataclass(frozen=True)
+class Stream:
+    """An answer while it arrives. `chunks` raises ApiUnavailable when the connection breaks."""
+
+    status: int
+    headers: tuple[tuple[bytes, bytes], ...]
+    chunks: Iterator[bytes]
+
+
+class Session:
+    """Requests to one endpoint; connects with the first one."""
+
+    def __init__(
+        self, endpoint: Endpoint, dialler: Dialler = dial_directly, timeout_scale: float = 1.0
+    ) -> None:
+        self.endpoint = endpoint
+        self._dialler = via_proxy(endpoint.proxy, dialler) if endpoint.proxy else dialler
+        self._scale = timeout_scale
+        self._lock = threading.Lock()
+        self._pools: dict[int | None, httpcore2.ConnectionPool] = {}
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        headers: Mapping[str, str] | None = None,
+        timeout: float = ANSWER,
+        max_size: int = MAX_ANSWER,
+    ) -> Response:
+        """Send a request and read the whole answer; ApiUnavailable when there is none, or no end of it."""
+
+        def send() -> Response:
+            limits = AnswerLimits(timeout * self._scale, max_size)
+            with self._open(method, path, body, headers or {}, limits, CONNECTIONS) as answer:
+                return _response(answer)
+
+        with self._named_errors():
+            return _repeat_if_broken(method, send)
+
+    @contextlib.contextmanager
+    def stream(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        timeout: float,
+        reader: socket.socket | None = None,
+    ) -> Iterator[Stream]:
+        """Send a request and pass the answer on, of any length; ApiUnavailable when there is none.
+
+        `reader`: who gets it in the end. The server may then pause for as long as the reader is connected.
+        """
+        limits = AnswerLimits(timeout * self._scale, MAX_ANSWER)
+        with contextlib.ExitStack() as stack:
+            with self._named_errors():
+                answer = _repeat_if_broken(
+                    method,
+                    lambda: stack.enter_context(self._open(method, path, body, headers, limits, None)),
+                )
+            limits.lift(reader)
+            yield Stream(answer.status, tuple(answer.headers), self._chunks(answer))
+
+    def _chunks(self, answer: httpcore2.Response) -> Iterator[bytes]:
+        with self._named_errors():
+            yield from answer.iter_stream()
+
+    @contextlib.contextmanager
+    def upgrade(self, path: str, headers: Mapping[str, str]) -> Iterator[httpcore2.NetworkStream]:
+        """Switch a connection to the protocol of these headers; ApiUnavailable when the server does not."""
+        limits = AnswerLimits(ANSWER * self._scale, MAX_ANSWER)
+        with self._named_errors(), self._open("GET", path, None, headers, limits, None) as answer:
+            if answer.status != 101:
+                why = answer.read().decode(errors="replace").strip()
+                raise ApiUnavailable(_no_answer(self.endpoint.server, f"HTTP {answer.status}: {why}"))
+            yield answer.extensions["network_stream"]
+
+    @contextlib.contextmanager
+    def _named_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except errors.KubebootError:
+            raise
+        except Exception as error:
+            raise request_error(self.endpoint.server, error) from error
+
+    def close(self) -> None:
+        """Drop every connection."""
+        with self._lock:
+            for pool in self._pools.values():
+                pool.close()
+            self._pools = {}
+
+    def _open(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        limits: AnswerLimits,
+        connections: int | None,
+    ) -> AbstractContextManager[httpcore2.Response]:
+        """Send a request on one of so many connections.
+
+        httpcore2 waits for one of them without a timeout: it is this session that uses them, not the server.
+        """
+        server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
+        token = {"Authorization": f"Bearer {self.endpoint.token}"} if self.endpoint.token else {}
+        defaults = {"Accept": "application/json", "User-Agent": "kubeboot", **token}
+        timeouts = {"connect": CONNECT * self._scale, "read": limits, "write": limits.seconds}
+        return self._pool(connections).stream(
+            method,
+            self.endpoint.server + path,
+            headers=[*self.endpoint.headers, *{**defaults, **headers}.items()],
+            content=body,
+            extensions={"timeout": timeouts, **server_name},
+        )
+
+    def _pool(self, connections: int | None) -> httpcore2.ConnectionPool:
+        with self._lock:
+            if connections not in self._pools:
+                self._pools[connections] = _new_pool(self.endpoint, self._dialler, connections)
+            return self._pools[connections]
+
+
+def _new_pool(endpoint: Endpoint, dialler: Dialler, connections: int | None) -> httpcore2.ConnectionPool:
+    import httpcore2
+
+    from kubeboot.kube.clients import http_backend
+
+    return httpcore2.ConnectionPool(
+        ssl_context=tls_context(endpoint),
+        max_connections=connections,
+        max_keepalive_connections=CONNECTIONS,
+        keepalive_expiry=60.0,
+        network_backend=http_backend.Backend(dialler),
+    )
+
+
+def _repeat_if_broken(method: str, send: Callable[[], T]) -> T:
+    """A kept-alive connection may have broken unnoticed, so idempotent requests are sent again."""
+    try:
+        return send()
+    except Exception as error:
+        if method == "POST" or not is_broken_connection(error):
+            raise
+    return send()
+
+
+def _response(answer: httpcore2.Response) -> Response:
+    body = answer.read()
+    return Response(
+        answer.status,
+        body,
+        _parse_retry_after(answer.headers),
+        _parse_date(answer.headers),
+        tuple(answer.headers),
+    )
+
+
+def json_object(body: bytes) -> dict[str, Any] | None:
+    """The JSON object in a body; None if there is none, which may be anything of a server that is unknown."""
+    try:
+        value = json.loads(body)
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, dict) else None
+
+
+def _parse_date(headers: list[tuple[bytes, bytes]]) -> float | None:
+    """The time in the Date header."""
+    text = next((value for name, value in headers if name.lower() == b"date"), b"").decode(errors="replace")
+    try:
+        return email.utils.parsedate_to_datetime(text).timestamp()
+    except ValueError:
+        return None
+
+
+def _parse_retry_after(headers: list[tuple[bytes, bytes]]) -> float | None:
+    """The seconds in the Retry-After header."""
+    text = next((value for name, value in headers if name.lower() == b"retry-after"), b"")
+    return float(text) if text.isdigit() else None
+
+
+# Endpoints and their TLS settings.
+
+
+@dataclasses.dataclass(frozen=True)
+class Endpoint:
+    """A server, the authority that verifies it, and the client's credentials: certificate and key, or token.
+
+    Without an authority (PEM), the system's are trusted.
+    `insecure`: the server is not verified; only for the first request of a join. `proxy`: the URL of an HTTP
+    proxy. `headers` are sent with each request.
+    """
+
+    server: str
+    authority: bytes = b""
+    certificate: bytes = b""
+    key: bytes = dataclasses.field(default=b"", repr=False)
+    token: str = dataclasses.field(default="", repr=False)
+    tls_server_name: str = ""
+    insecure: bool = False
+    proxy: str = dataclasses.field(default="", repr=False)
+    headers: tuple[tuple[str, str], ...] = ()
+
+
+def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
+    """Trust the endpoint's authority alone; ConfigInvalid when a certificate or key cannot be read."""
+    context = tls.client_context()
+    if endpoint.insecure:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    unreadable = "the certificate authority"
+    try:
+        if endpoint.authority:
+            context.load_verify_locations(cadata=endpoint.authority.decode())
+        elif not endpoint.insecure:
+            context.load_default_certs()
+        unreadable = "the client certificate, or its key,"
+        if endpoint.certificate:
+            with _memory_file(endpoint.certificate + b"\n" + endpoint.key) as path:
+                context.load_cert_chain(path)
+    except (ssl.SSLError, ValueError):
+        raise errors.ConfigInvalid(
+            f"{unreadable} for {endpoint.server} cannot be read",
+            hint="`sudo kubeboot init`, or `join`, on the machine whose kubeconfig this is makes them again",
+            reason="KB_CREDENTIALS",
+        ) from None
+    return context
+
+
+@contextlib.contextmanager
+def _memory_file(data: bytes) -> Iterator[str]:
+    """A path to these bytes, in memory if possible: OpenSSL reads keys from paths only."""
+    if hasattr(os, "memfd_create"):
+        with open(os.memfd_create("kubeboot"), "wb") as file:  # noqa: PTH123 - a descriptor
+            file.write(data)
+            file.flush()
+            yield f"/proc/self/fd/{file.fileno()}"
+    else:
+        with tempfile.NamedTemporaryFile() as named:
+            named.write(data)
+            named.flush()
+            yield named.name
+
+
+# Connection errors.
+
+UNTRUSTED_CERTIFICATE = "KB_CERTIFICATE"
+"""The reason id when the server's certificate is from another authority or for another name."""
+CERTIFICATE_DATES = "KB_CERTIFICATE_DATES"
+"""The reason id when the server's certificate is not valid now, by this machine's clock."""
+TLS_FAILED = "KB_TLS"
+"""The reason id when the server does not speak TLS as expected."""
+REQUIRES_CLIENT_CERTIFICATE = "it requires a client certificate, as etcd does"
+"""The meaning of a TLS alert about certificates."""
+
+_CHECK_ADDRESS = (
+    "check that this address is the cluster's API server or load balancer, and that the CA is the cluster's"
+)
+_CHECK_CLOCK = (
+    "compare `date -u` on both machines; where it is wrong: timedatectl set-ntp true; if both are right: "
+    "sudo kubeboot certs renew on the server"
+)
+_DATE_ERRORS = frozenset({9, 10})
+"""OpenSSL's codes for a certificate that is not valid yet, and for an expired one."""
+_CHECK_ROUTE = "check that the API server runs, and that its address and port can be reached from here"
+_CHECK_NETWORK = "check the network between this machine and that address, and what answers there"
+_CLOSED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)
+"""OpenSSL's errors for a closed connection; haproxy closes them while it has no backend."""
+
+
+def request_error(server: str, error: Exception) -> Exception:
+    """The error to raise for a failed request; `error` itself when it is a bug."""
+    import httpcore2
+
+    causes = list(errors.causes(error))
+    for cause in causes:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return _certificate_error(server, cause)
+        if isinstance(cause, TooLarge):
+            return AnswerTooLarge(f"{server} sends {cause} as one answer", hint=_CHECK_ADDRESS)
+        if isinstance(cause, TooSlow):
+            return ApiUnavailable(_no_answer(server, f"it is too slow, {cause}"), hint=_CHECK_NETWORK)
+        if isinstance(cause, ssl.SSLError) and not isinstance(cause, _CLOSED):
+            wants_certificate = "ALERT" in (cause.reason or "") and "CERTIFICATE" in cause.reason
+            why = (
+                REQUIRES_CLIENT_CERTIFICATE
+                if wants_certificate
+                else f"it does not speak TLS as expected: {cause.reason or cause}"
+            )
+            return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=TLS_FAILED)
+    if any(isinstance(c, TimeoutError | httpcore2.TimeoutException) for c in causes):
+        return ApiUnavailable(_no_answer(server, "timed out"), hint=_CHECK_ROUTE)
+    if isinstance(error, OSError | httpcore2.NetworkError | httpcore2.ProtocolError):
+        return _network_error(server, error, causes)
+    return error
+
+
+def is_broken_connection(error: BaseException) -> bool:
+    """Whether an established connection broke."""
+    import httpcore2
+
+    return isinstance(error, (ConnectionError, httpcore2.RemoteProtocolError, *_CLOSED))
+
+
+def _network_error(server: str, error: Exception, causes: list[BaseException]) -> ApiUnavailable:
+    """Closed and refused connections may be retried; a missing route or host name may not."""
+    import httpcore2
+
+    ended = any(isinstance(c, _CLOSED) for c in causes)
+    reasons = [c.strerror for c in causes if isinstance(c, OSError) and c.strerror]
+    why = "connection closed" if ended else reasons[-1] if reasons else str(error) or "connection closed"
+    text = _no_answer(server, why.lower())
+    if ended or any(isinstance(c, ConnectionError | httpcore2.RemoteProtocolError) for c in causes):
+        return ApiConnectionError(text, hint=_CHECK_ROUTE)
+    return ApiUnavailable(text, hint=_CHECK_ROUTE)
+
+
+def _certificate_error(server: str, cause: ssl.SSLCertVerificationError) -> ApiUnavailable:
+    """The dates, or a wrong clock; else the authority or the names."""
+    if cause.verify_code in _DATE_ERRORS:
+        now = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M} UTC"
+        why = f"{cause.verify_message}, by this machine's clock: {now}"
+        return ApiUnavailable(_no_answer(server, why), hint=_CHECK_CLOCK, reason=CERTIFICATE_DATES)
+    why = f"its certificate is not trusted: {cause.verify_message}"
+    return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=UNTRUSTED_CERTIFICATE)
+
+
+def _no_answer(server: str, why: str) -> str:
+    return f"{server} does not answer: {why}"

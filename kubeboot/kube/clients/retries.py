@@ -1,0 +1,74 @@
+"""Retries: an API server is unavailable for seconds when etcd loses a member.
+
+Temporary errors are retried; Client makes sure that no request does harm when it is sent twice. Connection
+errors are not retried before the server has answered once: while a cluster is created, there is none yet.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from kubeboot.kube.clients.answers import is_temporary
+from kubeboot.kube.clients.api import ApiConnectionError
+from kubeboot.kube.clients.http import Response
+
+FIRST_PAUSES = (0.2, 0.5, 1.0)
+"""Seconds before each of the first retries, when a server is too busy."""
+RETRY_PAUSE, RETRIES = 0.5, 17
+"""Further retries for a server that is known to exist: about ten seconds in total."""
+MAX_RETRY_AFTERS, MAX_RETRY_AFTER_SECONDS = 10, 90.0
+"""How often a server's Retry-After is followed, as in client-go, and for how many seconds in total."""
+
+
+class RetryPolicy:
+    """Retries requests to one server. `retry_connection`: it exists, so retry connection errors too."""
+
+    def __init__(
+        self, retry_connection: bool = False, pause: Callable[[float], None] = time.sleep, scale: float = 1.0
+    ) -> None:
+        self._known = retry_connection
+        self._pause = pause
+        self._scale = scale
+        self._gave_up = False
+        """The first request that gives up waits for an outage, those after it do not."""
+
+    def mark_available(self) -> None:
+        """Record that the server answers."""
+        self._known, self._gave_up = True, False
+
+    def _give_up(self) -> None:
+        self._known, self._gave_up = False, True
+
+    def _pauses(self) -> tuple[float, ...]:
+        return (
+            (*FIRST_PAUSES, *(RETRY_PAUSE,) * round(RETRIES * self._scale)) if self._known else FIRST_PAUSES
+        )
+
+    def call(self, send: Callable[[], Response]) -> Response:
+        """Send until there is a final answer; after the last retry, the last answer or connection error."""
+        pauses = iter(self._pauses())
+        retry_afters, seconds_left = (
+            (0, 0.0) if self._gave_up else (MAX_RETRY_AFTERS, MAX_RETRY_AFTER_SECONDS * self._scale)
+        )
+        while True:
+            try:
+                answer = send()
+            except ApiConnectionError:
+                seconds = next(pauses, None) if self._known else None
+                if seconds is None:
+                    self._give_up()
+                    raise
+            else:
+                if not is_temporary(answer):
+                    self.mark_available()
+                    return answer
+                if answer.retry_after:
+                    retry_afters, seconds_left = retry_afters - 1, seconds_left - answer.retry_after
+                    seconds = answer.retry_after if retry_afters >= 0 and seconds_left >= 0 else None
+                else:
+                    seconds = next(pauses, None)
+                if seconds is None:
+                    self._give_up()
+                    return answer
+            self._pause(seconds)

@@ -1,0 +1,1 @@
+"""The etcd client, the membership lock, and readers of etcd's files."""

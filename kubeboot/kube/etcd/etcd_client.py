@@ -1,0 +1,398 @@
+"""A client of etcd through its JSON gateway, over mutual TLS."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import dataclasses
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.kube.clients import answers, http
+from kubeboot.kube.clients.api import ApiUnavailable
+from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, EtcdRefused, EtcdUnavailable, Member, MemberStatus
+from kubeboot.pki import addresses as pki_addresses
+from kubeboot.pki import build, pem, profiles
+
+REQUEST_TIMEOUT = 5.0
+STATUS_TIMEOUT = 2.0
+_LEARNER_REFUSES = "not supported for learner"
+_PAGE = 25
+"""Values in one answer. Each has up to 1.5 MB, which base64 makes 2 MB."""
+MAX_ANSWER = 64 << 20
+"""Bytes."""
+_HEAD = 136
+"""Characters in base64."""
+
+
+@dataclasses.dataclass(frozen=True)
+class ClientCredentials:
+    """A client certificate for etcd, its key and etcd's authority (PEM)."""
+
+    authority: bytes
+    certificate: bytes = dataclasses.field(repr=False)
+    key: bytes = dataclasses.field(repr=False)
+
+
+def issue_credentials(authority: build.KeyPair, at: Callable[[], Any] = build.utc_now) -> ClientCredentials:
+    """A client certificate that is valid for a day, signed by etcd's authority and kept in memory."""
+    certificate = next(
+        certificate for certificate in profiles.CERTIFICATES if certificate.name == "etcd-healthcheck-client"
+    )
+    profile = profiles.Profile(certificate.common_name, usages=certificate.usages)
+    key = build.new_key()
+    signed = build.certificate(profile, key.public_key(), authority, days=1, at=at())
+    return ClientCredentials(authority.certificate, signed, pem.encode_key(key))
+
+
+def client_urls(addresses: Iterable[str]) -> tuple[str, ...]:
+    """The client URLs of members at these addresses."""
+    return tuple(pki_addresses.url(address, CLIENT_PORT) for address in addresses)
+
+
+class Client:
+    """Asks any member that answers. `servers` are the first URLs to try; the members' own URLs are added."""
+
+    def __init__(
+        self,
+        credentials: ClientCredentials,
+        servers: Sequence[str],
+        lock: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
+        dialler: http.Dialler = http.dial_directly,
+        timeout_scale: float = 1.0,
+        tls_server_name: str = "localhost",
+    ) -> None:
+        self._credentials = credentials
+        self._server_name = tls_server_name
+        self._scale = timeout_scale
+        self._servers = tuple(servers)
+        self._lock = lock
+        self._dialler = dialler
+        self._sessions: dict[str, Session] = {}
+
+    def members(self) -> tuple[Member, ...]:
+        return self._list_members(linearizable=True)
+
+    def stored_members(self) -> tuple[Member, ...]:
+        """The members as one member has them stored, which needs no quorum."""
+        return self._list_members(linearizable=False)
+
+    def _list_members(self, *, linearizable: bool) -> tuple[Member, ...]:
+        body = self._request("/v3/cluster/member/list", {"linearizable": linearizable})
+        members = tuple(_member(entry) for entry in body.get("members", ()))
+        urls = [url for member in members if not member.learner for url in member.client_urls]
+        self._servers = tuple(dict.fromkeys((*self._servers, *urls)))
+        return tuple(sorted(members, key=lambda member: member.peer_urls))
+
+    def health_problem(self, member: Member) -> str | None:
+        if not member.client_urls:
+            return f"{member.label} has not been started"
+        try:
+            member_status = self.status_of(member)
+        except errors.KubebootError as error:
+            return error.message
+        return None if member_status.get("leader", "0") != "0" else f"{member.label} has no leader"
+
+    def status(self, server: str) -> Mapping[str, Any]:
+        """The status of whichever member is at this URL; ApiUnavailable when none answers."""
+        return self._post(server, "/v3/maintenance/status", {}, STATUS_TIMEOUT)
+
+    def status_of(self, member: Member) -> Mapping[str, Any]:
+        """A started member's status; ApiUnavailable also when another member has its address by now."""
+        fields = self.status(member.client_urls[0])
+        answering = (fields.get("header") or {}).get("member_id", member.id)
+        if str(answering) != member.id:
+            raise ApiUnavailable(f"{member.client_urls[0]} is another member by now, not {member.label}")
+        return fields
+
+    def member_status(self, member: Member) -> MemberStatus:
+        if not member.client_urls:
+            raise EtcdUnavailable(f"{member.label} has not been started")
+        fields = self.status_of(member)
+        return MemberStatus(
+            version=str(fields.get("version", "")),
+            storage_version=str(fields.get("storageVersion", "")),
+            leads=str(fields.get("leader", "0")) == member.id,
+            size=int(fields.get("dbSize", 0)),
+            problems=tuple(map(str, fields.get("errors") or ())),
+        )
+
+    def value_heads(self, prefix: str) -> Mapping[str, bytes]:
+        return {key: base64.b64decode(value[:_HEAD]) for key, value in self._encoded_values(prefix)}
+
+    def read_values(self, prefix: str) -> Mapping[str, bytes]:
+        return {key: base64.b64decode(value) for key, value in self._encoded_values(prefix)}
+
+    def _encoded_values(self, prefix: str) -> Iterator[tuple[str, str]]:
+        """Keys, and their values in base64."""
+        start, end = prefix.encode(), _end_of(prefix.encode())
+        while True:
+            request = {"key": _base64(start), "range_end": _base64(end), "limit": _PAGE}
+            body = self._request("/v3/kv/range", request)
+            rows = [(base64.b64decode(row["key"]), row.get("value", "")) for row in body.get("kvs", ())]
+            yield from ((key.decode(), value) for key, value in rows)
+            if not rows or not body.get("more"):
+                return
+            start = rows[-1][0] + b"\0"
+
+    def write_values(self, values: Mapping[str, bytes | None]) -> None:
+        for key, value in values.items():
+            encoded = _base64(key.encode())
+            if value is None:
+                self._request("/v3/kv/deleterange", {"key": encoded})
+            else:
+                self._request("/v3/kv/put", {"key": encoded, "value": _base64(value)})
+
+    def move_leader(self, to: Member) -> None:
+        leader = next((member for member in self.members() if self._leads(member)), None)
+        if leader is None:
+            raise EtcdRefused("etcd has no leader")
+        self._post(
+            leader.client_urls[0], "/v3/maintenance/transfer-leadership", {"targetID": to.id}, REQUEST_TIMEOUT
+        )
+
+    def _leads(self, member: Member) -> bool:
+        try:
+            return self.member_status(member).leads
+        except errors.KubebootError:
+            return False
+
+    def downgrade(self, version: str) -> None:
+        for action in ("VALIDATE", "ENABLE"):
+            self._request("/v3/maintenance/downgrade", {"action": action, "version": version})
+
+    @contextlib.contextmanager
+    def snapshot(self, server: str) -> Iterator[Iterator[bytes]]:
+        """Stream a member's database, followed by its sha256. This needs no quorum."""
+        headers = {"Content-Type": "application/json"}
+        path = "/v3/maintenance/snapshot"
+        with self._session_to(server).stream("POST", path, b"{}", headers, REQUEST_TIMEOUT * 6) as answer:
+            if answer.status != 200:
+                raise EtcdRefused(f"etcd answers {answer.status} to the request for a snapshot")
+            yield _snapshot_chunks(answer.chunks)
+
+    def add_learner(self, peer_url: str) -> None:
+        self._request("/v3/cluster/member/add", {"peerURLs": [peer_url], "isLearner": True})
+
+    def promote(self, member: Member) -> None:
+        self._request("/v3/cluster/member/promote", {"ID": member.id})
+
+    def set_peer_url(self, member: Member, peer_url: str) -> None:
+        self._request("/v3/cluster/member/update", {"ID": member.id, "peerURLs": [peer_url]})
+
+    def remove(self, member: Member) -> None:
+        own_urls = frozenset(member.client_urls)
+        self._request("/v3/cluster/member/remove", {"ID": member.id}, last=own_urls)
+
+    def exclusively(self) -> AbstractContextManager[None]:
+        return self._lock()
+
+    def close(self) -> None:
+        """Drop every connection; the next request makes new ones."""
+        for session in self._sessions.values():
+            session.close()
+
+    def ask(self, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """The answer of any member to a request of the JSON gateway that changes nothing."""
+        return self._request(path, data)
+
+    def _request(
+        self, path: str, data: Mapping[str, Any], last: frozenset[str] = frozenset()
+    ) -> Mapping[str, Any]:
+        """Ask members until one answers; those that do not answer are asked last from then on."""
+        failures: list[str] = []
+        for server in sorted(self._servers, key=lambda url: url in last):
+            try:
+                body = self._post(server, path, data, REQUEST_TIMEOUT)
+            except ApiUnavailable as error:
+                failures.append(error.message)
+                self._servers = (*(s for s in self._servers if s != server), server)
+            else:
+                return body
+        raise EtcdUnavailable(
+            f"no etcd member answers: {'; '.join(failures) or 'none is known'}",
+            hint="see etcd's log on a control plane: /var/log/pods/kube-system_etcd-*",
+        )
+
+    def _post(self, server: str, path: str, data: Mapping[str, Any], timeout: float) -> Mapping[str, Any]:
+        body = json.dumps(data).encode()
+        answer = self._session_to(server).request(
+            "POST", path, body, {"Content-Type": "application/json"}, timeout, MAX_ANSWER
+        )
+        fields = _json_object(answer.body)
+        if answer.status == 200 and fields is not None:
+            return fields
+        fields = fields or {}
+        reason = str(fields.get("message") or fields.get("error") or answer.status)
+        if _is_unavailable(answer.status, reason):
+            raise ApiUnavailable(f"{server}: {reason}")
+        raise EtcdRefused(f"etcd says: {reason}")
+
+    def _session_to(self, server: str) -> Session:
+        return self._sessions.get(server) or self._sessions.setdefault(server, self._session(server))
+
+    def _session(self, server: str) -> Session:
+        credentials = self._credentials
+        endpoint = Endpoint(
+            server,
+            credentials.authority,
+            credentials.certificate,
+            credentials.key,
+            tls_server_name=self._server_name,
+        )
+        return Session(endpoint, self._dialler, self._scale)
+
+
+def _is_unavailable(status: int, reason: str) -> bool:
+    """Whether another member may answer. A working one also uses 503, for `unhealthy cluster`."""
+    if "etcdserver: " not in reason:
+        return status in (429, 502, 503, 504)
+    return answers.is_election_error(reason) or _LEARNER_REFUSES in reason
+
+
+def _json_object(body: bytes) -> dict[str, Any] | None:
+    try:
+        value = json.loads(body)
+    except ValueError:
+        return None
+    return value if isinstance(value, dict) else None
+
+
+def _snapshot_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Decode the gateway's stream: one JSON object per line, with the next bytes in base64."""
+    partial = b""
+    for chunk in chunks:
+        *lines, partial = (partial + chunk).split(b"\n")
+        yield from map(_decode_chunk, filter(None, lines))
+    if partial:
+        yield _decode_chunk(partial)
+
+
+def _decode_chunk(line: bytes) -> bytes:
+    try:
+        message = json.loads(line)
+        return base64.b64decode(message["result"].get("blob", ""))
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise EtcdRefused(f"etcd says: {line[:200].decode(errors='replace')}") from None
+
+
+def _member(entry: Mapping[str, Any]) -> Member:
+    return Member(
+        id=str(entry["ID"]),
+        name=str(entry.get("name", "")),
+        peer_urls=tuple(entry.get("peerURLs", ())),
+        client_urls=tuple(entry.get("clientURLs", ())),
+        learner=bool(entry.get("isLearner", False)),
+    )
+
+
+# Read-only probes of an external etcd: its members' health, and whose data it has.
+#
+# Version and health are plain HTTP and need a client certificate alone. The rest is etcd's JSON gateway,
+# which may be disabled, or need an etcd user.
+
+PROBE_TIMEOUT = 3.0
+CLUSTER_INFO = "configmaps/kube-public/cluster-info"
+_AUTHORITY = b"certificate-authority-data:"
+
+
+@dataclasses.dataclass(frozen=True)
+class ProbeResult:
+    """A probed member. `problem`: why it does not answer or is not healthy; `cluster_id`: its cluster."""
+
+    server: str
+    problem: str = ""
+    version: str = ""
+    cluster_id: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class StoredData:
+    """Data below a prefix. `readable`: etcd allows reading it. `authority`: its cluster's CA, as base64."""
+
+    readable: bool = False
+    empty: bool = False
+    authority: bytes = b""
+
+
+def probe_member(
+    credentials: ClientCredentials, server: str, dialler: http.Dialler = http.dial_directly
+) -> ProbeResult:
+    """Probe one member; errors are in the result."""
+    session = _session(credentials, server, dialler)
+    try:
+        version = str(_probe_get(session, "/version").get("etcdserver", ""))
+        health = _probe_get(session, "/health")
+    except errors.KubebootError as error:
+        return ProbeResult(server, error.message)
+    finally:
+        session.close()
+    problem = "" if str(health.get("health")).lower() == "true" else f"is not healthy: {health.get('reason')}"
+    return ProbeResult(server, problem, version, _cluster_id(credentials, server, dialler))
+
+
+def read_stored_data(
+    credentials: ClientCredentials, server: str, prefix: str, dialler: http.Dialler = http.dial_directly
+) -> StoredData:
+    """Which cluster's data is below a prefix, as far as it can be read."""
+    session, key = _session(credentials, server, dialler), prefix.encode()
+    try:
+        any_key = _probe_post(
+            session, "/v3/kv/range", {"key": _base64(key), "range_end": _base64(_end_of(key)), "limit": "1"}
+        )
+        cluster_info = _probe_post(session, "/v3/kv/range", {"key": _base64(key + CLUSTER_INFO.encode())})
+    except errors.KubebootError:
+        return StoredData()
+    finally:
+        session.close()
+    value = next((base64.b64decode(entry.get("value", "")) for entry in cluster_info.get("kvs", ())), b"")
+    authorities = value.partition(_AUTHORITY)[2].split()
+    return StoredData(True, not any_key.get("kvs"), authorities[0] if authorities else b"")
+
+
+def _cluster_id(credentials: ClientCredentials, server: str, dialler: http.Dialler) -> str:
+    session = _session(credentials, server, dialler)
+    try:
+        return str(_probe_post(session, "/v3/maintenance/status", {}).get("header", {}).get("cluster_id", ""))
+    except errors.KubebootError:
+        return ""
+    finally:
+        session.close()
+
+
+def _session(credentials: ClientCredentials, server: str, dialler: http.Dialler) -> Session:
+    return Session(Endpoint(server, credentials.authority, credentials.certificate, credentials.key), dialler)
+
+
+def _probe_get(session: Session, path: str) -> Mapping[str, Any]:
+    return _parse_answer(session, path, session.request("GET", path, timeout=PROBE_TIMEOUT).body)
+
+
+def _probe_post(session: Session, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
+    answer = session.request("POST", path, json.dumps(data).encode(), timeout=PROBE_TIMEOUT)
+    if answer.status != 200:
+        raise errors.KubebootError(f"{session.endpoint.server}{path} answers {answer.status}")
+    return _parse_answer(session, path, answer.body)
+
+
+def _parse_answer(session: Session, path: str, body: bytes) -> Mapping[str, Any]:
+    try:
+        value = json.loads(body)
+    except ValueError:
+        value = None
+    if not isinstance(value, dict):
+        raise errors.KubebootError(f"the answer of {session.endpoint.server}{path} is not etcd's")
+    return value
+
+
+def _end_of(prefix: bytes) -> bytes:
+    """The first key behind all that begin with the prefix."""
+    return prefix[:-1] + bytes([prefix[-1] + 1])
+
+
+def _base64(data: bytes) -> str:
+    return base64.b64encode(data).decode()

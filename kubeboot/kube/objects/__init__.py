@@ -1,0 +1,1 @@
+"""Helpers that read and interpret particular kinds of API objects."""

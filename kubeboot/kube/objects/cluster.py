@@ -1,0 +1,277 @@
+"""A cluster as its API server shows it: settings and Nodes."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Protocol
+
+import pydantic
+import yaml
+
+from kubeboot import errors, render
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects import configmaps, environment
+from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.kube.records.change_record import ChangeRecord
+from kubeboot.kube.records.ipv6_record import Ipv6Addition
+from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.kube.records.upgrade_record import Upgrade
+
+NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
+"""The reason of every command that meets a cluster that kubeboot did not make."""
+_TYPE_FIELDS = ("apiVersion", "kind")
+
+
+@dataclasses.dataclass(frozen=True)
+class ClusterFacts:
+    """Settings of a cluster. `control_planes`: address and port of each API server in Service `kubernetes`.
+
+    `unavailable`: addresses of control planes that are not in it, if the Nodes can be read.
+    """
+
+    authority: bytes
+    """PEM."""
+    spec: ClusterSpec
+    kubelet_config: str
+    """The shared KubeletConfiguration, as YAML."""
+    control_planes: tuple[tuple[str, int], ...]
+    version: str
+    """The version of the API server."""
+    unavailable: frozenset[str] = frozenset()
+    upgrade: Upgrade | None = None
+    """The last one; it may have ended."""
+    rotation: Rotation | None = None
+    """The last change of an authority or a key; it may have ended."""
+    adoption: Adoption | None = None
+    """How kubeboot got the cluster from kubeadm; it may have ended."""
+    ipv6: Ipv6Addition | None = None
+    """How IPv6 is added to an IPv4 cluster; that may have ended."""
+
+    @property
+    def changes(self) -> tuple[ChangeRecord, ...]:
+        """The records of all these changes, finished or not."""
+        return tuple(filter(None, (self.adoption, self.upgrade, self.rotation, self.ipv6)))
+
+
+class ApiWithVersion(ApiView, Protocol):
+    """Also reads the server's version."""
+
+    def version(self) -> str: ...
+
+
+class MadeByKubeadm(errors.Unreachable):
+    """The cluster is one that kubeboot did not make."""
+
+    reason = NOT_KUBEBOOT
+
+    def __init__(self) -> None:
+        super().__init__(
+            "kubeadm made this cluster, not kubeboot: nothing was changed",
+            hint="`kubeboot adopt` takes it over, under running pods; or go on with kubeadm: `kubeadm token "
+            "create --print-join-command` lets machines join it, and "
+            "`kubeadm upgrade plan` shows newer versions",
+        )
+
+
+def require_own(api: ApiView) -> None:
+    """MadeByKubeadm if this is a cluster of kubeadm's."""
+    _read_settings(api)
+
+
+def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
+    """Read the facts; the permissions of a bootstrap token or a kubelet are enough."""
+    settings = _read_settings(api)
+    spec = _stored_spec(settings, api)
+    shared = api.get("v1", "ConfigMap", configmaps.KUBELET, rbac.KUBE_SYSTEM)
+    kubelet = _value(shared, configmaps.KUBELET, configmaps.KUBELET_KEY)
+    return ClusterFacts(
+        authority,
+        spec,
+        kubelet,
+        control_planes(api),
+        api.version(),
+        upgrade=Upgrade.decode(settings),
+        rotation=Rotation.decode(settings),
+        adoption=Adoption.decode(settings),
+        ipv6=Ipv6Addition.decode(settings),
+    )
+
+
+def control_planes(api: ApiView) -> tuple[tuple[str, int], ...]:
+    """Address and port of each API server in Service `kubernetes`."""
+    endpoint_slice = api.get("discovery.k8s.io/v1", "EndpointSlice", "kubernetes", "default")
+    return tuple(sorted(_slice_addresses(endpoint_slice or {})))
+
+
+def cluster_spec(api: ApiView) -> ClusterSpec:
+    """The spec in ConfigMap kubeboot-config."""
+    return _stored_spec(_read_settings(api), api)
+
+
+def _read_settings(api: ApiView) -> Object | None:
+    """ConfigMap kubeboot-config, which kubeadm's clusters lack, and do not let joining machines read."""
+    refused: ApiAccessDenied | None = None
+    try:
+        settings = api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM)
+    except ApiAccessDenied as error:
+        settings, refused = None, error
+    if settings is None and configmaps.is_by_kubeadm(
+        api.get("v1", "ConfigMap", configmaps.KUBEADM, rbac.KUBE_SYSTEM)
+    ):
+        raise MadeByKubeadm from refused
+    if refused is not None:
+        raise refused
+    return settings
+
+
+def _stored_spec(config_map: Object | None, api: ApiView) -> ClusterSpec:
+    text = _value(config_map, configmaps.KUBEBOOT, configmaps.KUBEBOOT_KEY)
+    spec = environment.with_values(parse_spec(text, f"ConfigMap {configmaps.KUBEBOOT}"), api)
+    return addon_records.with_enabled(spec, api)
+
+
+def _value(config_map: Object | None, name: str, key: str) -> str:
+    text = (config_map or {}).get("data", {}).get(key)
+    if not text:
+        raise errors.Unreachable(
+            f"ConfigMap {rbac.KUBE_SYSTEM}/{name} of the cluster does not exist, or has no {key}",
+            hint="if kubeboot created this cluster, `kubeboot init` on a control plane restores it",
+            reason=NOT_KUBEBOOT,
+        )
+    return str(text)
+
+
+def parse_spec(text: str, source: str) -> ClusterSpec:
+    """Parse a stored spec. It was validated when it was written, so the rules for input do not run again."""
+    try:
+        stored = {name: value for name, value in dict(render.load(text)).items() if name not in _TYPE_FIELDS}
+        fields = {"profile": ClusterSpec().profile, **stored}  # older clusters have none, and keep that
+        return ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
+    except (ValueError, TypeError, yaml.YAMLError) as error:
+        raise errors.ConfigInvalid(
+            f"this version of kubeboot cannot read {source}: {_first_problem(error)}",
+            hint="use the version of kubeboot that is on the control planes",
+            reason="KB_CLUSTER_CONFIG",
+        ) from None
+
+
+def _first_problem(error: Exception) -> str:
+    if not isinstance(error, pydantic.ValidationError):
+        return str(error)
+    detail = error.errors(include_url=False)[0]
+    return f"{'.'.join(map(str, detail['loc']))}: {detail['msg']}"
+
+
+def _slice_addresses(endpoint_slice: Object) -> Iterator[tuple[str, int]]:
+    ports = [int(port["port"]) for port in endpoint_slice.get("ports") or () if port.get("port")]
+    for endpoint in endpoint_slice.get("endpoints") or ():
+        for address in endpoint.get("addresses") or ():
+            yield from ((str(address), port) for port in ports)
+
+
+def require_free_name(api: ApiView, name: str, own_id: str) -> None:
+    """Occupied when another machine's Node has this name and is Ready. `own_id`: this machine's ID."""
+    node = api.get("v1", "Node", name)
+    if node is None or machine_id(node) == own_id:
+        return
+    conditions = node.get("status", {}).get("conditions") or ()
+    if any(c.get("type") == "Ready" and c.get("status") == "True" for c in conditions):
+        raise errors.Occupied(
+            f"another machine's Node has the name {name}, and it is Ready",
+            hint="choose another name with --node-name, or remove that Node first",
+            reason="KB_NODE_NAME_TAKEN",
+        )
+
+
+# Nodes and the server's clock.
+
+CONTROL_PLANE_LABEL = "node-role.kubernetes.io/control-plane"
+_CONTROLLERS_TAINTS = "node.kubernetes.io/"
+
+
+class ApiWithClock(ApiView, Protocol):
+    """Also reads the server's clock."""
+
+    def clock(self) -> float | None: ...
+
+
+@dataclasses.dataclass(frozen=True)
+class NodeInfo:
+    """What a Node says about its machine."""
+
+    name: str
+    machine_id: str = ""
+    product_uuid: str = ""
+    addresses: tuple[str, ...] = ()
+    control_plane: bool = False
+    taints: tuple[tuple[str, str, str], ...] = ()
+    """Key, value and effect of those that its owner has given it, and no controller."""
+
+
+def list_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
+    """All Nodes; none if they cannot be read, as with a bootstrap token in a cluster that kubeadm created."""
+    try:
+        return tuple(api.list("v1", "Node", keep=_node_info))
+    except ApiUnavailable:
+        return ()
+
+
+def with_unavailable(cluster: ClusterFacts, peers: Iterable[NodeInfo]) -> ClusterFacts:
+    """Add the addresses of control planes that have a Node, but no API server in Service `kubernetes`."""
+    known = {address for peer in peers if peer.control_plane for address in peer.addresses}
+    silent = frozenset(known - {address for address, _ in cluster.control_planes})
+    return dataclasses.replace(cluster, unavailable=silent)
+
+
+def node_addresses(node: Object) -> tuple[str, ...]:
+    """A Node's internal addresses."""
+    listed = (node.get("status") or {}).get("addresses") or ()
+    return tuple(str(entry["address"]) for entry in listed if entry.get("type") == "InternalIP")
+
+
+def machine_id(node: Object) -> str:
+    """The /etc/machine-id of a Node's machine; empty if its kubelet has not reported."""
+    return str(((node.get("status") or {}).get("nodeInfo") or {}).get("machineID", ""))
+
+
+def without_images(node: Object) -> Object:
+    """A Node without the list of its images, which is most of it."""
+    status = {name: value for name, value in (node.get("status") or {}).items() if name != "images"}
+    return {**node, "status": status}
+
+
+def kubelet_version(node: Object) -> str:
+    """The version that a Node's kubelet reports; empty if it has not reported."""
+    return str(node.get("status", {}).get("nodeInfo", {}).get("kubeletVersion", ""))
+
+
+def _node_info(node: Object) -> NodeInfo:
+    status: Mapping[str, Any] = node.get("status") or {}
+    info = status.get("nodeInfo") or {}
+    return NodeInfo(
+        name=node["metadata"]["name"],
+        machine_id=machine_id(node),
+        product_uuid=info.get("systemUUID", ""),
+        addresses=node_addresses(node),
+        control_plane=CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
+        taints=tuple(
+            (taint["key"], taint.get("value") or "", taint["effect"])
+            for taint in node.get("spec", {}).get("taints") or ()
+            if not taint["key"].startswith(_CONTROLLERS_TAINTS)
+        ),
+    )
+
+
+def clock_skew(api: ApiWithClock) -> float | None:
+    """Seconds by which this machine's clock is ahead of the server's, to about one second."""
+    started = time.time()
+    server_time = api.clock()
+    if server_time is None:
+        return None
+    return (started + time.time()) / 2 - (server_time + 0.5)

@@ -1,0 +1,181 @@
+"""The ConfigMaps that describe a cluster: kubeadm's, where its tools look for them, and kubeboot's."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot import render
+from kubeboot.config import derived, security, versions
+from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
+from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
+from kubeboot.kube.clients.api import FIELD_MANAGER, Object
+from kubeboot.kube.objects.environment import without_values
+from kubeboot.pki import kubeconfig
+
+KUBEADM = "kubeadm-config"
+KUBELET = "kubelet-config"
+KUBEBOOT = "kubeboot-config"
+CLUSTER_INFO = "cluster-info"
+FLEET = "kubeboot-fleet"
+
+KUBEADM_KEY = "ClusterConfiguration"
+KUBELET_KEY = "kubelet"
+KUBEBOOT_KEY = "cluster.yaml"
+CLUSTER_INFO_KEY = "kubeconfig"
+
+_HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
+_STORED_ELSEWHERE: Mapping[str, Any] = {
+    "node": True,
+    "hosts": True,
+    "hooks": True,
+    "addons": True,
+    "addon_templates": True,
+    "artifacts": set(Artifacts.model_fields) - {"image_repository"},
+}
+"""Fields about machines, and addons, which have ConfigMaps of their own (kube/addons.py)."""
+_EMPTY: tuple[object, ...] = ((), [], {}, None, "")
+_KNOWS_P384, _KNOWS_HTTP_ENDPOINTS = 34, 35
+"""The minors from which kubeadm reads these in its configuration."""
+
+
+def kubeadm_config(spec: ClusterSpec, control_plane: str) -> Object:
+    """ConfigMap kubeadm-config; kube-proxy and CoreDNS are disabled in it, because kubeboot manages them."""
+    data = {KUBEADM_KEY: render.dump(cluster_configuration(without_values(spec), control_plane))}
+    return _config_map(KUBEADM, KUBE_SYSTEM, data)
+
+
+def is_by_kubeadm(config: Object | None) -> bool:
+    """Whether ConfigMap kubeadm-config is kubeadm's: by its field manager, or by an enabled addon."""
+    managers = {each.get("manager") for each in (config or {}).get("metadata", {}).get("managedFields") or ()}
+    if "kubeadm" in managers and FIELD_MANAGER not in managers:
+        return True
+    text = str(((config or {}).get("data") or {}).get(KUBEADM_KEY, ""))
+    try:
+        settings = render.load_untrusted(text) or {}
+        return bool(text) and not all((settings.get(name) or {}).get("disabled") for name in ("dns", "proxy"))
+    except (ValueError, AttributeError):
+        return False
+
+
+def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
+    """kubeadm.k8s.io/v1beta4 ClusterConfiguration. `control_plane` is the endpoint as "host:port"."""
+    certificates, api_server = spec.certificates, derived.api_server(spec)
+    controller_manager = derived.controller_manager(spec)
+    return {
+        "apiServer": _without_empty({**_component(api_server), "certSANs": list(api_server.cert_sans)}),
+        "apiVersion": "kubeadm.k8s.io/v1beta4",
+        "caCertificateValidityPeriod": f"{certificates.ca_validity_days * 24}h0m0s",
+        "certificateValidityPeriod": f"{certificates.validity_days * 24}h0m0s",
+        "certificatesDir": "/etc/kubernetes/pki",
+        "clusterName": spec.cluster_name,
+        "controlPlaneEndpoint": control_plane,
+        "controllerManager": _without_empty(_component(controller_manager, derived.CONTROLLER_MANAGER_FLAGS)),
+        "dns": {"disabled": True},
+        "encryptionAlgorithm": _algorithm(spec),
+        "etcd": _etcd(spec),
+        "imageRepository": spec.artifacts.image_repository,
+        "kind": "ClusterConfiguration",
+        "kubernetesVersion": spec.kubernetes_version,
+        "networking": _without_empty(
+            spec.networking.model_dump(by_alias=True, include={"pod_subnet", "service_subnet", "dns_domain"})
+        ),
+        "proxy": {"disabled": True},
+        "scheduler": _without_empty(_component(derived.scheduler(spec))),
+    }
+
+
+def kubelet_config(config: Mapping[str, Any]) -> Object:
+    """ConfigMap kubelet-config; by its annotation kubeadm sees that no user has edited it."""
+    data = {KUBELET_KEY: render.dump(config)}
+    digest = hashlib.sha256(data[KUBELET_KEY].encode()).hexdigest()
+    return _config_map(KUBELET, KUBE_SYSTEM, data, {_HASH_ANNOTATION: f"sha256:{digest}"})
+
+
+def cluster_info(authority: bytes, control_plane: str) -> Object:
+    """ConfigMap cluster-info: endpoint and CA, public and signed by kube-controller-manager."""
+    config = kubeconfig.Kubeconfig(cluster="", server=f"https://{control_plane}", authority=authority)
+    return _config_map(CLUSTER_INFO, KUBE_PUBLIC, {CLUSTER_INFO_KEY: kubeconfig.encode(config).decode()})
+
+
+def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
+    """ConfigMap kubeboot-config: the spec that joining machines use, without machine settings and secrets."""
+    return _config_map(
+        KUBEBOOT,
+        KUBE_SYSTEM,
+        {KUBEBOOT_KEY: render.dump(cluster_document(without_values(spec), control_plane))},
+    )
+
+
+def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
+    """The spec as a Cluster document, which can be loaded again."""
+    with_endpoint = spec.model_copy(update={"control_plane_endpoint": control_plane})
+    fields = with_endpoint.model_dump(
+        mode="json", by_alias=True, exclude=_STORED_ELSEWHERE, exclude_none=True
+    )
+    # earlier versions do not know these fields, and can still read the document of a cluster without them
+    if not security.is_on(spec):
+        del fields["profile"]
+    for name, default in (("podNetwork", "flannel"), ("kubeProxy", True), ("flannelMode", "nftables")):
+        if fields["networking"][name] == default:
+            del fields["networking"][name]
+    if spec.dns.managed:
+        del fields["dns"]["managed"]
+    return {"apiVersion": API_VERSION, "kind": "Cluster", **fields}
+
+
+def _component(component: Component, defaults: Iterable[tuple[str, str]] = ()) -> dict[str, Any]:
+    configured = [argument.model_dump() for argument in component.extra_args]
+    configured_names = {argument["name"] for argument in configured}
+    added = [{"name": name, "value": value} for name, value in defaults if name not in configured_names]
+    return {
+        "extraArgs": added + configured,
+        "extraEnvs": [variable.model_dump() for variable in component.extra_envs],
+        "extraVolumes": [
+            _without_empty(mount.model_dump(by_alias=True)) for mount in component.extra_volumes
+        ],
+    }
+
+
+def _algorithm(spec: ClusterSpec) -> str:
+    """For the keys that kubeadm makes itself."""
+    algorithm = spec.certificates.algorithm
+    is_unknown = algorithm == "ECDSA-P384" and versions.is_before(spec.kubernetes_version, _KNOWS_P384)
+    return "ECDSA-P256" if is_unknown else algorithm
+
+
+def _etcd(spec: ClusterSpec) -> dict[str, Any]:
+    if spec.etcd.external is not None:
+        lacks_field = versions.is_before(spec.kubernetes_version, _KNOWS_HTTP_ENDPOINTS)
+        unknown = {"http_endpoints"} if lacks_field else set()
+        fields = spec.etcd.external.model_dump(mode="json", by_alias=True, exclude=unknown)
+        return {"external": _without_empty(fields)}
+    return {"local": _without_empty(_local_etcd(spec))}
+
+
+def _local_etcd(spec: ClusterSpec) -> dict[str, Any]:
+    component = _component(derived.etcd(spec))
+    return {
+        "dataDir": spec.etcd.data_dir,
+        "extraArgs": component["extraArgs"],
+        "extraEnvs": component["extraEnvs"],
+        "serverCertSANs": list(spec.etcd.server_cert_sans),
+        "peerCertSANs": list(spec.etcd.peer_cert_sans),
+    }
+
+
+def _without_empty(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value not in _EMPTY}
+
+
+def _config_map(
+    name: str, namespace: str, data: Mapping[str, str], annotations: Mapping[str, str] | None = None
+) -> Object:
+    metadata = {"annotations": dict(annotations)} if annotations else {}
+    return {
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": name, "namespace": namespace, **metadata},
+        "data": dict(data),
+    }

@@ -1,0 +1,95 @@
+"""Fields of API objects that somebody has changed after kubeboot, whose next run would change them back."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from kubeboot.kube.clients.api import FIELD_MANAGER, Object
+
+_CONTROLLERS = "kube-controller-manager"
+"""It scales Deployments for an autoscaler, and counts their revisions."""
+
+
+def entries_of_others(obj: Object) -> list[Mapping[str, Any]]:
+    """What installers and people own of an object, as `metadata.managedFields` has it."""
+    entries = obj["metadata"].get("managedFields") or ()
+    return [entry for entry in entries if entry.get("manager") not in (FIELD_MANAGER, _CONTROLLERS)]
+
+
+def find(live: Object, wanted: Object) -> Mapping[str, str]:
+    """The dotted names of fields that both have with different values, and who has set them.
+
+    Whoever changes a value owns it (`metadata.managedFields`); kubeboot owns what it has applied.
+    """
+    return {
+        name: entry.get("manager", "")
+        for entry in entries_of_others(live)
+        for name in _differences(entry.get("fieldsV1") or {}, live, wanted)
+    }
+
+
+def describe(live: Object, wanted: Object) -> str:
+    """The fields that somebody has set, and that applying the object changes back; empty if none."""
+    edits = find(live, wanted)
+    return f"{', '.join(edits)}, set by {', '.join(sorted({*edits.values()}))}" if edits else ""
+
+
+def find_missing(live: object, wanted: object, path: str = "") -> list[str]:
+    """The dotted names of wanted fields and named list items that the live object lacks.
+
+    Empty values do not count: the API server leaves them out.
+    """
+    present, missing = _children(live), []
+    for name, value in _children(wanted).items():
+        if name in present:
+            missing += find_missing(present[name], value, f"{path}{name}.")
+        elif value:
+            missing.append(path + name)
+    return missing
+
+
+def _children(value: object) -> Mapping[str, Any]:
+    if isinstance(value, list):
+        return {item["name"]: item for item in value if isinstance(item, Mapping) and "name" in item}
+    return value if isinstance(value, Mapping) else {}
+
+
+def _differences(owned: Mapping[str, Any], live: Any, wanted: Any, path: str = "") -> Iterator[str]:  # noqa: ANN401 - JSON
+    """`owned`: a part of fieldsV1, where `f:` is before a field, and `k:` before what identifies an item."""
+    for key, below in owned.items():
+        kind, _, name = key.partition(":")
+        if kind == "f" and isinstance(live, Mapping) and isinstance(wanted, Mapping):
+            if name not in live or name not in wanted:
+                continue
+            if below:
+                yield from _differences(below, live[name], wanted[name], f"{path}{name}.")
+            elif live[name] != wanted[name]:
+                yield path + name
+        elif kind == "k":
+            item, wanted_item = (_item(items, json.loads(name)) for items in (live, wanted))
+            if item is not None and wanted_item is not None:
+                yield from _differences(below, item, wanted_item, path)
+
+
+def split_fields(owned: Mapping[str, Any], wanted: object) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Divide a manager's fieldsV1 into the fields that `wanted` has, and the others."""
+    inside: dict[str, Any] = {}
+    outside: dict[str, Any] = {}
+    for key, below in owned.items():
+        kind, _, name = key.partition(":")
+        value = _item(wanted, json.loads(name)) if kind == "k" else _children(wanted).get(name)
+        if value is None:
+            outside[key] = below
+            continue
+        taken, left = split_fields(below, value)
+        inside |= {key: taken} if taken or not left else {}
+        outside |= {key: left} if left else {}
+    return ({**inside, **outside}, {}) if outside.keys() == {"."} else (inside, outside)
+
+
+def _item(items: object, identity: Mapping[str, Any]) -> Mapping[str, Any] | None:
+    """The item of a list with these values."""
+    found = (item for item in items if isinstance(item, Mapping)) if isinstance(items, list) else ()
+    return next((item for item in found if identity.items() <= item.items()), None)

@@ -1,0 +1,62 @@
+"""Kubelets' requests for serving certificates that have not led to one: they wait, or were refused."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from collections.abc import Collection, Iterable
+
+from kubeboot.kube.clients.api import ApiView, Object
+
+SIGNER = "kubernetes.io/kubelet-serving"
+REFUSED = "kubeboot.io/refused"
+"""The annotation with which the approver on a control plane says why it does not approve a request."""
+_USER_PREFIX = "system:node:"
+_LONGEST = 300
+
+
+@dataclasses.dataclass(frozen=True)
+class ServingRequest:
+    """The newest request of a kubelet. `refusal`: why it gets no certificate; empty: it waits for one."""
+
+    node: str
+    name: str
+    created: datetime.datetime | None = None
+    refusal: str = ""
+
+
+def read(api: ApiView, nodes: Collection[str]) -> tuple[ServingRequest, ...]:
+    """The newest request of each of these Nodes, unless its certificate is there."""
+    requests = api.list("certificates.k8s.io/v1", "CertificateSigningRequest")
+    newest: dict[str, Object] = {}
+    for request in sorted(requests, key=_created):
+        spec = request.get("spec", {})
+        node = str(spec.get("username", "")).removeprefix(_USER_PREFIX)
+        if spec.get("signerName") == SIGNER and node in nodes:
+            newest[node] = request
+    return tuple(
+        ServingRequest(node, request["metadata"]["name"], _time(_created(request)), _refusal(request))
+        for node, request in sorted(newest.items())
+        if not request.get("status", {}).get("certificate")
+    )
+
+
+def _created(request: Object) -> str:
+    return str(request["metadata"].get("creationTimestamp") or "")
+
+
+def _time(text: str) -> datetime.datetime | None:
+    return datetime.datetime.fromisoformat(text) if text else None
+
+
+def _refusal(request: Object) -> str:
+    """Whoever made the request could write this too, so it is shown as plain text."""
+    denied = (str(c.get("message") or c.get("reason") or "denied") for c in _denials(request))
+    annotation = (request["metadata"].get("annotations") or {}).get(REFUSED, "")
+    text = next(denied, str(annotation))[:_LONGEST]
+    return "".join(character if character.isprintable() else "?" for character in text)
+
+
+def _denials(request: Object) -> Iterable[Object]:
+    conditions = request.get("status", {}).get("conditions") or ()
+    return (condition for condition in conditions if condition.get("type") in ("Denied", "Failed"))

@@ -1,0 +1,1 @@
+"""Records that kubeboot stores in the cluster: addons, and changes that are in progress."""

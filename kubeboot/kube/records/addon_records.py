@@ -1,0 +1,224 @@
+"""A ConfigMap for each addon in the cluster: its options, its own files, and the objects that it has.
+
+What a new version of an addon no longer has, and all that remains to be removed, is found by this list.
+If an addon has Secrets, its options and files are in a Secret of the same name: more people may read
+ConfigMaps.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import functools
+import gzip
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+from kubeboot import render
+from kubeboot.config.addons import ENABLED, Addon
+from kubeboot.config.spec import AddonTemplate, ClusterSpec
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object
+
+LABEL = "kubeboot.io/addon"
+_PREFIX = "kubeboot-addon-"
+_OPTIONS, _OBJECTS, _OWN = "options", "objects", "template"
+_CONTINUED_IN = "secret"
+_SECRET_KIND = re.compile("^kind: Secret$", re.MULTILINE)
+_GZIP_MAGIC = b"\x1f\x8b"
+_MAX_BYTES = 1 << 20
+_MAX_TEXT = 500_000
+"""Longer templates, of charts with many custom kinds, are packed: an object in the API has 1 MiB at most."""
+
+
+class ObjectKey(NamedTuple):
+    """What identifies an object: the arguments of ApiView.get."""
+
+    api_version: str
+    kind: str
+    name: str
+    namespace: str | None = None
+
+    @classmethod
+    def of(cls, obj: Object) -> ObjectKey:
+        """The key of an object."""
+        meta = obj["metadata"]
+        return cls(obj["apiVersion"], obj["kind"], meta["name"], meta.get("namespace"))
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}"
+
+
+@dataclasses.dataclass(frozen=True)
+class Record:
+    """What the cluster knows of an addon."""
+
+    name: str
+    options: Mapping[str, Any]
+    objects: tuple[ObjectKey, ...]
+    own: AddonTemplate | None = None
+    has_secrets: bool = False
+
+    @property
+    def enabled(self) -> bool:
+        """False if only what a disabled addon has left is recorded."""
+        return self.options.get(ENABLED, True) is not False
+
+    @functools.cached_property
+    def _content(self) -> Mapping[str, str | bytes]:
+        """The texts by their keys; long ones are packed."""
+        texts = {
+            _OPTIONS: render.dump(self.options),
+            _OBJECTS: "".join(f"{_line(key)}\n" for key in self.objects),
+        }
+        if self.own is not None:
+            texts[_OWN] = render.dump(self.own.model_dump())
+        return {name: _pack(text) if len(text) > _MAX_TEXT else text for name, text in texts.items()}
+
+    def size_problem(self) -> str | None:
+        """Why the cluster cannot store this record."""
+        size = sum(map(len, self._content.values())) if self.own else 0
+        if size <= _MAX_BYTES:
+            return None
+        return f"its files have {size >> 10} KiB when compressed, and a cluster stores 1 MiB of an addon"
+
+    def to_object(self) -> Object:
+        """The ConfigMap."""
+        content = {**self._content, _CONTINUED_IN: ""} if self.own else self._content
+        if self.has_secrets:
+            options = render.dump({} if self.enabled else {ENABLED: False})
+            content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
+        data = {name: text for name, text in content.items() if isinstance(text, str)}
+        packed = {name: _base64(value) for name, value in content.items() if isinstance(value, bytes)}
+        return {**self._head("ConfigMap"), "data": data, **({"binaryData": packed} if packed else {})}
+
+    def to_secret(self) -> Object:
+        """The Secret with the options and files, both packed."""
+        content = {name: value for name, value in self._content.items() if name != _OBJECTS}
+        data = {
+            name: _base64(_pack(each) if isinstance(each, str) else each) for name, each in content.items()
+        }
+        return {**self._head("Secret"), "data": data}
+
+    def _head(self, kind: str) -> Object:
+        meta = {"name": f"{_PREFIX}{self.name}", "namespace": KUBE_SYSTEM, "labels": {LABEL: self.name}}
+        return {"apiVersion": "v1", "kind": kind, "metadata": meta}
+
+    @classmethod
+    def from_object(cls, config_map: Object, secret: Object | None = None) -> Record:
+        """The inverse of `to_object` and `to_secret`."""
+        packed = {**(config_map.get("binaryData") or {}), **((secret or {}).get("data") or {})}
+        data = dict(config_map.get("data") or {})
+        data |= {name: _unpack(base64.b64decode(text)) for name, text in packed.items()}
+        own = _parse_template(data[_OWN]) if data.get(_OWN) else None
+        objects = tuple(_key(line) for line in data.get(_OBJECTS, "").splitlines())
+        name = str(config_map["metadata"]["name"]).removeprefix(_PREFIX)
+        return cls(
+            name, render.load(data.get(_OPTIONS, "")) or {}, objects, own, bool(data.get(_CONTINUED_IN))
+        )
+
+
+@functools.lru_cache(4)
+def _parse_template(text: str) -> AddonTemplate:
+    return AddonTemplate.model_validate(render.load(text))
+
+
+def _pack(text: str) -> bytes:
+    """With gzip, which earlier versions read too; with xz if that would nearly fill the record."""
+    packed = gzip.compress(text.encode(), compresslevel=6, mtime=0)
+    if len(packed) < _MAX_BYTES - _MAX_TEXT:
+        return packed
+    import lzma  # an optional module of Python
+
+    return lzma.compress(text.encode(), preset=2)
+
+
+def _unpack(packed: bytes) -> str:
+    if packed.startswith(_GZIP_MAGIC):
+        return gzip.decompress(packed).decode()
+    import lzma
+
+    return lzma.decompress(packed).decode()
+
+
+def _base64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def has_secret_content(obj: Object) -> bool:
+    """Whether this is a Secret that is not empty."""
+    return obj["kind"] == "Secret" and bool(obj.get("data") or obj.get("stringData"))
+
+
+def _line(key: ObjectKey) -> str:
+    return " ".join((key.api_version, key.kind, key.namespace or "-", key.name))
+
+
+def _key(line: str) -> ObjectKey:
+    api_version, kind, namespace, name = line.split(" ", 3)
+    return ObjectKey(api_version, kind, name, None if namespace == "-" else namespace)
+
+
+def record_of(addon: Addon, options: Mapping[str, Any], objects: Collection[Object]) -> Record:
+    """What is recorded of an addon with these options and objects."""
+    has_secrets = addon.own is not None and (
+        _SECRET_KIND.search(addon.template) is not None  # also one that these options leave out
+        or any(map(has_secret_content, objects))
+        or any(option.secret for option in addon.description.options.values())
+    )
+    return Record(
+        addon.name, options, tuple(sorted(map(ObjectKey.of, objects), key=str)), addon.own, has_secrets
+    )
+
+
+def write(api: Api, record: Record) -> None:
+    """Store a record. Its ConfigMap never refers to a Secret that does not exist."""
+    if record.has_secrets:
+        api.apply(record.to_secret())
+    api.apply(record.to_object())
+    if record.own is not None and not record.has_secrets:
+        api.delete("v1", "Secret", f"{_PREFIX}{record.name}", KUBE_SYSTEM)
+
+
+def delete(api: Api, name: str) -> None:
+    """Delete a record, its ConfigMap last: by this an interrupted removal is continued."""
+    for kind in ("Secret", "ConfigMap"):
+        api.delete("v1", kind, f"{_PREFIX}{name}", KUBE_SYSTEM)
+
+
+def _with_secret(api: ApiView, config_map: Object) -> Record:
+    """The record; without options and files if these credentials may not read its Secret."""
+    name = (config_map.get("data") or {}).get(_CONTINUED_IN)
+    try:
+        secret = api.get("v1", "Secret", name, KUBE_SYSTEM) if name else None
+    except ApiAccessDenied:
+        secret = None
+    return Record.from_object(config_map, secret)
+
+
+def read(api: ApiView, name: str) -> Record | None:
+    """The record of one addon; None if the cluster does not have it."""
+    found = api.get("v1", "ConfigMap", f"{_PREFIX}{name}", KUBE_SYSTEM)
+    return None if found is None else _with_secret(api, found)
+
+
+def read_all(api: ApiView) -> tuple[Record, ...]:
+    """The records of all addons in the cluster; none if these credentials may not read them."""
+    try:
+        found = api.list("v1", "ConfigMap", KUBE_SYSTEM, LABEL)
+    except ApiAccessDenied:
+        return ()
+    # The ConfigMaps that an addon itself has in this namespace have the label too.
+    return tuple(_with_secret(api, each) for each in found if each["metadata"]["name"].startswith(_PREFIX))
+
+
+def with_enabled(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
+    """A cluster's stored spec with its addons."""
+    records = tuple(record for record in read_all(api) if record.enabled)
+    if not records:
+        return spec
+    own = {record.name: record.own for record in records if record.own is not None}
+    templates = spec.addon_templates.model_copy(update={"inline": own})
+    options = {record.name: dict(record.options) for record in records}
+    return spec.model_copy(update={"addons": options, "addon_templates": templates})

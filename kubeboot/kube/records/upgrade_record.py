@@ -1,0 +1,87 @@
+"""The record of an upgrade: an annotation that workstations and joining machines read."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from typing import ClassVar
+
+from kubeboot.config import versions
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, describe_start
+
+
+@dataclasses.dataclass(frozen=True)
+class Upgrade(ChangeRecord):
+    """From `source` to `target`, or back if `aborted`. It stays after its end, when it is `finished`."""
+
+    ANNOTATION: ClassVar[str] = "kubeboot.io/upgrade"
+    REASON: ClassVar[str] = "KB_UPGRADE"
+
+    source: str
+    target: str
+    started_by: str = ""
+    started_at: str = ""
+    aborted: bool = False
+    kubelet_source: str = ""
+    """The version that kubelets and kube-proxy had when this minor began, if it is older than `source`."""
+    kubelet_target: str = ""
+    """The version that kubelets and kube-proxy get next, if it is newer than `target`."""
+
+    @property
+    def defers_kubelets(self) -> bool:
+        """Whether only the control plane's components get the target, on their way to a later minor."""
+        return not self.aborted and versions.is_other_minor(self.target, self.kubelet_target)
+
+    def encode(self) -> str:
+        """Without the kubelets' versions where there are none, as earlier versions of kubeboot write it."""
+        fields = dataclasses.asdict(self).items()
+        used = {name: value for name, value in fields if value or not name.startswith("kubelet_")}
+        return json.dumps(used, sort_keys=True)
+
+    def followed_by(self, version: str) -> Upgrade:
+        """The record of the next minor, after one that has deferred the kubelets."""
+        return dataclasses.replace(
+            self,
+            source=self.target,
+            target=version,
+            kubelet_source=self.kubelet_source or self.source,
+            kubelet_target=self.kubelet_target
+            if versions.is_other_minor(version, self.kubelet_target)
+            else "",
+        )
+
+    @property
+    def destination(self) -> str:
+        """The version that the cluster has in the end."""
+        return self.source if self.aborted else self.target
+
+    @property
+    def sentence(self) -> str:
+        """`the upgrade from v1.36.8 to v1.37.3, which alice@ws1 started at …`."""
+        way = f"from {self.source} to {self.target}"
+        what = f"the way back from the upgrade {way}" if self.aborted else f"the upgrade {way}"
+        return what + describe_start(self.started_by, self.started_at)
+
+    @property
+    def kind(self) -> ChangeKind:
+        return "upgrade rollback" if self.aborted else "upgrade"
+
+    @property
+    def resume_command(self) -> str:
+        version = self.kubelet_target or self.target
+        return "kubeboot upgrade abort" if self.aborted else f"kubeboot upgrade apply {version}"
+
+    @property
+    def rollback_command(self) -> str | None:
+        return None if self.aborted else "kubeboot upgrade abort"
+
+
+CORDONED = "kubeboot.io/cordoned-by-upgrade"
+"""The annotation of a Node that an upgrade cordoned: `true` while its pods move, or a version."""
+
+
+def held_until(node: Object) -> str:
+    """The version without which the Node takes no pods: its machine was off. Empty for any other Node."""
+    mark = (node["metadata"].get("annotations") or {}).get(CORDONED, "")
+    return "" if mark == "true" else str(mark)

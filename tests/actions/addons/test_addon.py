@@ -1,0 +1,78 @@
+"""`kubeboot addon enable` and `disable`, as far as they decide before anything is changed."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.addons import addon
+from kubeboot.actions.addons.addon import AddonOptions
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Event, Notice
+from kubeboot.kube.objects import configmaps
+from tests.fakes import optional_addons
+from tests.fakes.api import FakeApi
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+
+@pytest.fixture
+def api() -> FakeApi:
+    """A cluster that kubeboot has made, as this machine's administrator sees it."""
+    api = optional_addons.a_cluster()
+    api.put(configmaps.kubeboot_config(ClusterSpec(), "10.0.0.11:8443"))
+    return api
+
+
+def run(api: FakeApi, action: Any, name: str, **options: Any) -> list[str]:
+    """What is said until the first change would begin."""
+    said: list[Event] = []
+    with (
+        mock.patch.object(addon, "_connect", lambda kubeconfig: api),
+        mock.patch.object(addon, "LocalView", lambda timeout_scale: FakeHost("cp-1")),
+    ):
+        action(AddonOptions(name=name, spec=ClusterSpec(), dry_run=True, **options), said.append)
+    return [event.message for event in said if isinstance(event, Notice)]
+
+
+def test_what_stays_is_named_before_an_addon_is_removed(api: FakeApi) -> None:
+    optional_addons.enable(api, "headlamp")
+    meta = {"name": "plugins", "namespace": "headlamp"}
+    api.put({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})
+    said = run(api, addon.disable, "headlamp")
+    assert said == ["Namespace headlamp stays: it has ConfigMap headlamp/plugins"]
+
+
+def test_somebody_is_told_that_another_class_stays_the_default(api: FakeApi) -> None:
+    annotations = {"storageclass.kubernetes.io/is-default-class": "true"}
+    meta = {"name": "ceph", "annotations": annotations}
+    api.put({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": meta})
+    said = run(api, addon.enable, "local-path")
+    assert said == ["ceph stays the default StorageClass, beside local-path"]
+
+
+def test_an_addon_is_not_enabled_over_somebodys_objects(api: FakeApi) -> None:
+    meta = {"name": "metrics-server", "namespace": "kube-system"}
+    api.put({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta})
+    before = api.snapshot()
+    with (
+        mock.patch.object(addon, "_connect", lambda kubeconfig: api),
+        mock.patch.object(addon, "LocalView", lambda timeout_scale: FakeHost("cp-1")),
+        pytest.raises(errors.PreflightFailed, match="metrics-server: nothing was changed"),
+    ):
+        addon.enable(AddonOptions(name="metrics-server", spec=ClusterSpec()), lambda event: None)
+    assert api.snapshot() == before
+
+
+@pytest.mark.parametrize(
+    ("typed", "addresses"),
+    [("10.0.0.200-10.0.0.210", ["10.0.0.200-10.0.0.210"]), (["10.0.1.0/28", "10.0.2.0/28"], None)],
+)
+def test_a_list_of_one_needs_no_brackets(typed: object, addresses: list[str] | None) -> None:
+    options = AddonOptions(name="metallb", spec=ClusterSpec(), values={"addresses": typed})
+    merged = addon._merge(ClusterSpec(), options)
+    assert merged.addons["metallb"]["addresses"] == (addresses or typed)

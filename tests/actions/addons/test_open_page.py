@@ -1,0 +1,163 @@
+"""`kubeboot open`: one browser, one Service, and nothing else of the API."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import socket
+import threading
+from collections.abc import Callable, Iterator, Mapping
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.addons.open_page import Page, PageServer, find_page
+from kubeboot.config import addons
+from kubeboot.kube.clients.api import ApiUnavailable
+from kubeboot.kube.clients.http import Stream
+
+ROOT = "/api/v1/namespaces/monitoring/services/store:8428/proxy"
+PAGE = Page.of(f"{ROOT}/vmui/")
+
+
+class Upstream:
+    """An API server that notes what it is asked."""
+
+    def __init__(self) -> None:
+        self.asked: list[tuple[str, str, bytes | None, Mapping[str, str]]] = []
+        self.parts: Callable[[], Iterator[bytes]] = lambda: iter([b"<html>"])
+
+    @contextlib.contextmanager
+    def forward(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], reader: socket.socket
+    ) -> Iterator[Stream]:
+        self.asked.append((method, path, body, headers))
+        yield Stream(200, ((b"Content-Type", b"text/html"), (b"Audit-Id", b"1")), self.parts())
+
+
+@pytest.fixture
+def upstream() -> Upstream:
+    return Upstream()
+
+
+@pytest.fixture
+def server(upstream: Upstream) -> Iterator[PageServer]:
+    with PageServer(PAGE, upstream) as server:
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+def ask(
+    server: PageServer, path: str, method: str = "GET", body: bytes | None = None, **headers: str
+) -> http.client.HTTPResponse:
+    with contextlib.closing(
+        http.client.HTTPConnection("127.0.0.1", server.server_port, timeout=5)
+    ) as connection:
+        connection.request(method, path, body, headers)
+        with connection.getresponse() as answer:
+            answer.read()
+        return answer
+
+
+def log_in(server: PageServer) -> str:
+    """The cookie that the printed address gives."""
+    answer = ask(server, server.url.partition(str(server.server_port))[2])
+    assert (answer.status, answer.headers["Location"]) == (303, "/vmui/")
+    return str(answer.headers["Set-Cookie"]).partition(";")[0]
+
+
+def test_a_page_can_begin_at_one_of_its_parts() -> None:
+    """A fragment stays in the browser: it is no path of the Service."""
+    assert Page.of(f"{ROOT}/vmui/#/dashboards").start == "/vmui/#/dashboards"
+
+
+def test_the_printed_address_opens_the_page(server: PageServer, upstream: Upstream) -> None:
+    cookie = log_in(server)
+    answer = ask(server, "/vmui/?a=b", Cookie=cookie, Accept="text/html")
+    assert (answer.status, answer.headers["Content-Type"], answer.headers["Audit-Id"]) == (
+        200,
+        "text/html",
+        None,
+    )
+    assert ask(server, f"{ROOT}/vmui/x.js", Cookie=cookie).status == 200
+    assert ask(server, "/api/v1/query", "POST", b"query=up", Cookie=cookie).status == 200
+    assert upstream.asked == [
+        ("GET", f"{ROOT}/vmui/?a=b", None, {"accept": "text/html"}),
+        ("GET", f"{ROOT}/vmui/x.js", None, {}),
+        ("POST", f"{ROOT}/api/v1/query", b"query=up", {}),
+    ]
+
+
+def test_a_page_gets_each_line_of_an_answer_that_does_not_end(server: PageServer, upstream: Upstream) -> None:
+    """VictoriaLogs' live tailing."""
+    was_read = threading.Event()
+
+    def tail() -> Iterator[bytes]:
+        yield b"first\n"
+        assert was_read.wait(10)
+        yield b"second\n"
+
+    upstream.parts = tail
+    connection = http.client.HTTPConnection("127.0.0.1", server.server_port, timeout=10)
+    connection.request("GET", "/select/logsql/tail", headers={"Cookie": log_in(server)})
+    with connection.getresponse() as answer:
+        assert answer.readline() == b"first\n"
+        was_read.set()
+        assert answer.read() == b"second\n"
+    connection.close()
+
+
+def test_an_answer_that_breaks_off_is_incomplete_for_the_browser(
+    server: PageServer, upstream: Upstream
+) -> None:
+    def cut() -> Iterator[bytes]:
+        yield b"begun"
+        raise ApiUnavailable("connection closed")
+
+    upstream.parts = cut
+    with pytest.raises(http.client.IncompleteRead) as caught:
+        ask(server, "/vmui/", Cookie=log_in(server))
+    assert caught.value.partial == b"begun"
+
+
+@pytest.mark.parametrize("cookie", ["", "kubeboot-open=guess", "kubeboot-open"])
+def test_nobody_else_is_answered(server: PageServer, upstream: Upstream, cookie: str) -> None:
+    assert ask(server, "/vmui/", Cookie=cookie).status == 403
+    assert ask(server, "/kubeboot-open/guess", Cookie=cookie).status == 403
+    assert upstream.asked == []
+
+
+def test_another_name_for_this_computer_is_refused(server: PageServer, upstream: Upstream) -> None:
+    """A page on the web can point its own name here, and would read the answer."""
+    assert ask(server, "/vmui/", Cookie=log_in(server), Host="example.org").status == 403
+    assert upstream.asked == []
+
+
+@pytest.mark.parametrize("path", ["/../../secrets", "/vmui/%2e%2e/%2E./x", f"{ROOT}/../../x"])
+def test_the_page_reaches_no_other_part_of_the_api(server: PageServer, upstream: Upstream, path: str) -> None:
+    assert ask(server, path, Cookie=log_in(server)).status == 400
+    assert upstream.asked == []
+
+
+def test_the_page_reads_other_api_paths_only_within_its_service() -> None:
+    assert PAGE.target("/api/v1/secrets") == f"{ROOT}/api/v1/secrets"
+
+
+@pytest.mark.parametrize(
+    ("name", "enabled", "expected"),
+    [
+        ("monitoring", {"victoria-metrics"}, "victoria-metrics"),
+        ("victoria-logs", {"victoria-logs"}, "victoria-logs"),
+        ("monitoring", {"victoria-logs"}, "victoria-metrics is not enabled"),
+        ("metallb", {"metallb"}, "metallb has no page"),
+    ],
+)
+def test_a_page_is_found_by_its_addons_name_or_alias(name: str, enabled: set[str], expected: str) -> None:
+    try:
+        found = find_page(addons.shipped(), enabled, name).name
+    except errors.UsageProblem as error:
+        found = error.message
+    assert found == expected

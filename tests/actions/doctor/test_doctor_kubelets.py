@@ -1,0 +1,53 @@
+"""What `kubeboot doctor` says of kubelets' serving certificates."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+
+import pytest
+
+from kubeboot.actions.doctor import kubelets
+from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.config.spec import ApiServer, ClusterSpec
+from kubeboot.kube.objects.serving_requests import ServingRequest
+from kubeboot.pki import profiles
+from tests.fakes import tls
+from tests.fakes.healthy_cluster import found, host_of, well
+
+pytestmark = pytest.mark.sim
+
+NOW = datetime.datetime.now(datetime.UTC)
+
+
+def asking(request: ServingRequest) -> DoctorContext:
+    context = well()
+    return dataclasses.replace(context, status=dataclasses.replace(context.status, requests=(request,)))
+
+
+def test_a_request_that_was_just_made_is_no_finding() -> None:
+    new = ServingRequest("w", "csr-1", datetime.datetime.now(datetime.UTC))
+    assert found(asking(new), (kubelets.requests,)) == []
+
+
+def test_requests_that_lead_to_nothing() -> None:
+    old = ServingRequest("w", "csr-1", NOW - datetime.timedelta(minutes=5))
+    assert found(asking(old), (kubelets.requests,)) == ["error:KubeletRequest-w"]
+    refused = ServingRequest("w", "csr-1", NOW, "10.0.0.9 belongs to worker-2")
+    (finding,) = kubelets.requests(asking(refused))
+    assert finding.message == "the kubelet of w gets no serving certificate: 10.0.0.9 belongs to worker-2"
+    assert "kubectl certificate approve csr-1" in finding.hint
+
+
+@pytest.mark.parametrize(
+    ("verifies", "expected"),
+    [
+        (True, ["error:KubeletCertificate-cp-1", "error:KubeletCertificate-worker-1"]),
+        (None, ["warning:KubeletVerification"]),
+        (False, []),
+    ],
+)
+def test_kubelets_that_nobody_can_verify(verifies: bool | None, expected: list[str]) -> None:
+    context = dataclasses.replace(well(), spec=ClusterSpec(api_server=ApiServer(verify_kubelets=verifies)))
+    host_of(context).write(f"{profiles.PKI_DIRECTORY}/ca.crt", tls.authority().certificate)
+    assert found(context, (kubelets.certificates,)) == expected

@@ -1,0 +1,104 @@
+"""The checks of `kubeboot doctor` on a machine with nothing but haproxy: well, and one illness at a time."""
+
+from __future__ import annotations
+
+import base64
+import json
+import socket
+import time
+from collections.abc import Callable
+
+import pytest
+
+from kubeboot.actions.doctor import cluster_checks, load_balancer_machine, network
+from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.config.spec import ClusterSpec, LoadBalancer
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients.api import ApiAccessDenied
+from tests.fakes.api import FakeApi
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+SPEC = ClusterSpec(load_balancer=LoadBalancer(mode="machines"))
+SLICE = {
+    "apiVersion": "discovery.k8s.io/v1",
+    "kind": "EndpointSlice",
+    "metadata": {"name": "kubernetes", "namespace": "default"},
+    "endpoints": [{"addresses": ["192.0.2.11"]}, {"addresses": ["192.0.2.12"]}],
+    "ports": [{"port": 6443}],
+}
+
+
+def token(seconds: float) -> bytes:
+    said = json.dumps({"sub": rbac.LOAD_BALANCER_USER, "exp": time.time() + seconds}).encode()
+    return b"e30." + base64.urlsafe_b64encode(said).rstrip(b"=") + b".c2ln"
+
+
+def well() -> tuple[FakeHost, FakeApi]:
+    host, lines = FakeHost(), ""
+    for unit in (*cluster_checks.UNITS, haproxy.TIMER):
+        host.write(f"/etc/systemd/system/{unit}", b"[Service]\n")
+        host.daemon_reload()
+        host.start(unit)
+    for address in ("192.0.2.11", "192.0.2.12"):
+        lines += f"    server {address}:6443 {address}:6443\n"
+    host.write(haproxy.CONFIG, lines.encode())
+    host.write(haproxy_machine.TOKEN, token(3600))
+    return host, FakeApi(SLICE)
+
+
+QUIET = (load_balancer_machine._units, load_balancer_machine._token, load_balancer_machine._current)
+"""Those that neither look at the whole machine nor dial."""
+
+
+def found(host: FakeHost, api: FakeApi) -> list[str]:
+    return [f.name for check in QUIET for f in check(host, SPEC, api)]  # type: ignore[arg-type]
+
+
+def test_a_balancer_that_is_well_has_no_finding() -> None:
+    assert found(*well()) == []
+
+
+ILLNESSES: dict[str, Callable[[FakeHost, FakeApi], object]] = {
+    "BalancerToken": lambda host, api: host.write(haproxy_machine.TOKEN, token(-1)),
+    "Unit-kubelet": lambda host, api: host.stop("kubelet.service"),
+    "Unit-kubeboot-backends": lambda host, api: host.stop(haproxy.TIMER),
+    "Backend-192.0.2.12:6443": lambda host, api: host.write(
+        haproxy.CONFIG, b"    server 192.0.2.11:6443 192.0.2.11:6443\n"
+    ),
+}
+
+
+@pytest.mark.parametrize("name", ILLNESSES)
+def test_an_illness_is_found_and_nothing_else(name: str) -> None:
+    host, api = well()
+    ILLNESSES[name](host, api)
+    assert found(host, api) == [name]
+
+
+def test_credentials_that_the_cluster_does_not_take_come_with_the_way_to_new_ones() -> None:
+    class Refusing(FakeApi):
+        def get(self, *asked: object) -> None:
+            raise ApiAccessDenied("not these", status=401)
+
+    host, _ = well()
+    (ill,) = load_balancer_machine._current(host, SPEC, Refusing())  # type: ignore[arg-type]
+    assert ill.name == "Endpoints" and "--role lb" in ill.hint
+
+
+def test_it_is_known_by_its_kubeconfig() -> None:
+    host = FakeHost()
+    assert not load_balancer_machine.is_load_balancer(host)
+    host.write(haproxy_machine.KUBECONFIG, b"")
+    assert load_balancer_machine.is_load_balancer(host)
+
+
+@pytest.mark.parametrize(("unnamed", "count"), [(b"", 1), (b"192.0.2.11:6443 1797940000\n", 0)])
+def test_a_server_that_the_cluster_has_left_behind_is_no_illness(unnamed: bytes, count: int) -> None:
+    """A control plane that has moved: its former address stays in the list for an hour."""
+    host = FakeHost()
+    host.dialers["127.0.0.1", 8444] = lambda: socket.socket()
+    host.write(haproxy.CONFIG, b"    server 192.0.2.11:6443 192.0.2.11:6443\n")
+    host.write(haproxy.UNNAMED_SERVERS, unnamed)
+    assert len(tuple(network.haproxy(host, "127.0.0.1", 8444))) == count

@@ -1,0 +1,125 @@
+"""A full etcd: whether compaction helps, what takes the space, and the commands as they are pasted."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from typing import Any
+
+import pytest
+
+from kubeboot.actions.doctor import control_plane as doctor_checks
+from kubeboot.actions.etcd import space, status
+from kubeboot.actions.etcd.space import RoomAdvice
+from kubeboot.config.spec import Argument, ClusterSpec, Etcd
+from kubeboot.kube.etcd.etcd_usage import KindUsage, SpaceUsage
+from tests.actions.etcd.test_etcd_status import SAID, THREE, Told
+from tests.actions.setup.test_existing_cluster import a_cluster
+from tests.cli.actions import replaced
+from tests.cli.support import run
+from tests.fakes.typed import type_etcd
+from tests.fakes.world import World
+from tests.kube.etcd.test_etcd_usage import FULL, Store
+
+pytestmark = pytest.mark.sim
+
+MIB = 1 << 20
+OBJECTS = SpaceUsage(48 * MIB, 46 * MIB, 48 * MIB, (KindUsage("configmaps", 53, 43 * MIB, "default"),))
+HISTORY = SpaceUsage(2048 * MIB, 1900 * MIB, 2048 * MIB, (KindUsage("example.com/widgets", 9, 300 * MIB),))
+PLAYED = """
+e() {
+  case $* in
+    "endpoint status -w json") echo '[{"Status":{"header":{"member_id":1,"revision":816,"raft_term":2}}}]' ;;
+    *) echo "$*" ;;
+  esac
+}"""
+
+
+def test_what_takes_the_space_is_told_in_words() -> None:
+    assert space.describe(OBJECTS) == (
+        "its database has 48 of 48 MiB, about 43 MiB for objects: 43 MiB for 53 configmaps (most in default)"
+    )
+
+
+def test_history_is_compacted_by_the_very_line() -> None:
+    """The shell itself runs it, up to the present revision: objects may have been deleted since."""
+    hint = RoomAdvice(PLAYED).hint(HISTORY, alarmed=True)
+    line = hint.removeprefix("as root: ")
+    done = subprocess.run(("sh", "-c", line), capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines() == ["compact --physical 816", "defrag --cluster", "alarm disarm"]
+    assert "disarm" not in RoomAdvice(PLAYED).hint(HISTORY, alarmed=False)
+
+
+def test_objects_are_deleted_first_or_get_a_larger_quota() -> None:
+    arguments = (
+        Argument(name="quota-backend-bytes", value=str(48 * MIB)),
+        Argument(name="snapshot-count", value="5000"),
+    )
+    advice = RoomAdvice("e() { :; }", ClusterSpec(etcd=Etcd(extra_args=arguments)), "kubeboot init")
+    hint = advice.hint(OBJECTS, alarmed=True)
+    assert "compaction alone makes no room" in hint and "`kubectl get configmaps -n default`" in hint
+    config, _, rest = hint.partition("&& echo '")[2].partition("' | ")
+    assert json.loads(config)["etcd"]["extraArgs"] == [
+        {"name": "snapshot-count", "value": "5000"},
+        {"name": "quota-backend-bytes", "value": str(96 * MIB)},
+    ]
+    assert rest == "kubeboot init --config -"
+
+
+def test_no_quota_is_advised_beyond_etcds_own_limit_or_for_one_of_several_members() -> None:
+    full = SpaceUsage(8 << 30, 8 << 30, 8 << 30)
+    assert "quota" not in RoomAdvice("", command="kubeboot init").hint(full, alarmed=True)
+    assert RoomAdvice("").hint(OBJECTS, alarmed=True).endswith("with quota-backend-bytes in etcd.extraArgs")
+
+
+def test_the_command_is_that_of_the_machine() -> None:
+    first, etcd_machine = a_cluster(), World("etcd-1")
+    type_etcd(etcd_machine)
+    assert space.advise(first.host, "192.0.2.11", 1).command == "kubeboot init"
+    assert space.advise(first.host, "192.0.2.11", 3).command == ""
+    assert space.advise(etcd_machine.host, "192.0.2.11", 1).command == "kubeboot etcd init"
+
+
+def test_the_function_for_etcdctl_calls_what_lies_beside_the_etcd_that_runs() -> None:
+    """The shell itself plays etcd, and `env` its etcdctl."""
+    text = space.etcdctl("fd00::1")
+    played = text.replace("$(pgrep -xo etcd)", "$$").replace('/etcdctl"', '/env" echo')
+    ran = subprocess.run(
+        ["/bin/sh", "-c", f"{played}; e alarm list"], capture_output=True, text=True, check=True
+    )
+    assert ran.stdout.startswith("--endpoints https://[::1]:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt ")
+    assert ran.stdout.endswith(" alarm list\n")
+
+
+class Full(Told):
+    """Members whose database is full."""
+
+    ask = Store(FULL, dbSize=48 * MIB, dbSizeInUse=46 * MIB, dbSizeQuota=48 * MIB).ask
+
+
+def test_etcd_status_tells_it_too() -> None:
+    answer: dict[str, Any] = {**SAID, "dbSizeQuota": str(48 * MIB), "errors": ["memberID:1 alarm:NOSPACE "]}
+    etcd = Full(THREE[0], m1=answer)
+    found = status._with_usage(a_cluster().host, etcd, status.read_status(etcd))  # type: ignore[arg-type]
+    assert found.usage is not None and found.members[0].db_quota == 48 * MIB
+    with replaced("etcd status", lambda: found):
+        shown, said = run("etcd", "status").out, json.loads(run("etcd", "status", "-o", "json").out)
+    assert "MiB for 53 configmaps (most in default)" in shown and "&& e alarm disarm" in shown
+    assert said["space"]["compactionHelps"] is False and said["space"]["kinds"][0]["kind"] == "configmaps"
+
+
+def test_an_etcd_that_reports_no_quota_has_that_of_its_manifest() -> None:
+    """etcd 3.5, with 3 of 8 GiB: more than the default quota."""
+    host = a_cluster("etcd: {extraArgs: [{name: quota-backend-bytes, value: '8589934592'}]}").host
+    answer: dict[str, Any] = {**SAID, "dbSize": str(3 << 30), "dbSizeQuota": "0"}
+    reported = status.read_status(Told(THREE[0], m1=answer))  # type: ignore[arg-type]
+    (member,) = status._with_quota(reported, space.read_quota(host)).members
+    assert member.db_quota == 8 << 30 and not member.is_nearly_full
+    advice, ask = space.advise(host, "192.0.2.11", 1), Store({}, dbSize=3 << 30, leader=1).ask
+    assert advice.read_usage(ask).quota == 8 << 30
+    assert list(doctor_checks._size(answer, ask, advice)) == []
+
+
+def test_an_etcd_with_room_is_not_measured() -> None:
+    etcd = Told(THREE[0], m1=SAID)
+    assert status._with_usage(a_cluster().host, etcd, status.read_status(etcd)).usage is None  # type: ignore[arg-type]

@@ -1,0 +1,148 @@
+"""Whom `kubeboot node remove` means, and what it says when the cluster accepts no changes."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.options import NodeRemoveOptions
+from kubeboot.actions.removal import remove_node
+from kubeboot.components.etcd import local_member
+from kubeboot.kube.clients.api import ApiUnavailable
+from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.pki import profiles, sealed
+from tests.fakes.api import FakeApi
+from tests.fakes.etcd import member
+from tests.fakes.host import FakeHost
+
+MEMBERS = (member(1), member(2), member(3, learner=True, started=False))
+ETCD = b"""spec: {containers: [{image: etcd, command: [etcd, --name=cp-1, --data-dir=/var/lib/etcd,
+  "--advertise-client-urls=https://192.0.2.11:2379", "--initial-advertise-peer-urls=https://192.0.2.11:2380"]}]}
+"""
+
+
+def a_node(number: int) -> dict[str, Any]:
+    return {
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {"name": f"cp-{number}"},
+        "status": {"addresses": [{"type": "InternalIP", "address": f"192.0.2.1{number}"}]},
+    }
+
+
+@pytest.mark.parametrize(
+    ("said", "name", "addresses", "known"),
+    [
+        ("cp-1", "cp-1", ("192.0.2.11",), True),  # has a Node
+        ("192.0.2.11", "cp-1", ("192.0.2.11",), True),
+        ("cp-2", "cp-2", ("192.0.2.12",), True),  # somebody has deleted its Node
+        ("192.0.2.12", "cp-2", ("192.0.2.12",), True),
+        ("192.0.2.13", "192.0.2.13", ("192.0.2.13",), True),  # a learner that was never started
+        ("cp-9", "cp-9", (), False),
+    ],
+)
+def test_every_trace_of_a_machine_leads_to_its_addresses(
+    said: str, name: str, addresses: tuple[str, ...], known: bool
+) -> None:
+    found = remove_node.find_removed_node(said, FakeApi(a_node(1)), MEMBERS)
+    assert (found.name, found.identity.addresses, found.exists) == (name, addresses, known)
+
+
+def test_an_address_that_another_machine_has_by_now_is_not_its_own() -> None:
+    """cp-9 died, and cp-2 got its address: cp-2's member and the endpoint there stay."""
+    dead = a_node(9)
+    dead["status"]["addresses"][0]["address"] = "192.0.2.12"
+    assert remove_node.find_removed_node("cp-9", FakeApi(dead), MEMBERS).identity.addresses == ()
+    assert remove_node.find_removed_node("cp-9", FakeApi(dead, a_node(2)), ()).identity.addresses == ()
+
+
+def test_an_address_that_two_machines_have_had_names_neither() -> None:
+    """cp-9 is switched off, and cp-2 was made at its address."""
+    off = a_node(9)
+    off["status"]["addresses"][0]["address"] = "192.0.2.12"
+    with pytest.raises(errors.UsageProblem, match="address of cp-9 and of cp-2") as told:
+        remove_node.find_removed_node("192.0.2.12", FakeApi(off), MEMBERS)
+    assert told.value.reason == "KB_WHICH_NODE" and "node remove cp-9`" in str(told.value.hint)
+
+
+def test_members_of_one_name_are_told_apart_by_their_ids() -> None:
+    twins = (member(1), dataclasses.replace(member(2), id="255"), member(2))
+    with pytest.raises(errors.UsageProblem, match="2 members cp-2: ff and 2"):
+        remove_node.find_removed_node("cp-2", FakeApi(), twins)
+    assert remove_node.find_removed_node("ff", FakeApi(), twins).identity.member_id == "255"
+
+
+def a_control_plane() -> FakeHost:
+    host = FakeHost("cp-1")
+    for file in sealed.shared_files(False):
+        host.write(f"{profiles.PKI_DIRECTORY}/{file}", b"x")
+    host.write(local_member.manifest_path("etcd"), ETCD)
+    return host
+
+
+API_SERVER = (
+    b"""spec: {containers: [{image: api, command: [kube-apiserver, --advertise-address=192.0.2.11]}]}"""
+)
+
+
+@pytest.mark.parametrize(
+    ("kubeconfig", "ready", "used"),
+    [
+        ("/etc/kubernetes/admin.conf", True, "https://192.0.2.11:6443"),
+        ("/etc/kubernetes/admin.conf", False, None),
+        ("/root/other.conf", True, None),
+    ],
+)
+def test_its_own_api_server_is_asked_where_the_endpoint_may_lead_to_who_is_gone(
+    kubeconfig: str, ready: bool, used: str | None
+) -> None:
+    host, apis = a_control_plane(), {None: FakeApi(), "https://192.0.2.11:6443": FakeApi()}
+    host.write(local_member.manifest_path("kube-apiserver"), API_SERVER)
+    apis["https://192.0.2.11:6443"].unavailable = None if ready else "connection refused"
+
+    def administrator(path: str, server: str | None = None) -> FakeApi:
+        return apis[server]
+
+    with mock.patch("kubeboot.actions.machine.cluster_access.connect_with_kubeconfig", administrator):
+        assert remove_node.local_api_or_endpoint(host, kubeconfig) is apis[used]
+
+
+class Gateway:
+    """A member that follows no leader, or one."""
+
+    def __init__(self, leader: str) -> None:
+        self._leader = leader
+
+    def status(self, server: str) -> dict[str, str]:
+        return {"leader": self._leader}
+
+
+@pytest.mark.parametrize(("leader", "hint"), [("0", "kubeboot etcd recover"), ("7", "look at the API")])
+def test_an_api_that_is_gone_with_etcds_quorum_says_how_to_get_it_back(leader: str, hint: str) -> None:
+    api = mock.Mock()
+    api.get.side_effect = ApiUnavailable("no answer", hint="look at the API")
+    with (
+        mock.patch("kubeboot.actions.removal.remove_node.LocalView", a_control_plane),
+        mock.patch("kubeboot.actions.machine.cluster_access.connect_with_kubeconfig", return_value=api),
+        mock.patch("kubeboot.actions.machine.cluster_access.connect_etcd", return_value=Gateway(leader)),
+        pytest.raises(errors.Unreachable) as raised,
+    ):
+        remove_node.remove(NodeRemoveOptions("cp-2"), print)
+    assert hint in str(raised.value.hint)
+
+
+@pytest.mark.parametrize(
+    ("others", "hint"), [((), "the cluster would end"), (("10.0.0.12",), "kubeboot reset")]
+)
+def test_who_removes_its_own_machine_is_sent_to_reset_only_where_the_cluster_goes_on(
+    others: tuple[str, ...], hint: str
+) -> None:
+    mine = remove_node.RemovedNode("cp-1", None, MachineIdentity("cp-1"), exists=True)
+    cluster = mock.Mock(own_node="cp-1", own_addresses=("10.0.0.11",), control_planes=("10.0.0.11", *others))
+    with pytest.raises(errors.UsageProblem, match="cp-1 is this machine") as caught:
+        remove_node._require_another(mine, cluster)
+    assert hint in str(caught.value.hint)

@@ -1,0 +1,57 @@
+"""A machine whose own firewall keeps it from the cluster that it is to join."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from kubeboot.actions.setup import open_firewalls
+from kubeboot.components.network import firewall
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
+from kubeboot.engine.events import Event, Notice
+from kubeboot.host.model import Chain
+from tests.components.network.test_firewall import opener
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+SERVER = ("fd00:56::100", 8443)
+CLOSED = Chain("ip6", "site", "input", "input", "drop")
+
+
+@pytest.fixture
+def machine(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
+    host = FakeHost("cp-2")
+    host.chains.append(CLOSED)
+    host.on_start[firewall.UNIT] = opener
+    monkeypatch.setattr(host, "route_source", lambda address: "fd00:56::12")
+    monkeypatch.setattr(open_firewalls, "LocalView", lambda timeout_scale: host)
+    monkeypatch.setattr(open_firewalls, "LocalHost", lambda name, timeout_scale: host)
+    return host
+
+
+def open_way(*, wanted: bool = True) -> list[Event]:
+    told: list[Event] = []
+    spec = ClusterSpec(open_firewall=wanted)
+    open_firewalls.open_way_to(*SERVER, spec, "control_plane", told.append, "join", 1.0)
+    return told
+
+
+def test_it_is_opened_for_the_answers_of_neighbours_before_anything_else(machine: FakeHost) -> None:
+    told = open_way()
+    assert "icmpv6 type { 130-136, 143 }" in (machine.read(firewall.SCRIPT) or b"").decode()
+    assert machine.unit(firewall.UNIT).active == "active"
+    assert any(isinstance(event, Notice) and "opened first" in event.message for event in told)
+    assert {"run": "join"}.items() <= next(iter(journal.read_entries(machine))).items()
+
+
+def test_it_stays_closed_where_nobody_asked_or_the_cluster_answers(machine: FakeHost) -> None:
+    before = dict(machine.files)
+    assert open_way(wanted=False) == []
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        machine.dialers[SERVER] = lambda: ours
+        assert open_way() == []
+    assert machine.files == before

@@ -1,0 +1,20 @@
+"""What the commands share: preflight's findings."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.setup import preflight
+from kubeboot.engine.events import Event, Notice
+from kubeboot.preflight.model import Finding
+
+SWAP = Finding("Swap", "swap is on", "swapoff -a", host="cp-1")
+
+
+def test_a_dry_run_tells_what_would_stop_the_run() -> None:
+    told: list[Event] = []
+    preflight.raise_for_findings((SWAP,), told.append, dry=True)
+    assert told == [Notice("warning", "Swap: swap is on; swapoff -a", "cp-1")]
+    with pytest.raises(errors.PreflightFailed):
+        preflight.raise_for_findings((SWAP,), told.append)

@@ -1,0 +1,56 @@
+"""With recipients, the script of scheduled snapshots writes archives that kubeboot can read."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kubeboot.components.backup import archive, saved_files
+from kubeboot.config.spec import ClusterSpec, Snapshots
+from tests.components.etcd.test_etcd_snapshot_script import SAVED, Machine
+
+pytestmark = pytest.mark.sim
+
+
+class ControlPlane(Machine):
+    """Its `age` does not encrypt."""
+
+    def __init__(self, place: Path) -> None:
+        super().__init__(place)
+        self.tool("age", f'printf "%s\\n" "$@" >{place}/arguments; cat')
+        self.pki = place / "kubernetes/pki"
+        (self.pki / "etcd").mkdir(parents=True)
+        for path in saved_files.required(ClusterSpec()):
+            (place / path.removeprefix("/etc/")).write_text("old")
+
+    def script(self, settings: Snapshots) -> str:
+        return super().script(settings).replace("/etc/kubernetes", f"{self.place}/kubernetes")
+
+    def back_up(self, code: int = 0) -> str:
+        recipients = ("age1a", "ssh-ed25519 b it's me")
+        return self.run(code=code, keep=1, recipients=recipients, command=f'cp "$1" {self.place}/copy')
+
+
+def test_the_copy_is_a_backup_with_the_current_keys(tmp_path: Path) -> None:
+    machine = ControlPlane(tmp_path)
+    machine.back_up()
+    rotated = {f"{machine.pki}/sa.key", f"{machine.pki}/encryption-until-today.yaml"}
+    for path in rotated:
+        Path(path).write_text("new")
+    machine.back_up()
+    with (tmp_path / "copy").open("rb") as file:
+        content = archive.read(file)
+        assert content.snapshot is not None and content.snapshot.read() == SAVED
+    assert {path for path, saved in content.files.items() if saved.data == b"new"} == rotated
+    assert [Path(name).suffix for name in machine.names] == [".backup", ".db"] and machine.numbers == [2, 2]
+    assert (tmp_path / "arguments").read_text().splitlines() == ["-r", "age1a", "-r", "ssh-ed25519 b it's me"]
+
+
+@pytest.mark.parametrize("broken", ["age", "tar", "ca.key"])
+def test_after_a_failure_the_snapshot_stays_and_nothing_leaves(tmp_path: Path, broken: str) -> None:
+    machine = ControlPlane(tmp_path)
+    machine.tool(broken, "exit 1")
+    (machine.pki / broken).unlink(missing_ok=True)
+    assert "error: " in machine.back_up(code=1)
+    assert machine.numbers == [1] and not (tmp_path / "copy").exists()

@@ -1,0 +1,116 @@
+"""The script that follows etcd's data, run by a real sh on directories of its own."""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.sim
+
+SCRIPT = Path(__file__).parents[3] / "templates/etcd/data.sh"
+
+
+class Machine:
+    """A machine with data of etcd, as kubeboot has marked it."""
+
+    def __init__(self, place: Path) -> None:
+        self.place, self.data = place, place / "data"
+        for name in ("etc/etcd-data", "etc/manifests", "data/member", "proc/1"):
+            (place / name).mkdir(parents=True)
+        (self.data / "kubeboot-marker").write_text("text")
+        self.link = place / "etc/etcd-data/marker"
+        self.link.symlink_to(self.data / "kubeboot-marker")
+        self.manifest = place / "etc/manifests/etcd.yaml"
+        self.manifest.write_text("old")
+        self.starts("systemd")
+
+    def starts(self, program: str) -> None:
+        (self.place / "proc/1/comm").write_text(f"{program}\n")
+
+    def run(self) -> str:
+        settings = {
+            "KUBEBOOT_ETCD_DATA_DIR": str(self.place / "etc"),
+            "KUBEBOOT_ETCD_DATA_PROC": str(self.place / "proc"),
+            "PATH": "/usr/bin:/bin",
+        }
+        done = subprocess.run(("sh", str(SCRIPT)), env=settings, capture_output=True, text=True, check=True)
+        assert done.stderr == ""
+        return done.stdout
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Machine:
+    return Machine(tmp_path)
+
+
+def test_data_that_stays_keeps_one_marker(machine: Machine) -> None:
+    machine.run()
+    named = machine.link.readlink()
+    machine.run()
+    assert machine.link.readlink() == named and named.read_text() == "text"
+    assert sorted(path.name for path in machine.data.iterdir()) == [named.name, "member"]
+    source, point = (machine.place / "etc/etcd-data/mount").read_text().split()
+    assert source and machine.place.is_relative_to(point)
+
+
+def test_the_copy_that_stays_behind_is_not_started_any_more(machine: Machine) -> None:
+    machine.run()
+    old = machine.place / "below the mount point"
+    machine.data.rename(old)
+    shutil.copytree(old, machine.data)  # what lies at the path is another directory from here on
+    assert machine.link.exists()
+    machine.run()
+    assert machine.link.exists()
+    shutil.rmtree(machine.data)
+    old.rename(machine.data)
+    assert not machine.link.exists()
+    assert "etcd waits for its data" in machine.run()
+    assert not machine.link.exists()
+
+
+def test_data_that_returns_to_its_first_disk_leaves_no_second_truth(machine: Machine) -> None:
+    machine.run()
+    first, second = machine.place / "first", machine.place / "second"
+    machine.data.rename(first)
+    shutil.copytree(first, machine.data)
+    machine.run()
+    machine.data.rename(second)
+    shutil.rmtree(first / "member")
+    shutil.copytree(second, first, dirs_exist_ok=True)
+    first.rename(machine.data)
+    machine.run()
+    machine.data.rename(first)
+    second.rename(machine.data)
+    assert not machine.link.exists()
+
+
+def test_an_empty_directory_is_not_marked(machine: Machine) -> None:
+    shutil.rmtree(machine.data)
+    machine.data.mkdir()
+    assert str(machine.data) in machine.run()
+    assert list(machine.data.iterdir()) == []
+
+
+@pytest.mark.parametrize(("program", "text"), [("systemd", "new"), ("etcd", "old")])
+def test_a_new_manifest_waits_until_etcd_starts(machine: Machine, program: str, text: str) -> None:
+    machine.starts(program)
+    waiting = machine.place / f"etc/etcd-data/{hashlib.sha256(b'old').hexdigest()}.yaml"
+    waiting.write_text("new")
+    machine.run()
+    assert machine.manifest.read_text() == text
+    assert waiting.exists() is (text == "old")
+
+
+def test_a_manifest_that_was_changed_since_is_left_alone(machine: Machine) -> None:
+    (machine.place / f"etc/etcd-data/{hashlib.sha256(b'older').hexdigest()}.yaml").write_text("new")
+    machine.run()
+    assert machine.manifest.read_text() == "old"
+
+
+@pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck is not installed")
+def test_shellcheck_finds_nothing() -> None:
+    subprocess.run(["shellcheck", "-s", "sh", str(SCRIPT)], check=True)

@@ -1,0 +1,85 @@
+"""The snapshot before an upgrade: whole and checked, or an error; one is kept."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.etcd.upgrade_snapshot import SaveData
+from kubeboot.engine.step import Blocked, Drift, Target
+from kubeboot.engine.values import Values
+from kubeboot.host.model import StandaloneContainer
+from kubeboot.kube.clients.api import NoApi
+from tests.fakes.entries import File
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+DIRECTORY = "/backup/etcd"
+URL = "https://192.0.2.11:2380"
+MEMBER = LocalMember("cp-1", "registry.k8s.io/etcd:3.6.16-0", "/var/lib/etcd", URL, URL)
+STEP = SaveData(
+    id="x", title="", on="cp-1", member=MEMBER, directory=DIRECTORY, version="v1.37.3", pause=lambda _: None
+)
+
+
+class Tools(FakeHost):
+    """Runs etcd's tools: they end at once, with this output."""
+
+    saves = True
+    status = '{"hash":1,"revision":128041,"totalKey":400,"totalSize":5300000,"version":"3.6.0"}\n'
+
+    def start_container(self, container: StandaloneContainer) -> None:
+        super().start_container(container)
+        ((directory, mounted, _), *_) = container.mounts
+        output = "Error: context deadline exceeded"
+        if container.command[0] == "etcdutl":
+            output = self.status
+        elif self.saves:
+            name = container.command[-1].removeprefix(f"{mounted}/")
+            self.files[f"{directory}/{name}"] = File(b"data", 0o600)
+        self.stop_container(container.id)
+        self.files[container.log] = File(output.encode())
+
+
+def machine(kind: type[Tools] = Tools) -> Tools:
+    host = kind()
+    host.mkdir(DIRECTORY)
+    host.files[f"{DIRECTORY}/before-v1.36.8.db"] = File(b"older")
+    host.files[f"{DIRECTORY}/etcd-000001-20261220T120000Z.db"] = File(b"by schedule")
+    return host
+
+
+def test_the_data_are_saved_and_those_from_before_the_last_upgrade_go() -> None:
+    host = machine()
+    target = Target(host, NoApi())
+    assert STEP.check(target.view, Values()) == Drift(f"save etcd's data in {DIRECTORY}/before-v1.37.3.db")
+    STEP.apply(target, Values())
+    STEP.apply(target, Values())
+    assert host.listdir(DIRECTORY) == ("before-v1.37.3.db", "etcd-000001-20261220T120000Z.db")
+    assert host.container_table == {} and not [path for path in host.files if path.endswith(".log")]
+
+
+@pytest.mark.parametrize(
+    ("saves", "status"), [(False, ""), (True, "Error: snapshot file integrity check failed")]
+)
+def test_without_a_good_snapshot_the_last_one_stays(saves: bool, status: str) -> None:
+    host = machine()
+    host.saves, host.status = saves, status
+    with pytest.raises(errors.KubebootError) as caught:
+        STEP.apply(Target(host, NoApi()), Values())
+    assert caught.value.reason == "KB_SNAPSHOT_FAILED" and "Error: " in str(caught.value.output)
+    assert host.listdir(DIRECTORY) == ("before-v1.36.8.db", "etcd-000001-20261220T120000Z.db")
+
+
+def test_a_large_database_needs_room() -> None:
+    class Full(Tools):
+        def free_bytes(self, path: str) -> int:
+            return (15 if path == DIRECTORY else 100) << 20
+
+    host = machine(Full)
+    host.files[MEMBER.database] = File(bytes(8 << 20))
+    found = STEP.check(Target(host, NoApi()).view, Values())
+    assert isinstance(found, Blocked) and found.reason == "KB_DISK"
+    assert found.message == f"{DIRECTORY} has 15 MiB free, and a snapshot of etcd needs 16 MiB"

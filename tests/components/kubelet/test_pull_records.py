@@ -1,0 +1,81 @@
+"""Images that were imported while the kubelet pulled them: pods may use them all the same."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+
+import pytest
+
+from kubeboot.components.kubelet.pull_records import PULLED, PULLING, ForgetPulls
+from kubeboot.engine.step import Drift, Ok, Target
+from kubeboot.engine.values import Values
+from kubeboot.host.api import CommandFailed
+from kubeboot.host.model import Image, Unit
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.steps import kubelet_restart
+from tests.fakes.entries import File
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+PROXY, OTHER = "registry.k8s.io/kube-proxy:v1.37.3", "docker.io/library/mine:1"
+ID = "sha256:" + "8" * 64
+
+
+def record(directory: str, key: str, **more: object) -> tuple[str, File]:
+    name = f"{directory}/sha256-{hashlib.sha256(key.encode()).hexdigest()}"
+    return name, File(json.dumps({"kind": "ImagePulledRecord", "imageRef": key, **more}).encode())
+
+
+def machine(*records: tuple[str, File]) -> FakeHost:
+    host = FakeHost()
+    host.files |= dict(records)
+    host.image_table = {name: Image(name, "sha256:" + "1" * 64, id=ID) for name in (PROXY, OTHER)}
+    host.systemd.units["kubelet.service"] = Unit("kubelet.service", loaded=True, active="active")
+    return host
+
+
+def step() -> ForgetPulls:
+    return ForgetPulls(id="kubelet/pull-records", title="", on="cp-1", images=frozenset({PROXY}))
+
+
+@pytest.mark.parametrize("stale", [record(PULLING, PROXY), record(PULLED, ID)], ids=["pulling", "pulled"])
+def test_the_kubelet_starts_again_without_the_record(stale: tuple[str, File]) -> None:
+    host = machine(stale)
+    target = Target(host, NoApi())
+    found = step().check(target.view, Values())
+    assert isinstance(found, Drift) and PROXY in found.summary
+    step().apply(target, Values())
+    assert step().check(target.view, Values()) == Ok()
+    assert [tuple(change) for change in host.changes if change.subject != kubelet_restart.DUE] == [
+        ("remove", stale[0]),
+        ("restart", "kubelet.service"),
+    ]
+
+
+def test_a_run_that_ended_before_the_restart_makes_it_next_time() -> None:
+    path, content = record(PULLED, ID)
+    host = machine((path, content))
+    target = Target(host, NoApi())
+    host.fail_at(path, after=True)
+    with pytest.raises(CommandFailed):
+        step().apply(target, Values())
+    assert host.stat(path) is None and isinstance(step().check(target.view, Values()), Drift)
+    step().apply(target, Values())
+    assert ("restart", "kubelet.service") in host.changes
+    assert step().check(target.view, Values()) == Ok()
+
+
+def test_images_of_others_and_those_with_permitted_pods_are_left_alone() -> None:
+    allowed = record(
+        PULLED, ID, credentialMapping={"registry.k8s.io/kube-proxy": {"nodePodsAccessible": True}}
+    )
+    host = machine(allowed, record(PULLING, OTHER))
+    assert step().check(Target(host, NoApi()).view, Values()) == Ok()
+
+
+def test_without_records_containerd_is_not_asked() -> None:
+    host = machine()
+    host.images = lambda: pytest.fail("each answer takes a while")  # type: ignore[method-assign]
+    assert step().check(Target(host, NoApi()).view, Values()) == Ok()

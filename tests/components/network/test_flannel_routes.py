@@ -1,0 +1,59 @@
+"""flannel after a cluster has got IPv6."""
+
+from __future__ import annotations
+
+import ipaddress
+
+import pytest
+
+from kubeboot.components.network.flannel import SUBNET_FILE
+from kubeboot.components.network.flannel_routes import MANAGED, AnnouncesIpv6, LearnIpv6Ranges
+from kubeboot.engine.step import Drift, Ok, Target
+from kubeboot.engine.values import Values
+from kubeboot.host.model import Process
+from tests.fakes.api import FakeApi
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+
+def node(name: str, number: int, *, has_ipv6: bool = True) -> dict[str, object]:
+    address = {"flannel.alpha.coreos.com/public-ipv6": f"fd00:56::{number}"}
+    annotations = {MANAGED: "true", **(address if has_ipv6 else {})}
+    return {
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {"name": name, "annotations": annotations},
+        "spec": {"podCIDRs": [f"10.244.{number}.0/24", f"fd00:244:0:{number}::/64"]},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    }
+
+
+def route(network: str) -> str:
+    digits = ipaddress.IPv6Address(network).packed.hex()
+    return f"{digits} 40 {'0' * 32} 00 {digits} 00000400 00000001 00000000 00000003 flannel-v6.1\n"
+
+
+def test_flannel_starts_again_while_it_lacks_the_range_of_another_node() -> None:
+    host = FakeHost()
+    step = LearnIpv6Ranges(id="ipv6/routes", title="", on="w-1", node="w-1")
+    target = Target(host, FakeApi(node("w-1", 1), node("w-2", 2), node("off", 3, has_ipv6=False)))
+    assert step.check(target.view, Values()) == Drift(
+        "restart flannel: it has no IPv6 range itself yet", "change"
+    )
+    host.write(SUBNET_FILE, b"FLANNEL_IPV6_SUBNET=fd00:244:0:1::1/64\n")
+    assert step.check(target.view, Values()) == Drift(
+        "restart flannel: there is no route to fd00:244:0:2::/64", "change"
+    )
+    host.process_table[7] = Process(7, "flanneld", "/kubepods.slice/x", ("/opt/bin/flanneld",))
+    step.apply(target, Values())
+    assert 7 not in host.process_table
+    host.write("/proc/net/ipv6_route", route("fd00:244:0:2::").encode())
+    assert step.check(target.view, Values()) == Ok()
+
+
+def test_flannel_starts_again_only_when_all_others_have_ipv6() -> None:
+    view = Target(FakeHost(), FakeApi(node("w-1", 1), node("w-2", 2, has_ipv6=False))).view
+    assert AnnouncesIpv6().unmet_reason(view, Values()) == "it has none on w-2"
+    view.api.put(node("w-2", 2))  # type: ignore[attr-defined]
+    assert AnnouncesIpv6().unmet_reason(view, Values()) is None

@@ -1,0 +1,166 @@
+"""kube-network-policies: what the plan says about it, how it is removed, and what doctor sees."""
+
+from __future__ import annotations
+
+import dataclasses
+import ipaddress
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kubeboot import render
+from kubeboot.actions.doctor import network
+from kubeboot.components.cluster import addons
+from kubeboot.components.network import network_policies
+from kubeboot.components.runtime import containerd
+from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.spec import ClusterSpec, NetworkPolicies
+from kubeboot.engine.step import Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.model import Container
+from tests.fakes.addons import ADDONS, addon_objects
+from tests.fakes.api import FakeApi
+from tests.fakes.healthy_cluster import a_node, host_of, well
+from tests.fakes.host import FakeHost
+from tests.fakes.source import FakeSource
+from tests.fakes.step_contract import converges
+
+NODE = NodeSettings("cp-1", "192.0.2.11", "control_plane")
+ON = ClusterSpec()
+OFF = ClusterSpec(network_policies=NetworkPolicies(enforced=False))
+NAME = network_policies.NAME
+QUEUE = f"   {network_policies.QUEUE}  31621     0 2   128     0     0       12  1\n"
+
+
+def steps(spec: ClusterSpec = ON) -> dict[str, Step]:
+    found = addons.addon_steps(ADDONS[NAME], spec, NODE, FakeSource().catalog())
+    return {step.id.removeprefix("network-policies/"): step for step in found}
+
+
+def policy(name: str) -> dict[str, Any]:
+    metadata = {"name": name, "namespace": "shop"}
+    return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata}
+
+
+def drift(api: FakeApi) -> str:
+    found = steps()[f"daemonset-{NAME}"].check(View(FakeHost(), api), Values())
+    assert isinstance(found, Drift)
+    return found.summary
+
+
+def daemon_set() -> dict[str, Any]:
+    return dict(addon_objects(NAME, ClusterSpec())[-1])
+
+
+def test_it_comes_after_dns_and_nobody_waits_for_it() -> None:
+    assert steps()[f"daemonset-{NAME}"].after == {"dns/answers"}
+    assert not any("ready" in name for name in steps())
+
+
+def test_the_plan_names_policies_that_take_effect() -> None:
+    assert drift(FakeApi()) == f"create DaemonSet kube-system/{NAME}"
+    said = drift(FakeApi(*(policy(f"p{number}") for number in range(7))))
+    assert "shop/p0, shop/p1, shop/p2, shop/p3, shop/p4 and 2 more;" in said
+    assert "kubectl get networkpolicies -A" in said and "--network-policies=false" in said
+
+
+def test_a_change_of_it_names_no_policies() -> None:
+    older = daemon_set()
+    older["spec"] = {**older["spec"], "minReadySeconds": 5, "updateStrategy": {"type": "OnDelete"}}
+    assert drift(FakeApi(older, policy("p"))).startswith("change DaemonSet")
+
+
+def test_one_that_somebody_else_installed_stays() -> None:
+    foreign = daemon_set()
+    foreign["metadata"] = {"name": NAME, "namespace": "kube-system"}
+    view = View(FakeHost(), FakeApi(foreign))
+    assert steps()[f"daemonset-{NAME}"].check(view, Values()) == Ok()
+    assert steps(OFF)["removed"].check(view, Values()) == Ok()
+
+
+def test_switched_off_it_is_removed() -> None:
+    api = FakeApi(*addon_objects(NAME, ClusterSpec()))
+    assert set(steps(OFF)) == {"removed"}
+    removal = steps(OFF)["removed"]
+    assert "no NetworkPolicy is enforced" in converges(removal, FakeHost(), api=api).summary
+    assert not api.objects
+    assert removal.settle is not None
+    assert removal.settle.unmet_reason(View(FakeHost(), api), Values()) is None
+    api.put({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "namespace": "kube-system",
+             "labels": {"k8s-app": NAME}}, "spec": {"nodeName": "cp-1"}})  # fmt: skip
+    assert removal.settle.unmet_reason(View(FakeHost(), api), Values()) is None, "its Node is gone"
+    api.put(a_node("cp-1", 0))
+    assert removal.settle.unmet_reason(View(FakeHost(), api), Values()) == "1 pods are left"
+
+
+@pytest.mark.parametrize(("role", "count"), [("control_plane", 1), ("worker", 1), ("etcd", 0)])
+def test_switched_off_no_machine_keeps_rules_that_nobody_answers(role: Role, count: int) -> None:
+    node = dataclasses.replace(NODE, role=role)
+    assert network_policies.machine_steps(ClusterSpec(), node) == ()
+    found = network_policies.machine_steps(OFF, node)
+    assert len(found) == count
+    for step in found:
+        host = FakeHost()
+        assert step.check(View(host, FakeApi()), Values()) == Ok()
+        host.nft.append(network_policies.TABLE)
+        host.write(network_policies.QUEUES, QUEUE.encode())
+        assert step.check(View(host, FakeApi()), Values()) == Ok(), "it ends by itself, and takes them along"
+        host.write(network_policies.QUEUES, b"")
+        assert isinstance(step.check(View(host, FakeApi()), Values()), Drift)
+        step.apply(Target(host, FakeApi()), Values())
+        assert host.nft_tables() == ()
+
+
+def test_a_bundle_of_an_earlier_version_has_no_image_of_it() -> None:
+    catalog = FakeSource().catalog()
+    older = dataclasses.replace(catalog, images=tuple(i for i in catalog.images if i.component != NAME))
+    assert addons.addon_steps(ADDONS[NAME], ClusterSpec(), NODE, older) == ()
+    assert NAME not in {i.component for i in containerd.required_images(ClusterSpec(), "worker", older)}
+    assert NAME in {i.component for i in containerd.required_images(ClusterSpec(), "worker", catalog)}
+    assert NAME not in {i.component for i in containerd.required_images(OFF, "worker", catalog)}
+
+
+@pytest.mark.parametrize(
+    ("runs", "rules", "answers", "said"),
+    [
+        (False, False, False, ""),
+        (True, True, True, ""),
+        (True, False, True, "enforces no NetworkPolicy"),
+        (True, True, False, "no new connections"),
+        (False, True, False, "no new connections"),
+    ],
+)
+def test_doctor_sees_one_that_does_not_work(runs: bool, rules: bool, answers: bool, said: str) -> None:
+    patient = well()
+    host = host_of(patient)
+    if runs:
+        host.container_table["n"] = Container("n", "x", name=NAME, pod="p", pid=7)
+    if rules:
+        host.nft.append(network_policies.TABLE)
+    if answers:
+        host.write(network_policies.QUEUES, QUEUE.encode())
+    messages = [finding.message for finding in network.network_policies(patient)]
+    assert bool(messages) is bool(said)
+    assert all(said in message for message in messages)
+    assert list(network.network_policies(dataclasses.replace(patient, spec=OFF))) == []
+
+
+PAGE = Path(__file__).parents[3] / "docs" / "security.md"
+
+
+def test_the_policy_of_the_page_lets_in_the_machines_of_all_nodes_and_no_pod(tmp_path: Path) -> None:
+    """flannel.1 has the first address of each Node's range, and API servers connect from there."""
+    found = re.search(r"^kubectl apply -f - <<END\n.*?^END$", PAGE.read_text(), re.DOTALL | re.MULTILINE)
+    assert found is not None
+    (tmp_path / "kubectl").write_text("#!/bin/sh\ncat\n")
+    (tmp_path / "kubectl").chmod(0o755)
+    path = f"{tmp_path}:{os.environ['PATH']}"
+    made = subprocess.run(["bash", "-c", found[0]], env={"PATH": path}, capture_output=True, check=True)
+    [rule] = render.load(made.stdout)["spec"]["ingress"]
+    let_in = {peer["ipBlock"]["cidr"] for peer in rule["from"]}
+    pods = ipaddress.ip_network(ClusterSpec().networking.pod_subnet)
+    assert let_in == {f"{nodes[0]}/32" for nodes in pods.subnets(new_prefix=24)}

@@ -1,0 +1,340 @@
+"""Draining a machine in memory: what goes, what stays, who forbids it, and a machine that dies meanwhile."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.components.node.drain import (
+    OUT_OF_SERVICE,
+    Cordon,
+    DeletePods,
+    DetachVolumes,
+    Drain,
+    VolumesDetached,
+)
+from kubeboot.engine.execute import RunContext, execute_step
+from kubeboot.engine.journal import Journal
+from kubeboot.engine.step import Drift, Ok, Step
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError
+from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.plans import leave
+from tests.fakes import cluster as clusters
+from tests.fakes.api import Change, FakeApi
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+BUDGET = "Cannot evict pod as it would violate the pod's disruption budget. The budget web needs 2 pods"
+OF_SET = {"ownerReferences": [{"kind": "ReplicaSet", "name": "web", "controller": True}]}
+OF_DAEMON = {"ownerReferences": [{"kind": "DaemonSet", "name": "proxy", "controller": True}]}
+MIRROR = {"annotations": {"kubernetes.io/config.mirror": "x"}}
+
+
+def pod(name: str, node: str = "cp-1", phase: str = "Running", **meta: Any) -> dict[str, Any]:
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "namespace": "here", **meta},
+        "spec": {"nodeName": node},
+        "status": {"phase": phase},
+    }
+
+
+def on(step: type[Step], **more: Any) -> Any:
+    return step(id="remove/x", title="", on="@cluster", node="cp-1", **more)  # type: ignore[call-arg]
+
+
+def draining(pauses: Callable[[float], None] = lambda _: None, within: float = 10.0) -> Drain:
+    ticks = iter(range(1000))
+    made: Drain = on(Drain, within=within, pause=pauses, clock=lambda: float(next(ticks)))
+    return made
+
+
+def evicted(api: FakeApi) -> list[str]:
+    return [change.subject for change in api.changes if change.op == "evict"]
+
+
+def test_what_others_may_run_is_evicted_and_nothing_else() -> None:
+    api = FakeApi(
+        clusters.a_node(),
+        pod("web", **OF_SET),
+        pod("proxy", **OF_DAEMON),
+        pod("kube-apiserver-cp-1", **MIRROR),
+        pod("over", phase="Succeeded"),
+        pod("elsewhere", node="cp-2", **OF_SET),
+    )
+    step, do = draining(), clusters.on(api)
+    assert step.check(do.view, Values()) == Drift("evict here/web", "remove")
+    step.apply(do, Values())
+    assert evicted(api) == ["Pod here/web"]
+    assert step.check(do.view, Values()) == Ok()
+
+
+def test_a_pod_that_nobody_starts_again_is_named_before() -> None:
+    found = draining().check(clusters.on(FakeApi(clusters.a_node(), pod("lonely"))).view, Values())
+    assert isinstance(found, Drift) and found.summary.endswith(
+        "these have no controller that starts them again: here/lonely"
+    )
+
+
+def test_a_budget_is_waited_for() -> None:
+    api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
+    api.protected["here/web"] = BUDGET
+    draining(lambda _: api.protected.clear()).apply(clusters.on(api), Values())
+    assert evicted(api) == ["Pod here/web"]
+
+
+def test_what_holds_a_pod_for_too_long_is_said_in_the_apis_words() -> None:
+    api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
+    api.protected["here/web"] = BUDGET
+    with pytest.raises(errors.TimedOut) as caught:
+        draining().apply(clusters.on(api), Values())
+    assert caught.value.reason == "KB_DRAIN"
+    assert caught.value.output == f"here/web: {BUDGET}"
+    assert "cp-1 is not drained after 11s: here/web" in caught.value.message
+
+
+def test_a_pod_that_does_not_end_is_asked_once_and_named() -> None:
+    api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
+    api.ending = True
+    with pytest.raises(errors.TimedOut) as caught:
+        draining().apply(clusters.on(api), Values())
+    assert evicted(api) == ["Pod here/web"]
+    assert caught.value.output == "here/web: is still ending"
+
+
+def test_a_machine_that_dies_meanwhile_is_not_waited_for() -> None:
+    api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
+    api.ending = True
+    step = draining(lambda _: api.put(clusters.a_node(ready="Unknown")) and None)
+    step.apply(clusters.on(api), Values())
+    assert step.check(clusters.on(api).view, Values()) == Ok()
+
+
+@pytest.mark.parametrize("step", [on(Cordon), draining()])
+def test_a_dead_machine_is_neither_cordoned_nor_drained(step: Step) -> None:
+    api = FakeApi(clusters.a_node(ready="Unknown"), pod("web", **OF_SET))
+    assert step.check(clusters.on(api).view, Values()) == Ok()
+
+
+def test_nothing_new_comes_to_a_cordoned_machine() -> None:
+    api = FakeApi(clusters.a_node())
+    step, do = on(Cordon), clusters.on(api)
+    assert isinstance(step.check(do.view, Values()), Drift)
+    step.apply(do, Values())
+    assert step.check(do.view, Values()) == Ok()
+
+
+def attachment(node: str) -> dict[str, Any]:
+    meta = {"name": f"csi-{node}"}
+    return {
+        "apiVersion": "storage.k8s.io/v1",
+        "kind": "VolumeAttachment",
+        "metadata": meta,
+        "spec": {"nodeName": node},
+    }
+
+
+def test_volumes_of_a_dead_machine_are_given_free() -> None:
+    api = FakeApi(clusters.a_node(ready="Unknown"), attachment("cp-1"), attachment("cp-2"))
+    step, do = on(DetachVolumes), clusters.on(api)
+    assert isinstance(step.check(do.view, Values()), Drift)
+    step.apply(do, Values())
+    step.apply(do, Values())
+    node = api.get("v1", "Node", "cp-1")
+    assert node is not None and node["spec"]["taints"] == [OUT_OF_SERVICE]
+    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) == "still attached: csi-cp-1"
+    api.delete("storage.k8s.io/v1", "VolumeAttachment", "csi-cp-1")
+    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) is None
+    assert step.check(do.view, Values()) == Ok()
+
+
+def claimed(name: str) -> dict[str, Any]:
+    meta = {"name": name, "namespace": "here"}
+    return {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": meta,
+        "spec": {"volumeName": name},
+    }
+
+
+def test_a_living_machine_is_waited_for_while_it_unmounts() -> None:
+    """What a DaemonSet's pod has mounted stays."""
+    kept, gone = attachment("cp-1"), attachment("cp-1")
+    kept["metadata"], kept["spec"]["source"] = {"name": "csi-log"}, {"persistentVolumeName": "log"}
+    gone["spec"]["source"] = {"persistentVolumeName": "db"}
+    logs = pod("logs", **OF_DAEMON)
+    logs["spec"]["volumes"] = [{"name": "v", "persistentVolumeClaim": {"claimName": "log"}}]
+    api = FakeApi(clusters.a_node(), kept, gone, logs, claimed("log"), claimed("db"))
+    step, do = on(DetachVolumes), clusters.on(api)
+    assert step.check(do.view, Values()) == Drift("detach 1 volume of cp-1", "remove")
+    step.apply(do, Values())
+    node = api.get("v1", "Node", "cp-1")
+    assert node is not None and not node["spec"].get("taints")
+    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) == "still attached: csi-cp-1"
+    api.delete("storage.k8s.io/v1", "VolumeAttachment", "csi-cp-1")
+    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) is None
+    assert step.check(do.view, Values()) == Ok()
+
+
+def test_a_kubelet_that_is_not_ready_still_ends_pods() -> None:
+    api = FakeApi(clusters.a_node(ready="False"), pod("web", **OF_SET), attachment("cp-1"))
+    assert isinstance(on(Cordon).check(clusters.on(api).view, Values()), Drift)
+    draining().apply(clusters.on(api), Values())
+    assert evicted(api) == ["Pod here/web"]
+    on(DetachVolumes).apply(clusters.on(api), Values())
+    node = api.get("v1", "Node", "cp-1")
+    assert node is not None and not node["spec"].get("taints"), "its containers run: no volume is torn away"
+
+
+def test_data_that_ends_with_a_pod_is_named_before() -> None:
+    web = pod("web", **OF_SET)
+    web["spec"]["volumes"] = [{"name": "cache", "emptyDir": {}}]
+    found = draining().check(clusters.on(FakeApi(clusters.a_node(), web)).view, Values())
+    assert found == Drift("evict here/web; these lose the data in their emptyDir volumes: here/web", "remove")
+
+
+def budget(name: str) -> dict[str, Any]:
+    meta = {"name": name, "namespace": "here"}
+    spec = {"selector": {"matchLabels": {"app": "web"}}}
+    return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": meta, "spec": spec}
+
+
+class Refusing(FakeApi):
+    """No eviction will ever succeed."""
+
+    def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
+        raise ApiError("the API server says: this pod has more than one PodDisruptionBudget", status=500)
+
+
+def test_two_budgets_of_a_pod_are_named() -> None:
+    api = Refusing(
+        clusters.a_node(), pod("web", labels={"app": "web"}, **OF_SET), budget("web"), budget("all")
+    )
+    with pytest.raises(errors.KubebootError) as caught:
+        draining().apply(clusters.on(api), Values())
+    assert caught.value.message == (
+        "here/web cannot be evicted: it has the PodDisruptionBudgets all and web, and Kubernetes allows one"
+    )
+    assert "kubectl -n here delete pdb web" in str(caught.value.hint) and caught.value.reason == "KB_DRAIN"
+
+
+def test_what_will_never_be_evicted_is_told_in_the_apis_words() -> None:
+    """As with a kubelet's credentials, which cannot read budgets."""
+
+    class Private(Refusing):
+        def list(self, api_version: str, kind: str, *more: Any, **fields: Any) -> Any:
+            if kind == "PodDisruptionBudget":
+                raise ApiAccessDenied("forbidden", status=403)
+            return super().list(api_version, kind, *more, **fields)
+
+    api = Private(clusters.a_node(), pod("web", **OF_SET))
+    with pytest.raises(errors.KubebootError, match=r"here/web cannot be evicted: .* more than one") as caught:
+        draining().apply(clusters.on(api), Values())
+    assert caught.value.reason == "KB_DRAIN" and "kubectl -n here describe pod,pdb" in str(caught.value.hint)
+
+
+@pytest.mark.parametrize("own", [True, False])
+def test_a_drain_that_fails_leaves_no_cordon_of_its_own(own: bool) -> None:
+    api = Refusing(clusters.a_node(), pod("web", **OF_SET))
+    if not own:
+        api.patch_merge("v1", "Node", "cp-1", {"spec": {"unschedulable": True}})
+    if isinstance(on(Cordon).check(clusters.on(api).view, Values()), Drift):
+        on(Cordon).apply(clusters.on(api), Values())
+    with pytest.raises(errors.KubebootError):
+        draining().apply(clusters.on(api), Values())
+    node = api.get("v1", "Node", "cp-1")
+    assert node is not None and bool(node["spec"].get("unschedulable")) is not own
+
+
+def test_pods_that_come_later_stay() -> None:
+    """What tolerates everything is scheduled to the cordoned Node again, which is the emptiest."""
+    api = FakeApi(clusters.a_node(), pod("operator-1", **OF_SET))
+
+    def replace(api: FakeApi, op: str, gone: dict[str, Any]) -> None:
+        number = int(gone["metadata"]["name"].partition("-")[2])
+        api.put(pod(f"operator-{number + 1}", **OF_SET))
+
+    api.reactions.append(replace)
+    run = RunContext(Values(), lambda _: None, threading.Event())
+    execute_step(draining(), clusters.on(api), Journal(FakeHost()), run)
+    assert evicted(api) == ["Pod here/operator-1"]
+
+
+def test_a_pod_has_its_own_time_to_end() -> None:
+    """A database may need longer than budgets have."""
+    database = pod("db", **OF_SET)
+    database["spec"]["terminationGracePeriodSeconds"] = 600
+    api = FakeApi(clusters.a_node(), database)
+    api.ending = True
+    found = draining().check(clusters.on(api).view, Values())
+    assert isinstance(found, Drift) and found.summary.endswith("; these may take 600 s to end: here/db")
+    pauses: list[float] = []
+
+    def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == 500:
+            api.delete("v1", "Pod", "db", "here")
+
+    draining(pause).apply(clusters.on(api), Values())
+    assert len(pauses) == 500
+
+
+def test_a_pod_that_is_killed_and_does_not_end_is_given_up() -> None:
+    api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
+    api.ending = True
+    with pytest.raises(errors.TimedOut, match=r"cp-1 is not drained after 6\ds"):
+        draining().apply(clusters.on(api), Values())
+
+
+def test_who_holds_a_pod_that_does_not_end_is_named() -> None:
+    api = FakeApi(clusters.a_node(), pod("web", finalizers=["example.org/backup"], **OF_SET))
+    api.ending = True
+    with pytest.raises(errors.TimedOut) as caught:
+        draining().apply(clusters.on(api), Values())
+    assert caught.value.output == "here/web: is still ending, waits for the finalizers example.org/backup"
+
+
+def test_a_pod_that_only_its_finalizers_keep_is_forgotten() -> None:
+    """As a Job's: its controller counts it first, a second or more after it was deleted."""
+
+    class Finalized(FakeApi):
+        def delete(self, api_version: str, kind: str, name: str, namespace: str | None = None,
+                   *, now: bool = False, uid: str = "") -> bool:  # fmt: skip
+            meta = self.objects[api_version, kind, namespace or "", name]["metadata"]
+            meta |= {"deletionTimestamp": "2026-11-20T00:00:00Z", "deletionGracePeriodSeconds": 0}
+            return now
+
+    api = Finalized(pod("job", finalizers=["batch.kubernetes.io/job-tracking"]))
+    step, do = on(DeletePods), clusters.on(api)
+    assert isinstance(step.check(do.view, Values()), Drift)
+    step.apply(do, Values())
+    assert step.check(do.view, Values()) == Ok()
+
+
+def test_a_pod_that_was_to_end_in_its_own_time_is_deleted_at_once() -> None:
+    late = {"deletionTimestamp": "2026-11-20T00:00:00Z", "deletionGracePeriodSeconds": 30}
+    assert isinstance(on(DeletePods).check(clusters.on(FakeApi(pod("web", **late))).view, Values()), Drift)
+
+
+def test_what_is_left_of_it_is_forgotten_at_once() -> None:
+    api = FakeApi(pod("proxy", **OF_DAEMON), pod("elsewhere", node="cp-2"))
+    step, do = on(DeletePods), clusters.on(api)
+    assert isinstance(step.check(do.view, Values()), Drift)
+    step.apply(do, Values())
+    assert api.changes == [Change("delete now", "Pod here/proxy")]
+    assert step.check(do.view, Values()) == Ok()
+
+
+def test_by_force_nobody_is_asked() -> None:
+    going = leave.LeavingMachine("cp-1", MachineIdentity("cp-1"), "192.0.2.12", b"")
+    forced = {s.id for s in leave.plan_removal("cp-2", going, None).steps}
+    asked = {s.id for s in leave.plan_removal("cp-2", going, 300.0).steps}
+    assert asked - forced == {leave.LOCAL_VOLUMES, "remove/cordon", "remove/drain", "remove/volumes"}

@@ -1,0 +1,68 @@
+"""The addon in docs/addons.md, made by following that page alone: its two files, and no change of code."""
+
+from __future__ import annotations
+
+import pathlib
+import re
+
+import pytest
+
+from kubeboot.config import loader
+from kubeboot.config.loader import Sources
+from kubeboot.config.problems import ConfigProblems
+from kubeboot.config.spec import ClusterSpec
+from tests.fakes.optional_addons import a_cluster, disable, enable
+
+PAGE = pathlib.Path(__file__).parents[3] / "docs" / "addons.md"
+FILE = re.compile(r"^`(addons/\S+)`\n\n```\n(.*?)^```", re.DOTALL | re.MULTILINE)
+
+
+def write_files(directory: pathlib.Path) -> pathlib.Path:
+    """The files that the page shows, each below its path."""
+    files = FILE.findall(PAGE.read_text())
+    assert [path for path, _ in files] == ["addons/hello/addon.yaml", "addons/hello/objects.yaml.j2"]
+    for path, text in files:
+        (directory / path).parent.mkdir(parents=True, exist_ok=True)
+        (directory / path).write_text(text)
+    return directory / "addons"
+
+
+def load(directory: pathlib.Path, addons: str) -> ClusterSpec:
+    path = directory / "cluster.yaml"
+    head = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
+    path.write_text(f"{head}addonTemplates: {{directory: {directory}/addons}}\naddons: {addons}\n")
+    return loader.load(Sources(files=[str(path)])).spec
+
+
+def test_the_addon_of_the_page_is_enabled_and_disabled(tmp_path: pathlib.Path) -> None:
+    write_files(tmp_path)
+    spec = load(tmp_path, "{hello: {greeting: welcome}}")
+    api = a_cluster()
+    before = api.snapshot()
+    api.answers["/api/v1/namespaces/hello/services/hello:80/proxy/index.json"] = {"greeting": "welcome"}
+    assert enable(api, "hello", spec, **spec.addons["hello"]).failures == ()
+    config_map = api.get("v1", "ConfigMap", "hello", "hello")
+    assert config_map is not None and config_map["data"] == {"index.json": '{"greeting": "welcome"}'}
+    assert disable(api, "hello").failures == ()
+    assert api.snapshot() == before
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new", "words"),
+    [
+        ("addon.yaml", "busybox:1.37.0", "busybox:latest", "must have a registry and a version"),
+        ("addon.yaml", "title: a greeting", "titel: a greeting", "titel: unknown field"),
+        ("addon.yaml", "  path: /api", "  path: api", "question.path"),
+        ("addon.yaml", "default: hello", "type: number\n    default: hello", "must be a number"),
+        ("addon.yaml", "question:", "question", "addon.yaml"),
+        ("objects.yaml.j2", "", "\xff", "is not UTF-8"),
+    ],
+)
+def test_a_mistake_in_a_file_is_named(
+    tmp_path: pathlib.Path, file: str, old: str, new: str, words: str
+) -> None:
+    path = write_files(tmp_path) / "hello" / file
+    path.write_bytes(path.read_text().replace(old, new, 1).encode("latin-1"))
+    with pytest.raises(ConfigProblems) as caught:
+        load(tmp_path, "{hello: {}}")
+    assert words in str(caught.value.message) + str(caught.value.output)

@@ -1,0 +1,124 @@
+"""The gate before a control plane is changed: what it waits for, and for whom it does not."""
+
+from __future__ import annotations
+
+import dataclasses
+import threading
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from kubeboot.config.spec import ClusterSpec, Networking
+from kubeboot.engine.events import Notice
+from kubeboot.fleet.runs import health
+from tests.fakes.etcd import FakeEtcd, member
+
+DEAD = {"cp-1": "cp-1 does not answer: bring it back"}
+
+
+@dataclasses.dataclass
+class Api:
+    """An API server that knows which Nodes are not Ready, and says at first that it is not."""
+
+    lame: set[str]
+    starting: int = 0
+    message: str = "its kubelet is silent"
+
+    def readiness_problem(self) -> str | None:
+        self.starting -= 1
+        return "it starts" if self.starting >= 0 else None
+
+    def list(self, *_: str, **__: Any) -> list[dict[str, Any]]:
+        return [_node(name, self.message, ready=name not in self.lame) for name in ("cp-1", "cp-2", "cp-3")]
+
+
+@dataclasses.dataclass(frozen=True)
+class Cluster:
+    api: Api
+
+
+def _node(name: str, message: str, *, ready: bool) -> dict[str, Any]:
+    condition = {"type": "Ready", "status": str(ready), "message": message}
+    return {"metadata": {"name": name}, "status": {"conditions": [condition]}}
+
+
+@pytest.fixture
+def etcd() -> FakeEtcd:
+    return FakeEtcd(member(1), member(2), member(3))
+
+
+def awaited(
+    api: Api,
+    etcd: FakeEtcd,
+    dead: dict[str, str],
+    scale: float = 1.0,
+    stop: threading.Event | None = None,
+    moved: tuple[str, ...] = (),
+    spec: ClusterSpec = ClusterSpec(),  # noqa: B008 - frozen
+) -> str | None:
+    run: Any = SimpleNamespace(
+        runner=SimpleNamespace(stop=stop or threading.Event()),
+        options=SimpleNamespace(timeout_scale=scale),
+        etcd=SimpleNamespace(access=SimpleNamespace(etcd=etcd)),
+        factory=SimpleNamespace(spec=spec),
+    )
+    return health.wait_until_healthy(run, Cluster(api), dead, moved)  # type: ignore[arg-type]
+
+
+def test_what_gets_well_is_waited_for(etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(health, "CHECK_INTERVAL", 0.001)
+    assert awaited(Api(set(), starting=3), etcd, {}) is None
+
+
+def test_what_does_not_is_told_in_the_end(etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(health, "CHECK_INTERVAL", 0.001)
+    assert awaited(Api({"cp-2"}), etcd, {}, scale=0.0001) == "Node cp-2 is not Ready: its kubelet is silent"
+
+
+def test_a_machine_that_could_not_be_reached_is_not(etcd: FakeEtcd) -> None:
+    """CHECK_INTERVAL is a second here, HEALTH_TIMEOUT three minutes: a first look must be enough."""
+    stop = threading.Event()
+    stop.wait = lambda *_: pytest.fail("it waited")  # type: ignore[method-assign]
+    said = awaited(Api({"cp-1"}, starting=1), etcd, DEAD, stop=stop)
+    assert said == f"Node cp-1 is not Ready: its kubelet is silent; {DEAD['cp-1']}"
+    etcd.down.add("cp-1")
+    assert awaited(Api(set()), etcd, DEAD) == f"connection refused; {DEAD['cp-1']}"
+
+
+def test_one_that_is_well_all_the_same_holds_up_nobody(etcd: FakeEtcd) -> None:
+    assert awaited(Api(set()), etcd, DEAD) is None
+
+
+def test_one_that_has_moved_is_not_waited_for(etcd: FakeEtcd) -> None:
+    etcd.down.add("cp-2")
+    assert awaited(Api({"cp-2"}), etcd, {}, moved=("cp-2",)) is None
+    assert awaited(Api({"cp-3"}), etcd, {}, scale=0.0001, moved=("cp-2",)) is not None
+
+
+def test_a_pod_network_that_somebody_installs_later_is_not_waited_for(etcd: FakeEtcd) -> None:
+    api = Api({"cp-1"}, message="NetworkPluginNotReady")
+    other = ClusterSpec(networking=Networking(pod_network="none"))
+    assert awaited(api, etcd, {}, spec=other) is None
+    assert awaited(api, etcd, {}, scale=0.0001) is not None
+
+
+@pytest.mark.parametrize(("lame", "network", "told"), [
+    ({"cp-1"}, "none", 1), (set(), "none", 0), ({"cp-1"}, "flannel", 0),
+])  # fmt: skip
+def test_who_installs_it_is_reminded(lame: set[str], network: Any, told: int) -> None:
+    said: list[Notice] = []
+    run: Any = SimpleNamespace(
+        runner=SimpleNamespace(emit=said.append),
+        factory=SimpleNamespace(spec=ClusterSpec(networking=Networking(pod_network=network))),
+        cluster=Cluster(Kept(lame, message="NetworkPluginNotReady")),
+    )
+    health.report_missing_network(run)
+    assert len(said) == told
+
+
+class Kept(Api):
+    """An API whose lists have what their reader keeps."""
+
+    def list(self, *_: str, **more: Any) -> list[Any]:
+        return [more["keep"](node) for node in super().list()]

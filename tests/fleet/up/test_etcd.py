@@ -1,0 +1,228 @@
+"""etcd's own machines in a fleet: who is a member, who is first, where they are found, who leaves."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.etcd import member as etcd_member
+from kubeboot.actions.machine import cluster_access
+from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd.etcd_machine import DESCRIPTION
+from kubeboot.components.other_software import scope as reset_scope
+from kubeboot.config.etcd_access import EtcdInvitation
+from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
+from kubeboot.engine import journal
+from kubeboot.engine.events import HostFinished
+from kubeboot.engine.step import Drift, Ok, View
+from kubeboot.engine.values import Values
+from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDialler
+from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import etcd as fleet_etcd
+from kubeboot.fleet.up import hooks, remove
+from kubeboot.fleet.up.etcd import EtcdMachines
+from kubeboot.host.model import Facts
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.clients.api import NoApi
+from tests.fakes import tls
+from tests.fakes.entries import File
+from tests.fakes.etcd import FakeEtcd, manifest, member
+from tests.fakes.host import FakeHost
+
+pytestmark = pytest.mark.sim
+
+CA = tls.authority("etcd-ca")
+INVITED = EtcdInvitation(("https://192.0.2.11:2379",), CA.certificate, CA.key, ClusterSpec())
+NAMES = ("cp-1", "cp-2", "cp-3")
+"""As the fake calls etcd's members."""
+ETCD = frozenset({"etcd"})
+INVENTORY = Inventory("hosts", tuple(Machine(name, ETCD) for name in NAMES))  # type: ignore[arg-type]
+
+
+def machine(name: str, described: bool = False) -> ConnectedMachine:
+    host = FakeHost(name)
+    if described:
+        host.files[DESCRIPTION] = File(b"{}")
+    return ConnectedMachine(Machine(name, ETCD), host, Facts(name))  # type: ignore[arg-type]
+
+
+def crew(*described: str, lost: tuple[str, ...] = ()) -> ConnectResult:
+    there = tuple(machine(name, name in described) for name in NAMES if name not in lost)
+    return ConnectResult(there, {name: errors.Unreachable(f"{name}: no answer") for name in lost})
+
+
+@pytest.fixture
+def silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    def invitation(view: object, dialler: object) -> EtcdInvitation:
+        raise errors.Unreachable("etcd does not answer")
+
+    monkeypatch.setattr(etcd_member, "create_invitation", invitation)
+
+
+def test_a_fleet_without_such_machines() -> None:
+    assert (
+        fleet_etcd.discover(Inventory("x", (Machine("w", frozenset({"worker"})),)), ConnectResult((), {}))
+        is None
+    )
+
+
+def test_the_first_of_the_inventory_begins(silent: None) -> None:
+    found = fleet_etcd.discover(INVENTORY, crew())
+    assert found is not None and (found.first.name, found.members, found.invitation) == (
+        "cp-1",
+        frozenset(),
+        None,
+    )
+    with pytest.raises(errors.Unreachable, match="cp-1: no answer"):
+        fleet_etcd.discover(INVENTORY, crew(lost=("cp-1",)))
+
+
+def test_who_has_begun_goes_on(silent: None) -> None:
+    found = fleet_etcd.discover(INVENTORY, crew("cp-2"))
+    assert found is not None and found.first.name == "cp-2" and found.invitation is None
+
+
+def test_no_second_etcd_is_made_beside_one_that_is_silent(silent: None) -> None:
+    with pytest.raises(errors.Unreachable) as raised:
+        fleet_etcd.discover(INVENTORY, crew("cp-1", "cp-2"))
+    assert raised.value.reason == "KB_ETCD_SILENT"
+
+
+def test_any_member_that_answers_lets_others_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(etcd_member, "create_invitation", lambda see, dialler: INVITED)
+    found = fleet_etcd.discover(INVENTORY, crew("cp-2", "cp-3", lost=("cp-1",)))
+    assert found is not None and found.first.name == "cp-2" and found.members == {"cp-2", "cp-3"}
+    assert set(found.client_files) == {"external-etcd-ca.crt", "external-etcd.crt", "external-etcd.key"}
+    assert found.client_files["external-etcd-ca.crt"] == CA.certificate
+
+
+@pytest.fixture
+def etcd(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
+    made = FakeEtcd(member(1), member(2), member(3, learner=True))
+    monkeypatch.setattr(cluster_access, "connect_etcd", lambda *_, **__: made)
+    return made
+
+
+def machines() -> EtcdMachines:
+    return EtcdMachines(machine("cp-1"), frozenset(NAMES), SshDialler({}), INVITED)
+
+
+def urls(spec: ClusterSpec) -> tuple[str, ...]:
+    assert spec.etcd.external is not None
+    return spec.etcd.external.endpoints
+
+
+def test_control_planes_are_told_of_voters_that_stay_and_of_those_that_join(etcd: FakeEtcd) -> None:
+    spec, first, second = ClusterSpec(), "https://192.0.2.11:2379", "https://192.0.2.12:2379"
+    assert urls(machines().with_member_urls(spec, spec, (), ())) == (first, second)
+    assert urls(machines().with_member_urls(spec, spec, ["192.0.2.14"], ["cp-1"])) == (
+        second,
+        "https://192.0.2.14:2379",
+    )
+    there = ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=(second, first))))
+    assert urls(machines().with_member_urls(spec, there, (), ())) == (second, first)
+
+
+def test_control_planes_are_told_where_a_member_has_moved(
+    monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
+) -> None:
+    """cp-1 has another address since: it does not answer, and another member lets others in."""
+    invited = dataclasses.replace(INVITED, endpoints=("https://192.0.2.11:2379", "https://192.0.2.12:2379"))
+    monkeypatch.setattr(etcd_member, "create_invitation", lambda see, dialler: invited)
+    moved = machine("cp-1", described=True)
+    moved.host.write(local_member.manifest_path("etcd"), manifest("registry.k8s.io/etcd:3.7.3-0"))  # type: ignore[attr-defined]
+    entry = dataclasses.replace(moved.entry, address="192.0.2.61")
+    there = (dataclasses.replace(moved, entry=entry), machine("cp-2", described=True))
+    found = fleet_etcd.discover(INVENTORY, ConnectResult(there, {}))
+    assert found is not None and found.invitation is not None
+    assert found.invitation.endpoints == ("https://192.0.2.12:2379",)
+    spec = found.with_member_urls(ClusterSpec(), ClusterSpec(), (), ())
+    assert urls(spec) == ("https://192.0.2.61:2379", "https://192.0.2.12:2379")
+
+
+def test_a_member_leaves_etcd_by_its_name_before_it_is_reset(etcd: FakeEtcd) -> None:
+    (task,) = remove._leave_tasks(None, machines(), Machine("cp-2", ETCD), machine("cp-2"))  # type: ignore[arg-type]
+    (step,) = task.plan.steps
+    see = View(task.machine.host, NoApi(), task.access.etcd)
+    assert step.check(see, Values()) == Drift("remove cp-2 from etcd's members", "remove")
+    assert task.name == "cp-1"
+
+
+def test_of_a_balancer_nobody_is_told() -> None:
+    gone = Machine("lb-1", frozenset({"load_balancer"}))
+    assert remove._leave_tasks(None, None, gone, None) == ()  # type: ignore[arg-type]
+    plan = remove.reset_task(
+        machine("lb-1"), hooks.Hooks(INVENTORY, lambda event: None), reset_scope.ResetScope()
+    ).plan
+    assert plan.command == "reset"
+
+
+def departs(
+    monkeypatch: pytest.MonkeyPatch, etcd: EtcdMachines | None, locked: bool = False
+) -> tuple[list[str], HostFinished, list[str]]:
+    """cp-2 leaves: whose plans were worked on, how it went, and what was locked meanwhile."""
+    worked, held, host = [], [], FakeHost("cp-2")
+
+    @contextlib.contextmanager
+    def lock(path: str, holder: object) -> Iterator[None]:
+        if locked:
+            raise errors.Occupied("cp-2 is busy")
+        held.append(path)
+        yield
+        held.append("free")
+
+    def run(self: TaskRunner, task: Task, stage: str) -> HostFinished:
+        worked.append(task.plan.command)
+        held.append(stage)
+        return HostFinished(task.name, "changed", changed=1)
+
+    monkeypatch.setattr(host, "lock", lock)
+    monkeypatch.setattr(TaskRunner, "run", run)
+    shift, books = (
+        TaskRunner(lambda event: None, threading.Event()),
+        hooks.Hooks(INVENTORY, lambda event: None),
+    )
+    leaver = Machine("cp-2", ETCD)
+    who = ConnectedMachine(leaver, host, host.facts())
+    (end,) = remove.remove_machines(None, etcd, (leaver,), {"cp-2": who}, shift, books)  # type: ignore[arg-type]
+    return worked, end, held
+
+
+@pytest.mark.parametrize("etcd", [None, EtcdMachines(machine("cp-1"), frozenset({"cp-1"}), SshDialler({}))])
+def test_who_cannot_leave_etcd_is_not_reset_and_stays_in_the_record(
+    monkeypatch: pytest.MonkeyPatch, etcd: EtcdMachines | None
+) -> None:
+    worked, end, _ = departs(monkeypatch, etcd)
+    assert worked == [] and (end.state, end.reason) == ("failed", "KB_ETCD_SILENT")
+    assert remove.names_of_removed((end,)) == frozenset()
+
+
+def test_who_leaves_is_locked_from_before_it_does_until_it_is_reset(
+    monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
+) -> None:
+    worked, end, held = departs(monkeypatch, machines())
+    assert worked[1:] == ["reset"] and end.state == "changed"
+    assert held == [journal.LOCK, "leaving etcd", held[2], "free"]
+
+
+def test_a_machine_that_another_run_holds_does_not_leave(
+    monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
+) -> None:
+    worked, end, _ = departs(monkeypatch, machines(), locked=True)
+    assert worked == [] and end.reason == errors.Occupied.reason and not remove.names_of_removed((end,))
+
+
+def test_a_member_of_another_name_leaves_by_its_address_if_it_is_silent(etcd: FakeEtcd) -> None:
+    gone = Machine("old", ETCD, address="192.0.2.12")
+    (task,) = remove._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
+    assert task.plan.steps[0].check(View(task.machine.host, NoApi(), etcd), Values()) == Ok()
+    etcd.down = {"cp-2"}
+    (task,) = remove._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
+    see = View(task.machine.host, NoApi(), task.access.etcd)
+    assert task.plan.steps[0].check(see, Values()) == Drift("remove cp-2 from etcd's members", "remove")

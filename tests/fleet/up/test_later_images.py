@@ -1,0 +1,48 @@
+"""A cluster whose stored catalog is older than one of today's components."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.machine import artifact_source
+from kubeboot.artifacts.api import LATER_IMAGES, Source
+from kubeboot.config.spec import ClusterSpec, NetworkPolicies
+from kubeboot.engine.events import Event, Notice
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from tests.fakes.source import FakeSource
+
+NOW = FakeSource().catalog()
+BEFORE = dataclasses.replace(NOW, images=tuple(i for i in NOW.images if i.component not in LATER_IMAGES))
+[NAME] = LATER_IMAGES
+
+
+def source(told: list[Event], spec: ClusterSpec = ClusterSpec()) -> Source:  # noqa: B008 - frozen
+    stored = {"amd64": BEFORE}
+    return ArtifactSources(spec, told.append, dry_run=False, stored_catalogs=stored).source("amd64")
+
+
+def test_the_missing_image_is_fetched_and_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
+    upstream = FakeSource()
+    monkeypatch.setattr(artifact_source, "open_source", lambda *_, **__: upstream)
+    found = source([])
+    assert {i.component for i in found.catalog().images} == {i.component for i in NOW.images}
+    assert b"".join(found.image(found.catalog().image(NAME)))
+    assert upstream.asked == [NAME]
+
+
+def test_where_it_cannot_be_had_the_cluster_stays_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+    def unreachable(*_: object, **__: object) -> Source:
+        raise errors.Unreachable("no way out")
+
+    monkeypatch.setattr(artifact_source, "open_source", unreachable)
+    told: list[Event] = []
+    assert source(told).catalog() == BEFORE
+    assert told == [Notice("warning", f"{NAME} is not installed: no way out")]
+
+
+def test_a_cluster_that_does_not_want_it_asks_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(artifact_source, "open_source", None)
+    assert source([], ClusterSpec(network_policies=NetworkPolicies(enforced=False))).catalog() == BEFORE

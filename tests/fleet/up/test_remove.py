@@ -1,0 +1,262 @@
+"""Which Node a machine is that left the inventory: never another one's."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
+from typing import Any
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
+from kubeboot.fleet.discovery import record
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.up import remove
+from kubeboot.host.model import Facts, Nic
+from kubeboot.inventory.model import Access, Inventory, Machine
+from kubeboot.kube.objects import cluster as kube_cluster
+from tests.fakes.api import FakeApi
+from tests.fakes.host import FakeHost
+
+WORKER = frozenset({"worker"})
+NODES = (
+    kube_cluster.NodeInfo("ip-10-0-0-1", "id-1", addresses=("10.0.0.1",)),
+    kube_cluster.NodeInfo("w-2", "id-2", addresses=("2001:db8::2",)),
+    kube_cluster.NodeInfo("bare", "id-3"),
+)
+
+
+@dataclasses.dataclass(frozen=True)
+class Around:
+    peers: tuple[kube_cluster.NodeInfo, ...] = NODES
+
+
+@dataclasses.dataclass(frozen=True)
+class There:
+    """A cluster of three Nodes, of which those named are ready."""
+
+    api: FakeApi
+    surroundings: Around = Around()
+
+    node_of = Cluster.node_of
+
+
+def cluster(*ready: str) -> Any:
+    api = FakeApi()
+    for name in ready:
+        status = {"conditions": [{"type": "Ready", "status": "True"}]}
+        api.put({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": status})
+    return There(api)
+
+
+def of(name: str, address: str | None = None, host: str | None = None, *, ready: tuple[str, ...] = ()) -> str:
+    return remove.find_node(cluster(*ready), Machine(name, WORKER, Access(host=host), address), None).name
+
+
+@pytest.mark.parametrize(("seconds", "is_gone"), [(100, True), (10, False)])
+def test_a_node_that_counts_as_ready_is_gone_if_its_kubelet_reports_no_more(
+    seconds: int, is_gone: bool
+) -> None:
+    """As after etcd was recovered: nobody has looked at the Nodes meanwhile."""
+    found, now = cluster("ip-10-0-0-1"), datetime.datetime(2026, 12, 22, 11, 33, tzinfo=datetime.UTC)
+    renewed = now - datetime.timedelta(seconds=seconds)
+    spec = {"renewTime": renewed.strftime("%Y-%m-%dT%H:%M:%S.%fZ")}
+    meta = {"name": "ip-10-0-0-1", "namespace": "kube-node-lease"}
+    found.api.put({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": meta, "spec": spec})
+    found.api.time = now.timestamp()
+    machine = Machine("ip-10-0-0-1", WORKER, address="10.0.0.1")
+    if is_gone:
+        assert remove.find_node(found, machine, None).name == "ip-10-0-0-1"
+    else:
+        with pytest.raises(errors.KubebootError, match="cannot be determined"):
+            remove.find_node(found, machine, None)
+
+
+def test_a_dead_machine_is_the_node_at_its_address_whatever_that_is_called() -> None:
+    assert of("w-1", "10.0.0.1") == "ip-10-0-0-1"
+    assert of("w-1", host="10.0.0.1") == "ip-10-0-0-1"
+    assert of("x", "2001:0db8:0::2") == "w-2"
+
+
+def test_one_that_answers_is_the_node_with_its_machine_id() -> None:
+    host: Any = FakeHost("w-2")
+    reached = ConnectedMachine(Machine("w-2", WORKER), host, Facts("w-2", machine_id="id-1", joined=True))
+    assert remove.find_node(cluster(), reached.entry, reached) is NODES[0]
+
+
+@pytest.mark.parametrize(
+    ("facts", "whose_id"),
+    [
+        (Facts("w-9", machine_id="id-1"), None),
+        (Facts("w-9", machine_id="id-1", nics=(Nic("eth0", ("10.0.0.1/24",)),)), NODES[0]),
+        (Facts("w-9", machine_id="id-1", joined=True), NODES[0]),
+        (Facts("w-9"), None),
+    ],
+    ids=["a clone", "its address", "its kubelet", "no id"],
+)
+def test_a_clone_is_not_the_machine_that_it_was_cloned_from(
+    facts: Facts, whose_id: kube_cluster.NodeInfo | None
+) -> None:
+    assert cluster().node_of(facts) is whose_id
+
+
+def test_a_name_tells_only_while_nothing_speaks_against_it() -> None:
+    assert of("w-2", host="w2.example.org") == "w-2"
+    assert of("bare", "10.0.0.3") == "bare"
+
+
+@pytest.mark.parametrize(
+    ("name", "address", "ready"),
+    [("w-2", "10.0.0.9", ()), ("w-2", None, ("w-2",)), ("w-9", None, ())],
+    ids=["another one's name", "that one is well", "no such Node"],
+)
+def test_another_machines_node_is_never_meant(name: str, address: str | None, ready: tuple[str, ...]) -> None:
+    with pytest.raises(errors.KubebootError) as raised:
+        of(name, address, ready=ready)
+    assert raised.value.reason == "KB_WHICH_NODE" and name in raised.value.message
+
+
+def test_one_that_is_gone_already_still_leaves_etcd_by_its_address() -> None:
+    found = remove.find_node(cluster(), Machine("w-9", WORKER, address="10.0.0.9"), None)
+    assert (found.name, found.addresses) == ("w-9", ("10.0.0.9",))
+
+
+def test_whoever_lives_at_its_address_by_now_is_not_removed_in_its_place() -> None:
+    """w-1 is gone, and another machine was made at its address."""
+    found = remove.find_node(cluster("ip-10-0-0-1"), Machine("w-1", WORKER, address="10.0.0.1"), None)
+    assert (found.name, found.addresses) == ("w-1", ())
+
+
+class Reached:
+    """Machines that answer with these machine-ids, by name."""
+
+    def __init__(self, **ids: str) -> None:
+        self._ids = ids
+
+    def connect_all(self, machines: Iterable[Machine]) -> ConnectResult:
+        return ConnectResult(
+            tuple(reached(m, self._ids[m.name]) for m in machines if m.name in self._ids), {}
+        )
+
+
+def reached(machine: Machine, machine_id: str, *, joined: bool = True) -> ConnectedMachine:
+    facts = Facts(machine.name, machine_id=machine_id, joined=joined)
+    return ConnectedMachine(machine, FakeHost(machine.name, facts), facts)
+
+
+PLANES = (
+    kube_cluster.NodeInfo("cp-1", "id-1", addresses=("10.0.0.1",), control_plane=True),
+    kube_cluster.NodeInfo("cp-2", "id-2", addresses=("10.0.0.2",), control_plane=True),
+)
+
+
+def of_planes() -> Any:
+    return dataclasses.replace(cluster(), surroundings=Around(PLANES))
+
+
+def test_a_worker_at_a_control_planes_address_is_no_control_plane() -> None:
+    """cp-2 is switched off, and w-9 has its address; or it is cp-2, by another name."""
+    worker = Machine("w-9", WORKER, address="10.0.0.2")
+    for machine_id, demoted in (("id-9", ()), ("id-2", (worker,))):
+        assert remove.find_demoted(of_planes(), (worker,), Reached(**{"w-9": machine_id})) == demoted  # type: ignore[arg-type]
+    assert remove.find_demoted(of_planes(), (worker,), Reached()) == (), "it does not answer"  # type: ignore[arg-type]
+
+
+def test_a_machine_has_left_though_another_has_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    stored = Machine("cp-2", frozenset({"control_plane"}), address="10.0.0.2")
+    monkeypatch.setattr(record, "read_machines", lambda api: (stored,))
+    heir = dataclasses.replace(stored, name="cp-4")
+    for machine_id, removed in (("id-4", (stored,)), ("id-2", ())):
+        way: Any = Reached(**{"cp-4": machine_id})
+        assert remove.find_removed(of_planes(), Inventory("hosts", (heir,)), way) == removed
+
+
+def test_a_machine_that_is_called_by_its_address_has_not_left_when_that_changes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    stored = Machine("10.0.0.2", frozenset({"control_plane"}), address="10.0.0.2")
+    monkeypatch.setattr(record, "read_machines", lambda api: (stored,))
+    listed = dataclasses.replace(stored, name="10.0.0.62", address="10.0.0.62")
+    for machine_id, removed in (("id-2", ()), ("id-9", (stored,))):
+        way: Any = Reached(**{"10.0.0.62": machine_id})
+        assert remove.find_removed(of_planes(), Inventory("hosts", (listed,)), way) == removed
+
+
+@pytest.mark.parametrize(
+    ("machine_id", "joined", "same"),
+    [("id-2", True, True), ("id-1", True, False), ("id-9", False, False)],
+    ids=["itself", "cp-1", "a new machine"],
+)
+def test_who_is_at_the_address_of_one_that_left_is_reset_only_if_it_is_that_one(
+    machine_id: str, joined: bool, same: bool
+) -> None:
+    there = reached(Machine("cp-2", WORKER, address="10.0.0.2"), machine_id, joined=joined)
+    assert remove.is_still_there(of_planes(), there, Inventory("hosts", (Machine("cp-1", WORKER),))) is same
+
+
+@pytest.mark.parametrize(
+    "called",
+    [
+        Machine("node1", WORKER, address="10.0.0.1"),
+        Machine("node1", WORKER, Access(host="10.0.0.1")),
+        Machine("node1", WORKER, Access(host="node1.example.org"), node_name="ip-10-0-0-1"),
+        Machine("first", WORKER),
+    ],
+)
+def test_a_machine_that_another_inventory_calls_otherwise_has_not_left(called: Machine) -> None:
+    known = (Machine("first", WORKER, address="10.0.0.1"), Machine("w-2", WORKER, Access(host="w-2.example")))
+    assert remove.not_in_inventory(cluster(), known, Inventory("hosts.ini", (called,))) == known[1:]
+
+
+def test_ports_of_this_computer_lead_to_several_machines() -> None:
+    one, two = (Machine(name, WORKER, Access(host="127.0.0.1")) for name in ("vm-1", "vm-2"))
+    assert remove.not_in_inventory(cluster(), (one, two), Inventory("hosts.ini", (one,))) == (two,)
+
+
+class Way:
+    """Machines that are reached at once; those of no facts do not answer."""
+
+    def __init__(self, **facts: Facts) -> None:
+        self._facts = facts
+
+    def connect_and_read(
+        self, machine: Machine, look: Callable[[ConnectedMachine], object]
+    ) -> Future[object]:
+        done: Future[object] = Future()
+        if machine.name in self._facts:
+            facts = self._facts[machine.name]
+            done.set_result(look(ConnectedMachine(machine, FakeHost(machine.name, facts), facts)))
+        else:
+            done.set_exception(errors.Unreachable("no answer"))
+        return done
+
+
+def refused_names(way: Way, there: Any, *names: str) -> list[str]:
+    machines = tuple(Machine(name, WORKER) for name in names)
+    try:
+        remove.require_node_names(there, Inventory("hosts", machines, ansible_path="hosts"), machines, way)  # type: ignore[arg-type]
+    except errors.ConfigInvalid as error:
+        assert error.reason == "KB_INVENTORY"
+        return str(error.output).splitlines()
+    return []
+
+
+def test_names_that_no_new_node_can_have_come_out_together() -> None:
+    said = refused_names(Way(web_1=Facts("a", machine_id="new")), None, "web_1", "w-1", "web_2")
+    assert [line.partition(":")[0] for line in said] == ["web_1", "web_2"]
+    assert all("set kube_override_hostname" in line for line in said)
+
+
+def test_a_machine_that_is_a_node_already_may_have_any_name_of_its_own() -> None:
+    known = Facts("a", machine_id="id-1", nics=(Nic("eth0", ("10.0.0.1/24",)),))
+    assert refused_names(Way(web_1=known), cluster(), "web_1") == []
+    both = Way(web_1=known, web_2=Facts("b", machine_id="new"))
+    assert [line[:6] for line in refused_names(both, cluster(), "web_1", "web_2")] == ["web_2:"]
+
+
+def test_a_machine_that_left_is_known_by_the_name_that_its_node_was_given() -> None:
+    gone = Machine("web_1", WORKER, node_name="w-2", address="2001:db8::9")
+    assert remove.node_name(gone) == "w-2"

@@ -1,0 +1,181 @@
+"""The token of init, and those of `kubeboot token`."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import datetime
+from typing import Any
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.components.credentials import bootstrap_token
+from kubeboot.engine.step import Drift, Ok, Step
+from kubeboot.engine.values import Secret, Values
+from kubeboot.kube.bootstrap import bootstrap_tokens
+from kubeboot.kube.clients.api import ApiConnectionError, Object
+from kubeboot.kube.objects import configmaps
+from kubeboot.pki import tokens
+from tests.fakes import tls
+from tests.fakes.api import FakeApi
+from tests.fakes.cluster import CP, GIVEN, NOON, WHERE, made, on, run, sign
+
+pytestmark = pytest.mark.sim
+
+
+def token_step(given: tokens.BootstrapToken | None = None, at: datetime.datetime = NOON, **more: Any) -> Step:
+    [step] = bootstrap_token.steps(CP, Secret(given) if given else None, clock=lambda: at, **more)
+    return step
+
+
+def held(api: FakeApi, step: Step) -> bootstrap_tokens.StoredToken:
+    found: Secret[bootstrap_tokens.StoredToken] = step.read(on(api).view, bootstrap_token.TOKEN)
+    return found.reveal()
+
+
+def test_a_second_init_keeps_the_first_ones_token() -> None:
+    api = FakeApi()
+    step = token_step()
+    assert isinstance(step.check(on(api).view, Values()), Drift)
+    step.apply(on(api), Values())
+    assert step.check(on(api).view, Values()) == Ok()
+    first = held(api, step)
+    assert first.expires == NOON + datetime.timedelta(hours=24)
+    later = token_step(at=NOON + datetime.timedelta(hours=23))
+    assert later.check(on(api).view, Values()) == Ok()
+    assert held(api, later) == first
+
+
+def test_after_it_has_expired_there_is_a_new_one() -> None:
+    api = FakeApi()
+    token_step().apply(on(api), Values())
+    tomorrow = token_step(at=NOON + datetime.timedelta(hours=24))
+    assert isinstance(tomorrow.check(on(api).view, Values()), Drift)
+    tomorrow.apply(on(api), Values())
+    assert len(bootstrap_tokens.list_all(api)) == 2
+
+
+def test_a_token_that_somebody_else_made_is_not_inits() -> None:
+    api = FakeApi(bootstrap_tokens.to_secret(bootstrap_tokens.StoredToken(GIVEN, description="mine")))
+    assert isinstance(token_step().check(on(api).view, Values()), Drift)
+
+
+def test_a_given_token_is_that_token_and_lives_on_when_it_had_expired() -> None:
+    api = FakeApi(
+        bootstrap_tokens.to_secret(bootstrap_tokens.StoredToken(GIVEN, NOON - datetime.timedelta(hours=1)))
+    )
+    step = token_step(GIVEN, ttl=datetime.timedelta(hours=2))
+    assert isinstance(step.check(on(api).view, Values()), Drift)
+    step.apply(on(api), Values())
+    assert (held(api, step).token, held(api, step).expires) == (GIVEN, NOON + datetime.timedelta(hours=2))
+
+
+def test_a_token_may_last_for_ever() -> None:
+    api = FakeApi()
+    step = token_step(GIVEN, ttl=datetime.timedelta(0))
+    step.apply(on(api), Values())
+    assert held(api, step).expires is None
+
+
+def test_another_secret_under_the_same_id_is_not_overwritten() -> None:
+    other = tokens.parse("abcdef.fedcba9876543210")
+    api = FakeApi(bootstrap_tokens.to_secret(bootstrap_tokens.StoredToken(other)))
+    with pytest.raises(errors.KubebootError) as caught:
+        token_step(GIVEN).apply(on(api), Values())
+    assert caught.value.reason == "KB_TOKEN_EXISTS"
+    assert other.secret not in str(caught.value) and GIVEN.secret not in str(caught.value)
+
+
+def test_it_is_settled_when_the_present_cluster_info_is_signed() -> None:
+    api = FakeApi()
+    step = token_step(GIVEN)
+    assert step.settle is not None
+    assert step.settle.unmet_reason(on(api).view, Values()) == "the token does not exist any more"
+    step.apply(on(api), Values())
+    assert step.settle.unmet_reason(on(api).view, Values()) == "ConfigMap cluster-info does not exist yet"
+    run(made(), api)
+    assert (
+        step.settle.unmet_reason(on(api).view, Values())
+        == "cluster-info has no signature for token abcdef yet"
+    )
+    sign(api, GIVEN)
+    assert step.settle.unmet_reason(on(api).view, Values()) is None
+    moved = configmaps.cluster_info(tls.authority().certificate, "10.0.0.99:8443")
+    api.apply(moved)
+    assert (
+        step.settle.unmet_reason(on(api).view, Values())
+        == "cluster-info's signature for token abcdef is outdated"
+    )
+    api.unavailable = "gone"
+    assert "gone" in str(step.settle.unmet_reason(on(api).view, Values()))
+
+
+def test_no_step_shows_a_token() -> None:
+    api = FakeApi()
+    step = token_step(GIVEN)
+    found = step.check(on(api).view, Values())
+    step.apply(on(api), Values())
+    shown = repr(step) + repr(found) + repr(held(api, step))
+    assert GIVEN.secret not in shown
+
+
+def test_tokens_are_listed_by_expiry() -> None:
+    def token(name: str, expires: datetime.datetime | None) -> Object:
+        return bootstrap_tokens.to_secret(
+            bootstrap_tokens.StoredToken(tokens.parse(f"{name}.0123456789abcdef"), expires)
+        )
+
+    junk = {**token("broken", None), "data": {"token-id": base64.b64encode(b"x").decode()}}
+    other = {**junk, "type": "Opaque", "metadata": {"name": "a", "namespace": "kube-system"}}
+    hour = datetime.timedelta(hours=1)
+    api = FakeApi(token("never1", None), token("later1", NOON + hour), token("sooner", NOON), junk, other)
+    assert [found.token.id for found in bootstrap_tokens.list_all(api)] == ["sooner", "later1", "never1"]
+
+
+def test_create_and_delete() -> None:
+    api = FakeApi()
+    bootstrap_tokens.create(api, bootstrap_tokens.StoredToken(GIVEN))
+    with pytest.raises(errors.KubebootError, match="a token abcdef already exists"):
+        bootstrap_tokens.create(api, bootstrap_tokens.StoredToken(GIVEN))
+    assert bootstrap_tokens.find(api, "abcdef") == bootstrap_tokens.StoredToken(GIVEN)
+    assert bootstrap_tokens.delete(api, "abcdef")
+    assert not bootstrap_tokens.delete(api, "abcdef")
+
+
+@pytest.mark.parametrize("done", [True, False])
+def test_a_token_whose_answer_was_lost_is_looked_for(done: bool) -> None:
+    class Cut(FakeApi):
+        def create(self, obj: Object) -> Object:
+            if done:
+                super().create(obj)
+            raise ApiConnectionError("connection closed")
+
+    api = Cut()
+    with contextlib.nullcontext() if done else pytest.raises(ApiConnectionError):
+        bootstrap_tokens.create(api, bootstrap_tokens.StoredToken(GIVEN))
+    assert (bootstrap_tokens.find(api, "abcdef") is not None) is done
+
+
+def test_create_returns_when_machines_can_join() -> None:
+    api = FakeApi()
+    run(made(), api)
+    pauses: list[float] = []
+
+    def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == 2:
+            sign(api, GIVEN)
+
+    bootstrap_tokens.wait_until_signed(api, GIVEN, pause=pause)
+    assert len(pauses) == 2
+    with pytest.raises(errors.TimedOut, match="no signature for token zzzzzz"):
+        bootstrap_tokens.wait_until_signed(api, tokens.parse("zzzzzz.0123456789abcdef"), within=-1)
+
+
+def test_the_join_command() -> None:
+    api = FakeApi()
+    run(made(), api)
+    words = bootstrap_tokens.join_command(api, GIVEN)
+    assert words[:5] == ("kubeboot", "join", WHERE, "--token", GIVEN.text)
+    assert words[5] == "--discovery-token-ca-cert-hash" and words[6].startswith("sha256:")

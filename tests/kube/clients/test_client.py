@@ -1,0 +1,332 @@
+"""What the API client asks, and what it makes of the answers, against a real TLS server."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from urllib.parse import parse_qsl
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients.api import (
+    AnswerTooLarge,
+    ApiAccessDenied,
+    ApiConnectionError,
+    ApiError,
+    ApiUnavailable,
+    Object,
+)
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.clients.retries import RetryPolicy
+from tests.fakes import tls
+from tests.fakes.tls import Reply, failure, reply
+from tests.kube.support import MAP, TOKEN, always, by_path, endpoint, in_turn, talking
+
+
+def test_ready() -> None:
+    with talking(always(Reply(200, b"ok"))) as (api, server):
+        assert api.readiness_problem() is None
+        assert server.requests[0].path == "/readyz"
+
+
+def test_not_ready_names_what_failed() -> None:
+    body = b"[+]ping ok\n[-]etcd failed: reason withheld\n[-]poststarthook/rbac failed\nreadyz check failed\n"
+    with talking(always(Reply(500, body))) as (api, _):
+        last = api.readiness_problem()
+    assert last is not None and last.endswith("answers 500: etcd, poststarthook/rbac")
+
+
+def test_get_asks_by_path_and_gives_the_object() -> None:
+    with talking(by_path({"/api/v1/namespaces/here/configmaps/x": reply(MAP)})) as (api, _):
+        assert api.get("v1", "ConfigMap", "x", "here") == MAP
+
+
+def test_a_missing_object_is_none() -> None:
+    with talking(by_path({})) as (api, _):
+        assert api.get("v1", "ConfigMap", "x", "here") is None
+
+
+def test_a_list_has_the_kinds_that_the_api_leaves_out() -> None:
+    bare = {"metadata": {"name": "x"}}
+    path = "/api/v1/namespaces/here/secrets?labelSelector=a%3Db&limit=500"
+    with talking(by_path({path: reply({"items": [bare]})})) as (api, _):
+        assert api.list("v1", "Secret", "here", "a=b") == [{"apiVersion": "v1", "kind": "Secret", **bare}]
+
+
+def test_a_list_of_every_namespace() -> None:
+    with talking(by_path({"/api/v1/pods?limit=500": reply({"items": None})})) as (api, _):
+        assert api.list("v1", "Pod") == []
+
+
+def page(*names: str, token: str = "") -> Reply:
+    """Pods, and the token for those after them."""
+    items = [{"metadata": {"name": name, "managedFields": [{}]}, "spec": {"big": 1}} for name in names]
+    return reply({"items": items, "metadata": {"continue": token}})
+
+
+def name_of(obj: Object) -> str:
+    return str(obj["metadata"]["name"])
+
+
+def test_a_long_list_is_read_in_pages_of_which_the_caller_keeps_what_it_uses() -> None:
+    with talking(in_turn(page("a", "b", token="t&1"), page(token="t2"), page("c"))) as (api, server):
+        assert api.list("v1", "Pod", fields="spec.nodeName=x", keep=name_of) == ["a", "b", "c"]
+    first = "/api/v1/pods?fieldSelector=spec.nodeName%3Dx&limit=500"
+    assert [r.path for r in server.requests] == [first, f"{first}&continue=t%261", f"{first}&continue=t2"]
+
+
+def test_listed_objects_do_not_say_who_manages_their_fields() -> None:
+    with talking(always(page("a"))) as (api, _):
+        assert api.list("v1", "Pod") == [
+            {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"big": 1}}
+        ]
+
+
+class LargeObjects(http.Session):
+    """A server of objects so large that ten of them are more than an answer may have."""
+
+    asked: list[int]
+
+    def request(self, method: str, path: str, *_: object, **__: object) -> http.Response:
+        query = dict(parse_qsl(path.partition("?")[2]))
+        first, count = int(query.get("continue", 0)), int(query["limit"])
+        self.asked.append(count)
+        if count > 10:
+            raise AnswerTooLarge("it sends more than 16 MiB")
+        items = [{"metadata": {"name": str(number)}} for number in range(first, min(first + count, 20))]
+        token = str(first + count) if first + count < 20 else ""
+        return http.Response(200, json.dumps({"items": items, "metadata": {"continue": token}}).encode())
+
+
+def test_fewer_objects_are_asked_for_at_a_time_where_they_are_large() -> None:
+    session = LargeObjects(Endpoint("https://127.0.0.1:1"))
+    session.asked = []
+    assert client.Client(session).list("v1", "Secret", keep=name_of) == [str(n) for n in range(20)]
+    assert session.asked == [500, 62, 7, 7, 7]
+
+
+EXPIRED = {"kind": "Status", "message": "The provided continue parameter is too old", "reason": "Expired"}
+
+
+def test_a_list_that_the_server_has_forgotten_goes_on_with_the_token_for_its_rest() -> None:
+    gone = reply({**EXPIRED, "metadata": {"continue": "new"}}, 410)
+    with talking(in_turn(page("a", token="old"), gone, page("b"))) as (api, server):
+        assert api.list("v1", "Pod", keep=name_of) == ["a", "b"]
+    assert [r.path.partition("continue=")[2] for r in server.requests] == ["", "old", "new"]
+
+
+def test_a_list_that_the_server_has_forgotten_begins_again_once() -> None:
+    gone = reply({**EXPIRED, "metadata": {}}, 410)
+    with talking(in_turn(page("a", token="old"), gone, page("a", token="old"), page("b"))) as (api, _):
+        assert api.list("v1", "Pod", keep=name_of) == ["a", "b"]
+    turns = (page("a", token="old"), gone) * 2
+    with talking(in_turn(*turns)) as (api, _), pytest.raises(ApiError, match="too old"):
+        api.list("v1", "Pod")
+
+
+def test_apply_is_server_side_and_forced() -> None:
+    with talking(always(reply(MAP))) as (api, server):
+        assert api.apply(MAP) == MAP
+    [request] = server.requests
+    assert (request.method, request.headers["Content-Type"]) == ("PATCH", "application/apply-patch+yaml")
+    assert request.path == "/api/v1/namespaces/here/configmaps/x?fieldManager=kubeboot&force=true"
+    assert json.loads(request.body) == MAP
+
+
+def test_a_dry_run_says_so() -> None:
+    with talking(always(reply(MAP))) as (api, server):
+        api.dry_run(MAP)
+    assert server.requests[0].path.endswith("&dryRun=All")
+
+
+class SlowWebhook(http.Session):
+    """A server that answers a write when its webhook has had its 30 seconds."""
+
+    def request(self, method: str, path: str, *given: object, **more: object) -> http.Response:
+        _, _, timeout = given
+        assert isinstance(timeout, float)
+        if timeout < 31:
+            raise ApiConnectionError("the server does not answer: timed out")
+        return http.Response(500, b'{"message": "failed calling webhook \\"images\\": deadline exceeded"}')
+
+
+def test_a_dry_run_waits_until_the_server_says_which_webhook_does_not_answer() -> None:
+    with pytest.raises(ApiError, match='failed calling webhook "images"'):
+        client.Client(SlowWebhook(Endpoint("https://127.0.0.1:1"))).dry_run(MAP)
+
+
+def test_create_posts_to_the_collection() -> None:
+    with talking(always(reply(MAP, 201))) as (api, server):
+        api.create(MAP)
+    assert (server.requests[0].method, server.requests[0].path) == (
+        "POST",
+        "/api/v1/namespaces/here/configmaps?fieldManager=kubeboot",
+    )
+
+
+def test_a_merge_patch() -> None:
+    with talking(always(reply(MAP))) as (api, server):
+        api.patch_merge("v1", "Node", "cp-1", {"spec": {"taints": None}})
+    [request] = server.requests
+    assert request.headers["Content-Type"] == "application/merge-patch+json"
+    assert request.path.startswith("/api/v1/nodes/cp-1?")
+    assert json.loads(request.body) == {"spec": {"taints": None}}
+
+
+def test_delete_tells_whether_it_was_there() -> None:
+    with talking(in_turn(reply({"kind": "Status"}), failure(404, "gone"))) as (api, _):
+        assert api.delete("v1", "Secret", "x", "here")
+        assert not api.delete("v1", "Secret", "x", "here")
+
+
+def test_what_was_deleted_although_the_answer_was_lost_was_there() -> None:
+    with talking(in_turn(failure(504, "timeout"), failure(404, "gone"))) as (api, _):
+        assert api.delete("v1", "Secret", "x", "here")
+
+
+def test_a_pod_is_not_deleted_for_another_of_its_name() -> None:
+    with talking(always(failure(409, "the UID in the precondition does not match"))) as (api, server):
+        assert not api.delete("v1", "Pod", "db-0", "here", now=True, uid="u-1")
+    options = json.loads(server.requests[0].body)
+    assert (options["gracePeriodSeconds"], options["preconditions"]) == (0, {"uid": "u-1"})
+
+
+def test_other_kinds_are_discovered_once() -> None:
+    rows = {"resources": [{"name": "things/status", "kind": "Thing", "namespaced": True},
+                          {"name": "things", "kind": "Thing", "namespaced": True}]}  # fmt: skip
+    table = {"/apis/a.example/v1": reply(rows), "/apis/a.example/v1/namespaces/n/things/t": reply({"a": 1})}
+    with talking(by_path(table)) as (api, server):
+        for _ in range(2):
+            assert api.get("a.example/v1", "Thing", "t", "n") == {"a": 1}
+        assert [request.path for request in server.requests].count("/apis/a.example/v1") == 1
+
+
+def test_a_kind_that_the_api_does_not_know() -> None:
+    thing = {"apiVersion": "a.example/v1", "kind": "Thing", "metadata": {"name": "t"}}
+    with talking(by_path({})) as (api, _):
+        assert api.get("a.example/v1", "Thing", "t") is None
+        assert api.list("a.example/v1", "Thing") == []
+        assert not api.delete("a.example/v1", "Thing", "t")
+        with pytest.raises(ApiError, match=r"has no Thing in a\.example/v1"):
+            api.apply(thing)
+
+
+@pytest.mark.parametrize(
+    ("status", "error"),
+    [(401, ApiAccessDenied), (403, ApiAccessDenied), (409, ApiError), (422, ApiError), (503, ApiUnavailable)],
+)
+def test_refusals_have_the_apis_words_and_never_the_token(
+    status: int, error: type[errors.KubebootError]
+) -> None:
+    with (
+        talking(always(failure(status, "because of this")), token=TOKEN) as (api, server),
+        pytest.raises(error) as caught,
+    ):
+        api.apply(MAP)
+    assert type(caught.value) is error
+    assert status == 401 or "because of this" in caught.value.message
+    assert isinstance(caught.value, ApiError) or caught.value.hint
+    assert TOKEN not in repr(caught.value) + str(caught.value.hint)
+    assert server.requests[0].headers["Authorization"] == f"Bearer {TOKEN}"
+
+
+def test_an_answer_that_is_no_object() -> None:
+    with (
+        talking(always(Reply(200, b"<html>"))) as (api, _),
+        pytest.raises(ApiUnavailable, match="is not a Kubernetes API server"),
+    ):
+        api.get("v1", "Node", "x")
+
+
+def test_a_busy_server_is_asked_again() -> None:
+    busy = failure(429, "slow down")
+    with talking(in_turn(busy, busy, reply(MAP))) as (api, server):
+        assert api.apply(MAP) == MAP
+    assert len(server.requests) == 3
+
+
+def test_a_busy_server_says_how_long() -> None:
+    waits: list[float] = []
+    with (
+        tls.serving(in_turn(Reply(503, headers={"Retry_After": "30"}), reply(MAP))) as server,
+        contextlib.closing(
+            client.Client(http.Session(endpoint(server)), RetryPolicy(pause=waits.append))
+        ) as api,
+    ):
+        api.get("v1", "Node", "x")
+    assert waits == [30.0]
+
+
+def test_an_eviction_that_a_budget_forbids_says_which() -> None:
+    causes = [{"reason": "DisruptionBudget", "message": "The disruption budget web needs 2 healthy pods"}]
+    refusal = {"kind": "Status", "message": "Cannot evict pod.", "details": {"causes": causes}}
+    with talking(always(reply(refusal, 429))) as (api, server):
+        assert api.evict("x", "here") == "Cannot evict pod. The disruption budget web needs 2 healthy pods"
+        assert [(r.method, r.path) for r in server.requests] == [
+            ("POST", "/api/v1/namespaces/here/pods/x/eviction")
+        ]
+
+
+def test_an_eviction_does_not_touch_who_has_the_name_by_now() -> None:
+    """A StatefulSet's next pod has it, on another machine."""
+    with talking(always(failure(409, "the UID in the precondition does not match"))) as (api, server):
+        assert api.evict("db-0", "here", "u-1") == "the UID in the precondition does not match"
+    assert json.loads(server.requests[0].body)["deleteOptions"] == {"preconditions": {"uid": "u-1"}}
+
+
+def test_an_eviction_from_a_namespace_that_ends_is_tried_again_by_who_drains() -> None:
+    causes = [{"reason": "NamespaceTerminating", "message": "namespace here is being terminated"}]
+    refusal = {"kind": "Status", "message": "pods x is forbidden.", "details": {"causes": causes}}
+    with talking(always(reply(refusal, 403))) as (api, _):
+        assert api.evict("x", "here") == "pods x is forbidden. namespace here is being terminated"
+
+
+@pytest.mark.parametrize(
+    "busy",
+    [
+        Reply(503, headers={"Retry_After": "1"}),
+        Reply(429, headers={"Retry_After": "1"}),
+        failure(500, "etcdserver: leader changed"),
+    ],
+)
+def test_an_eviction_is_repeated_like_every_request(busy: Reply) -> None:
+    with talking(in_turn(busy, reply({"kind": "Status"}, 201))) as (api, server):
+        assert api.evict("x", "here") is None
+    assert len(server.requests) == 2
+
+
+@pytest.mark.parametrize(
+    ("said", "hint"),
+    [
+        ('nodes is forbidden: User "me" cannot list resource "nodes"', "administrator's kubeconfig"),
+        ('pods "x" is forbidden: exceeded quota: small', "an admission rule"),
+        ('admission webhook "policy.example.org" denied the request: no', "an admission rule"),
+    ],
+)
+def test_who_may_not_and_what_nobody_may_have_different_ways_out(said: str, hint: str) -> None:
+    with talking(always(failure(403, said))) as (api, _), pytest.raises(ApiAccessDenied) as caught:
+        api.apply(MAP)
+    assert hint in str(caught.value.hint)
+
+
+def test_a_full_etcd_is_named_with_the_way_out() -> None:
+    full = failure(500, "etcdserver: mvcc: database space exceeded")
+    with talking(always(full)) as (api, server), pytest.raises(ApiError) as caught:
+        api.apply(MAP)
+    assert "free space in etcd" in str(caught.value.hint) and len(server.requests) == 1
+
+
+@pytest.mark.parametrize("answer", [reply({"kind": "Status"}, 201), failure(404, "not found")])
+def test_an_eviction_is_granted_or_not_needed(answer: Reply) -> None:
+    with talking(always(answer)) as (api, _):
+        assert api.evict("x", "here") is None
+
+
+def test_an_eviction_that_fails_for_another_reason_is_an_error() -> None:
+    with (
+        talking(always(failure(500, "two budgets"))) as (api, _),
+        pytest.raises(ApiError, match="two budgets"),
+    ):
+        api.evict("x", "here")

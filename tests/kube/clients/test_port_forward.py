@@ -1,0 +1,134 @@
+"""Connections to a pod's port: their messages, and both ends of one."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import socket
+import threading
+from collections.abc import Iterator, Mapping
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.kube.clients import http_backend, port_forward
+from kubeboot.kube.clients.port_forward import Messages, PodPort, message
+from tests.fakes.api import FakeApi
+
+PLACE = PodPort("web", "web-1", 8080)
+SLICE = {
+    "apiVersion": "discovery.k8s.io/v1",
+    "kind": "EndpointSlice",
+    "metadata": {"name": "web-x", "namespace": "web", "labels": {"kubernetes.io/service-name": "web"}},
+    "ports": [{"name": "http", "port": 8080}, {"name": "metrics", "port": 9100}],
+    "endpoints": [
+        {"conditions": {"ready": False}, "targetRef": {"name": "web-0"}},
+        {"conditions": {"ready": True}, "targetRef": {"name": "web-1"}},
+    ],
+}
+SERVICE = {
+    "apiVersion": "v1",
+    "kind": "Service",
+    "metadata": {"name": "web", "namespace": "web"},
+    "spec": {"ports": [{"name": "http", "port": 80}, {"name": "metrics", "port": 81}]},
+}
+
+
+@pytest.mark.parametrize("port", ["80", "http"])
+def test_a_ready_pod_behind_a_services_port(port: str) -> None:
+    assert port_forward.find_pod(FakeApi(SERVICE, SLICE), "web", "web", port) == PLACE
+
+
+def test_without_a_ready_pod_it_says_so() -> None:
+    with pytest.raises(errors.Unreachable, match="no pod of the Service web/web is ready"):
+        port_forward.find_pod(FakeApi(SERVICE), "web", "web", "80")
+
+
+def unmasked(frame: bytes) -> bytes:
+    """A client's frame as a server would send it."""
+    size = {126: 2, 127: 8}.get(frame[1] & 0x7F, 0)
+    start = 2 + size
+    mask, content = frame[start : start + 4], frame[start + 4 :]
+    plain = bytes(a ^ b for a, b in zip(content, itertools.cycle(mask), strict=False))
+    return frame[:1] + bytes([frame[1] & 0x7F]) + frame[2:start] + plain
+
+
+@pytest.mark.parametrize("size", [0, 1, 3, 125, 126, 65535, 65536, 70001])
+def test_a_message_of_any_size_in_pieces(size: int) -> None:
+    content = bytes(n % 251 for n in range(size))
+    data, messages = unmasked(message(2, content)) * 2, Messages()
+    pieces = (data[start : start + 1000] for start in range(0, len(data), 1000))
+    assert [found for piece in pieces for found in messages.feed(piece)] == [(2, content)] * 2
+
+
+def test_a_ping_between_the_frames_of_a_message() -> None:
+    assert list(Messages().feed(b"\x02\x01a\x89\x01p\x80\x01b")) == [(9, b"p"), (2, b"ab")]
+
+
+class Server:
+    """An API server that answers each message of a pod's port with `heard: `, or with an error."""
+
+    def __init__(self, problem: bytes = b"") -> None:
+        self.problem, self.asked = problem, ""
+        self.last_words = b""
+
+    @contextlib.contextmanager
+    def upgrade(self, path: str, headers: Mapping[str, str]) -> Iterator[http_backend.Stream]:
+        self.asked = f"{headers['Accept']} {headers['Sec-WebSocket-Protocol']} {path}"
+        ours, theirs = socket.socketpair()
+        thread = threading.Thread(target=self._serve, args=(theirs,))
+        thread.start()
+        with ours, theirs:
+            try:
+                yield http_backend.Stream(ours)
+            finally:
+                ours.shutdown(socket.SHUT_WR)
+                thread.join()
+
+    def _serve(self, sock: socket.socket) -> None:
+        sock.sendall(b"\x82\x03\x00\x90\x1f\x82\x03\x01\x90\x1f")
+        if self.problem:
+            sock.sendall(bytes([0x82, len(self.problem) + 1, 1]) + self.problem)
+        while frame := sock.recv(100):
+            kind, content = next(Messages().feed(unmasked(frame)))
+            if kind == 2:
+                answer = b"\x00heard: " + content[1:]
+                sock.sendall(bytes([0x82, len(answer)]) + answer)
+                if self.last_words:
+                    sock.sendall(bytes([0x82, len(self.last_words) + 1, 1]) + self.last_words)
+
+
+def test_what_a_client_says_is_heard_and_answered() -> None:
+    server, (client, ours) = Server(), socket.socketpair()
+    thread = threading.Thread(target=port_forward.forward, args=(server, PLACE, ours))
+    thread.start()
+    with client, ours:
+        for word in (b"one", b"two"):
+            client.sendall(word)
+            assert client.recv(100) == b"heard: " + word
+        client.shutdown(socket.SHUT_WR)
+        thread.join()
+    assert server.asked == "*/* v4.channel.k8s.io /api/v1/namespaces/web/pods/web-1/portforward?ports=8080"
+
+
+def test_an_error_after_the_pods_first_words_only_ends_the_connection() -> None:
+    """A browser would take it for a part of the page."""
+    client, ours = socket.socketpair()
+    server = Server()
+    server.last_words = b"lost connection to pod"
+    with client, ours:
+        client.sendall(b"one")
+        port_forward.forward(server, PLACE, ours)  # type: ignore[arg-type]
+        ours.close()
+        assert client.recv(100) + client.recv(100) == b"heard: one"
+
+
+def test_a_message_without_end_is_not_collected() -> None:
+    with pytest.raises(errors.Unreachable, match="too large"):
+        list(Messages().feed(b"\x82\x7f" + (1 << 40).to_bytes(8, "big")))
+
+
+def test_the_kubelets_error_is_told() -> None:
+    client, ours = socket.socketpair()
+    with client, ours, pytest.raises(errors.Unreachable, match="connection refused"):
+        port_forward.forward(Server(b"connection refused\n"), PLACE, ours)  # type: ignore[arg-type]

@@ -1,0 +1,185 @@
+"""Which command may run during which unfinished change: the table, its documentation, and the commands."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import get_args
+from unittest import mock
+
+import click
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions import upgrade_node
+from kubeboot.cli import app
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.fleet.maintenance import apply as maintenance
+from kubeboot.fleet.maintenance.options import MaintenanceOptions
+from kubeboot.fleet.options import UpgradeOptions
+from kubeboot.fleet.up import apply as up_apply
+from kubeboot.fleet.up import plan
+from kubeboot.fleet.upgrade import preview
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord
+from kubeboot.kube.records.ipv6_record import Ipv6Addition
+from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.kube.records.unfinished_changes import ALLOWED_DURING, require_allowed
+from kubeboot.kube.records.upgrade_record import Upgrade
+from tests.every import every
+from tests.fakes import typed_worlds
+from tests.fakes.typed import type_init, type_join
+from tests.fakes.world import World
+from tests.fleet.scenario import NEW, OLD, Scenario
+
+START = {"started_by": "alice@ws1", "started_at": "2026-12-22T00:00:00+00:00"}
+UPGRADE = Upgrade(OLD, NEW, *START.values())
+RECORDS: dict[ChangeKind, tuple[ChangeRecord, str, str]] = {
+    "upgrade": (UPGRADE, "KB_UPGRADE", f"kubeboot upgrade apply {NEW}"),
+    "upgrade rollback": (dataclasses.replace(UPGRADE, aborted=True), "KB_UPGRADE", "kubeboot upgrade abort"),
+    "CA rotation": (
+        Rotation("ca", "1", "2", "trust", *START.values()),
+        "KB_ROTATION",
+        "kubeboot certs rotate-ca ca",
+    ),
+    "key rotation": (
+        Rotation("sa", "1", "2", "sign", *START.values()),
+        "KB_ROTATION",
+        "kubeboot certs rotate-ca sa",
+    ),
+    "adoption": (Adoption(*START.values()), "KB_ADOPTION", "kubeboot adopt"),
+    "IPv6": (Ipv6Addition("pods", "services", *START.values()), "KB_IPV6", "kubeboot up"),
+}
+"""A change of each kind, its reason id, and the command that continues it."""
+CELLS = list(itertools.product(ALLOWED_DURING, get_args(ChangeKind)))
+CHANGES_NO_CLUSTER = {
+    "backup show", "backup verify", "backup extract",
+    "status", "doctor", "preflight", "support", "kubeconfig", "open", "completion", "version", "token list",
+    "token generate", "certs status", "etcd status", "etcd export", "etcd snapshot list",
+    "etcd snapshot status", "addon list", "addon show", "addon import", "config", "artifacts", "bundle",
+}  # fmt: skip
+"""Commands and groups that change no machine and no object of a cluster."""
+
+
+def _commands(group: click.Group, path: str = "") -> Iterator[str]:
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        if path + name not in CHANGES_NO_CLUSTER:
+            yield from (
+                _commands(command, f"{path}{name} ") if isinstance(command, click.Group) else [path + name]
+            )
+
+
+def test_every_command_that_changes_something_has_a_row() -> None:
+    assert set(_commands(app.cli)) == {command.partition(" --")[0] for command in ALLOWED_DURING}
+
+
+def _documented() -> dict[tuple[str, str], bool]:
+    page = (Path(__file__).parents[3] / "docs" / "changing.md").read_text()
+    section = page.partition("## During an unfinished change")[2].partition("\n## ")[0]
+    head, _, *rows = (line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("|"))
+    return {
+        (command, kind): cell == "yes"
+        for commands, *cells in rows
+        for command in re.findall("`(.+?)`", commands)
+        for kind, cell in zip(head[1:], cells, strict=True)
+    }
+
+
+DOCUMENTED = _documented()
+
+
+@every(("command", "kind"), CELLS)
+def test_each_cell_is_as_documented(command: str, kind: ChangeKind) -> None:
+    record, reason, resume = RECORDS[kind]
+    require_allowed(command, [dataclasses.replace(record, finished=True)])
+    if DOCUMENTED[command, kind]:
+        require_allowed(command, [record])
+        return
+    with pytest.raises(errors.Occupied, match=r"alice@ws1 started .* is still in progress") as refused:
+        require_allowed(command, [record])
+    assert refused.value.reason == reason and str(refused.value.hint).startswith(f"`{resume}`")
+
+
+def test_the_documentation_has_no_other_cells() -> None:
+    assert set(DOCUMENTED) == set(CELLS)
+
+
+def _join(scenario: Scenario, role: str) -> object:
+    world = World("new", address="192.0.2.99")
+    world.api = scenario.api
+    return type_join(world, role=role, authority=scenario.world.host.read("/etc/kubernetes/pki/ca.crt"))  # type: ignore[arg-type]
+
+
+def _upgrade_worker(scenario: Scenario) -> object:
+    found = scenario.api, cluster.read_facts(scenario.api, b"")
+    with (
+        mock.patch.object(upgrade_node, "LocalView", lambda **_: scenario.hosts["w-1"]),
+        mock.patch.object(upgrade_node, "_read_cluster", lambda host: found),
+    ):
+        return upgrade_node.upgrade_worker(ClusterSpec(), lambda event: None, drain_seconds=None)
+
+
+COMMANDS: dict[str, Callable[[Scenario], object]] = {
+    "init": lambda s: type_init(s.world),
+    "join": lambda s: _join(s, "worker"),
+    "join --control-plane": lambda s: _join(s, "control_plane"),
+    "up": lambda s: s.call(up_apply.up, s.options()),
+    "plan": lambda s: s.call(plan.plan, s.options()),
+    "upgrade plan": lambda s: s.call(preview.plan, UpgradeOptions(s.options()), NEW),
+    "os upgrade": lambda s: s.call(maintenance.apply, MaintenanceOptions(s.options()), bool),
+    "os reboot": lambda s: s.call(
+        maintenance.preview, MaintenanceOptions(s.options(), updates_packages=False)
+    ),
+    "upgrade apply": Scenario.upgrade,
+    "upgrade abort": Scenario.abort,
+    "upgrade node": _upgrade_worker,
+    "certs rotate-ca": lambda s: s.rotate("sa"),
+    "adopt": Scenario.give_back,
+}
+"""How each command is run that the table ever refuses."""
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize("kind", RECORDS)
+def test_the_real_commands_are_refused_before_they_change_anything(kind: ChangeKind) -> None:
+    scenario, (record, reason, _) = Scenario(("cp-1", "w-1")), RECORDS[kind]
+    scenario.record(record)
+    before = len(scenario.api.changes), dict(scenario.world.host.files)
+    for command in (command for command in ALLOWED_DURING if not DOCUMENTED[command, kind]):
+        with pytest.raises(errors.Occupied, match="is still in progress") as refused:
+            COMMANDS[command](scenario)
+        assert refused.value.reason == reason, command
+    assert (len(scenario.api.changes), scenario.world.host.files) == before and not scenario.work
+
+
+@pytest.mark.sim
+def test_init_repairs_a_control_plane_while_no_api_server_answers() -> None:
+    scenario = Scenario(("cp-1",))
+    scenario.record(UPGRADE)
+    typed_worlds.silent(scenario.world)
+    type_init(scenario.world)
+    assert unfinished_changes.read(scenario.api) == (UPGRADE,)
+
+
+@every(("record", "stored"), [
+    (UPGRADE, '"aborted": false, "finished": false, "source": "v1.36.8", START, "target": "v1.37.3"'),
+    (RECORDS["adoption"][0], '"finished": false, START, "undone": false'),
+    (RECORDS["IPv6"][0], '"finished": false, "pods": "pods", "services": "services", START'),
+    (
+        RECORDS["CA rotation"][0],
+        '"finished": false, "new": "2", "old": "1", "signed_at": "", "stage": "trust", START,'
+        ' "subject": "ca", "undone": false',
+    ),
+])  # fmt: skip
+def test_records_are_stored_as_earlier_versions_read_them(record: ChangeRecord, stored: str) -> None:
+    text = stored.replace("START", '"started_at": "2026-12-22T00:00:00+00:00", "started_by": "alice@ws1"')
+    assert record.encode() == f"{{{text}}}"
+    config_map = {"metadata": {"annotations": {record.ANNOTATION: record.encode()}}}
+    assert unfinished_changes.decode(config_map) == (record,)
