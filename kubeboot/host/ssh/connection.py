@@ -11,6 +11,7 @@ from typing import BinaryIO
 
 import paramiko
 
+from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.exec import CommandStarter
@@ -92,26 +93,40 @@ class Connection:
         """Close it and the connections to its jump hosts."""
         self._channels.close()
 
-    def run(self, argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
+    def run(
+        self,
+        argv: tuple[str, ...],
+        stdin: Iterable[bytes],
+        deadline: float,
+        before_sending: Callable[[], None] = lambda: None,
+    ) -> Result:
         """Run a command as root.
 
         `deadline` is multiplied by the login's scale. Status 127 means that the command is not installed.
+        `before_sending` is called once a session is open, and may raise an error to withhold the command.
         """
         deadline *= self._login.deadlines.scale
         line = exec.shell_line(argv, stdin) if isinstance(stdin, tuple) else None
         if line is not None:
-            return self._by_shell(line, argv, deadline)
-        return self._by_session(argv, stdin, deadline)
-
-    def _by_session(self, argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
+            return self._by_shell(line, argv, deadline, before_sending)
         out, err = bytearray(), bytearray()
         with self._channels.session() as session:
+            before_sending()
             process = self._process(session, out.extend, err.extend)
             status = self._finish(process, argv, stdin, deadline, root=True)
         return Result(status, bytes(out), bytes(err))
 
-    def _by_shell(self, line: bytes, argv: tuple[str, ...], deadline: float) -> Result:
+    def lost_before_sending(self) -> ConnectionLost:
+        """Return the error for a command that was not sent because the connection had been lost."""
+        error = self._transport.lost(EOFError())
+        error.command_sent = False
+        return error
+
+    def _by_shell(
+        self, line: bytes, argv: tuple[str, ...], deadline: float, before_sending: Callable[[], None]
+    ) -> Result:
         with self._channels.shell() as shell:
+            before_sending()
             framed_line, reply = shell.begin(line)
             process = self._process(shell.channel, reply.out.extend, reply.err.extend, reply.status)
             try:

@@ -159,13 +159,19 @@ class SshHost(SshView, CommandTarget):
 
         def run() -> None:
             self._keep_locks()
-            super(SshHost, self)._execute(command, chunks)
+            result = self.connection.run(command.argv, chunks, command.deadline, self._require_locks)
+            command.verify(result, self.name)
 
         retry_lost(run, lambda lost: repeatable or not lost.command_sent)
 
     def _keep_locks(self) -> None:
         for held in tuple(self._locks.values()):
             held.ensure()
+
+    def _require_locks(self) -> None:
+        """Opening a session may have replaced a lost connection, and the new one holds no locks yet."""
+        if not all(lock.is_held for lock in tuple(self._locks.values())):
+            raise self.connection.lost_before_sending()
 
     def write(self, path: str, data: bytes, mode: int = 0o644, owner: str = "root:root") -> None:
         """Replace a file's bytes, mode and owner atomically."""
@@ -376,10 +382,16 @@ class RemoteLock:
                 self._channel.shutdown_write()
                 self._channel.status_event.wait(5.0)
 
+    @property
+    def is_held(self) -> bool:
+        """Whether the session that holds the lock is still open, as far as this side knows."""
+        channel = self._channel
+        return channel is not None and not channel.closed and channel.get_transport().is_active()
+
     def ensure(self) -> None:
         """Acquire the lock unless it is held; raises Occupied if another run has it."""
         with self._mutex:
-            if self._channel is None or self._channel.closed:
+            if not self.is_held:
                 self._stack.close()
                 self._channel = self._acquire()
 

@@ -41,6 +41,26 @@ def test_a_lost_lock_is_taken_again_before_the_next_write(sshd: Sshd, tmp_path: 
     assert Path(path).read_bytes() == b"1"
 
 
+def test_a_connection_that_is_lost_just_after_the_locks_were_checked_writes_nothing_unlocked(
+    sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lock, path = str(tmp_path / "lock"), tmp_path / "file"
+    owner = "{0.st_uid}:{0.st_gid}".format(tmp_path.stat())
+    with reached(sshd) as host, host.lock(lock, "us"), contextlib.ExitStack() as others:
+
+        def lose_to_another_run(held: ssh_host.RemoteLock) -> None:
+            monkeypatch.undo()
+            sshd.drop()
+            until(lambda: free(lock) and not held.is_held)
+            assert host.read(str(path)) is None  # a read reconnects without the lock
+            others.enter_context(LocalHost("machine").lock(lock, "them"))
+
+        monkeypatch.setattr(ssh_host.RemoteLock, "ensure", lose_to_another_run)
+        with pytest.raises(errors.Occupied, match="them"):
+            host.write(str(path), b"1", owner=owner)
+    assert not path.exists()
+
+
 @pytest.mark.parametrize("lost", [EOFError(), OSError("Socket is closed"), paramiko.SSHException("no keys")])
 def test_a_connection_that_goes_while_a_step_is_told_is_the_next_writes_affair(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: Exception
