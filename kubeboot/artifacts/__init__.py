@@ -1,1 +1,1 @@
-"""Where binaries and images come from: a lock, sources, the bundle."""
+"""The sources of binaries and images: downloads, registries, lock files, directories and bundles."""

@@ -21,7 +21,7 @@ MIN_FREE_SPACE = 64 << 20
 
 
 def default_directory(environ: Mapping[str, str], uid: int) -> Path:
-    """The default directory of the cache."""
+    """Return the default directory of the cache."""
     if uid == 0:
         return SYSTEM_DIRECTORY
     cache_home = environ.get("XDG_CACHE_HOME") or str(Path(environ.get("HOME", "/nonexistent")) / ".cache")
@@ -38,13 +38,13 @@ def read_verified(path: Path, sha256: str) -> Iterator[bytes]:
 
 
 def file_sha256(path: Path) -> str:
-    """A file's sha256 in hex."""
+    """Return a file's sha256 in hex."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def verified(data: Iterator[bytes], sha256: str, name: str) -> Iterator[bytes]:
-    """Pass chunks on; the last one only follows after the checksum is verified."""
+    """Yield the chunks, but hold back the last one until the checksum is verified."""
     checksum, previous = hashlib.sha256(), b""
     for chunk in data:
         if previous:
@@ -64,7 +64,7 @@ class Cache:
         self._blobs = root / "blobs" / "sha256"
 
     def path(self, sha256: str) -> Path:
-        """The path of a blob, which may not exist yet."""
+        """Return the path of a blob, which may not exist yet."""
         return self._blobs / sha256
 
     def has(self, sha256: str) -> bool:
@@ -118,7 +118,7 @@ class Cache:
         os.close(descriptor)
 
     def require_space(self, size: int) -> None:
-        """KB_DISK when there is not enough disk space for another `size` bytes."""
+        """Raise KB_DISK if there is not enough disk space for another `size` bytes."""
         free = shutil.disk_usage(self._blobs).free
         if size and free < size + MIN_FREE_SPACE:
             raise _disk_full(self.root, f"{size >> 20} MiB are needed, and {free >> 20} MiB are free")
@@ -139,7 +139,7 @@ def _disk_errors(root: Path) -> Iterator[None]:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise _disk_full(root, "the partial download was deleted") from None
         raise errors.ConfigInvalid(
-            f"cache {root}: {error.strerror or error}",
+            f"the cache directory {root} cannot be used: {error.strerror or error}",
             hint="set artifacts.cacheDir in the configuration to a writable directory",
             reason="KB_CACHE",
         ) from None
@@ -147,7 +147,7 @@ def _disk_errors(root: Path) -> Iterator[None]:
 
 def _disk_full(root: Path, why: str) -> errors.KubebootError:
     return errors.KubebootError(
-        f"the disk of {root} is full: {why}",
+        f"the disk that holds {root} is full: {why}",
         hint="free disk space, or set artifacts.cacheDir to another disk",
         reason="KB_DISK",
     )

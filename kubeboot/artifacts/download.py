@@ -120,7 +120,7 @@ class Downloader:
             actual = part.sha256
             part.restart()
             raise ChecksumMismatch(
-                f"sends other bytes: sha256 {actual} instead of {download.sha256}", retryable=may_retry
+                f"sent the wrong content: sha256 {actual} instead of {download.sha256}", retryable=may_retry
             )
 
     def _receive(self, url: str, reply: Response, download: DownloadRequest, part: PartialDownload) -> None:
@@ -131,14 +131,14 @@ class Downloader:
             part.write(chunk)
             if part.size > (download.size or MAX_SIZE):
                 part.restart()
-                raise DownloadError(f"sends more than the expected {download.size or MAX_SIZE} bytes")
+                raise DownloadError(f"sent more than the expected {download.size or MAX_SIZE} bytes")
             self._progress.on_progress(download.name, part.size, total)
         if part.size < total:
-            raise DownloadError(f"ended after {part.size} of {total} bytes", retryable=True)
+            raise DownloadError(f"stopped sending after {part.size} of {total} bytes", retryable=True)
 
 
 def _headers(url: str, part: PartialDownload) -> Mapping[str, str]:
-    """A Range request for the rest, valid only if the server still has the same version."""
+    """Return a Range request for the rest, valid only if the server still has the same version."""
     if not part.size:
         return {}
     validator = part.validator(url)
@@ -146,13 +146,13 @@ def _headers(url: str, part: PartialDownload) -> Mapping[str, str]:
 
 
 def _validator(reply: Response) -> str:
-    """A strong validator, as If-Range needs it: ETag, else Last-Modified."""
+    """Return a strong validator, as If-Range needs it: ETag, else Last-Modified."""
     tag = reply.headers.get("etag", "")
     return tag if tag.startswith('"') else reply.headers.get("last-modified", "") if not tag else ""
 
 
 def _align_part(reply: Response, part: PartialDownload) -> bool:
-    """Make the part end where the answer begins; False when it is complete already."""
+    """Align the partial download with the start of the response. Return False if it is already complete."""
     if reply.status == 416:
         _handle_range_error(reply, part)
         return False
@@ -160,7 +160,7 @@ def _align_part(reply: Response, part: PartialDownload) -> bool:
         content_range = _RANGE.match(reply.headers.get("content-range", ""))
         if content_range is None or int(content_range[1]) != part.size:
             part.restart()
-            raise DownloadError("resumes at another offset than asked", retryable=True)
+            raise DownloadError("resumed at a different offset than requested", retryable=True)
     elif failure := http.status_failure(reply):
         raise failure
     else:
@@ -172,7 +172,7 @@ def _handle_range_error(reply: Response, part: PartialDownload) -> None:
     """After status 416 (offset at or past the end), the part is complete, or of another version."""
     complete_range = _WHOLE.match(reply.headers.get("content-range", ""))
     if not part.is_complete:
-        why = f"has only {complete_range[1]} bytes" if complete_range else "has no such range"
+        why = f"has only {complete_range[1]} bytes" if complete_range else "rejected the requested range"
         retry = part.size > 0
         part.restart()
         raise DownloadError(why, retryable=retry)
@@ -182,7 +182,7 @@ def _require_plausible(reply: Response, download: DownloadRequest, part: Partial
     """Reject an answer that cannot be the file."""
     if reply.headers.get("content-type", "").lower().startswith("text/html"):
         hint = "this may be the login page of a proxy or a network: open the URL in a browser"
-        raise DownloadError("sends a web page instead of the file", hint=hint)
+        raise DownloadError("sent a web page instead of the file", hint=hint)
     if download.size and reply.length is not None and part.size + reply.length > download.size:
         raise DownloadError(f"offers {part.size + reply.length} bytes for a file of {download.size}")
 
@@ -262,17 +262,17 @@ _CHECK_NETWORK = "check the network, the proxy in the environment, and artifacts
 def unavailable(
     name: str, failures: Sequence[tuple[str, DownloadError]], done: str = "downloaded"
 ) -> errors.KubebootError:
-    """One error with the reasons of all servers, in the order of the requests. `done`: what failed."""
+    """Return one error with the reasons of all servers, in the order of the requests. `done`: what failed."""
     lines = [f"{_without_query(url)} {failure.why}" for url, failure in failures]
     hint = next((failure.hint for _, failure in failures if failure.hint), _CHECK_NETWORK)
     if any(isinstance(failure, ChecksumMismatch) for _, failure in failures):
-        hint = "compare the checksum with upstream's; do not use a mirror that changes files"
+        hint = "compare the checksum with the one that upstream publishes; avoid mirrors that change files"
         return invalid_artifact(f"{name} has a wrong checksum: {'; '.join(lines)}", hint)
     return download_failed(f"{name} cannot be {done}: {'; '.join(lines)}", hint)
 
 
 def _without_query(url: str) -> str:
-    """A URL without its query and user, which may have a signature or a password."""
+    """Return a URL without its query and user, which may have a signature or a password."""
     parts = urlsplit(url)
     return f"{http.origin(url)}{parts.path}"
 
@@ -317,7 +317,7 @@ class ProgressMeter:
     def _message(self) -> str:
         downloaded = self._finished + sum(done for done, _ in self._active.values())
         files = ", ".join(_file_progress(name, *counts) for name, counts in self._active.items())
-        return f"{self._done} {downloaded // _MIB} MiB so far{f'; now {files}' if files else ''}"
+        return f"{self._done} {downloaded // _MIB} MiB so far{f'; in progress: {files}' if files else ''}"
 
 
 def _file_progress(name: str, done: int, total: int) -> str:

@@ -42,14 +42,14 @@ _MAX_DRAINED = 1 << 16
 
 
 Body = bytes | Callable[[], Iterator[bytes]] | None
-"""A request's body; the function starts a stream, again for each attempt."""
+"""A request's body. A function is called again for each attempt, and returns a new stream."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Timeouts:
-    """Timeouts in seconds: for a connection, and between two parts of an answer.
+    """Timeouts in seconds: for connecting, and between two reads of a response.
 
-    `slow`: for a file that comes with less than 1 kB a second, and for the whole of a document.
+    `slow`: how long a file may arrive at less than 1 kB per second, and the limit for a whole document.
     """
 
     connect: float = 10.0
@@ -58,7 +58,7 @@ class Timeouts:
 
 
 class HttpClient:
-    """An HTTP client. Thread-safe. `authority`: a PEM file with further authorities to trust."""
+    """A thread-safe HTTP client. `authority`: a PEM file with additional CA certificates to trust."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class HttpClient:
     def open(
         self, url: str, headers: Mapping[str, str] | None = None, method: str = "GET", body: Body = None
     ) -> Iterator[Response]:
-        """Send a request and follow redirects. Failure when there is no answer, whatever its status."""
+        """Send a request and follow redirects. Raise DownloadError if there is no response at all."""
         headers, current_url = headers or {}, url
         with contextlib.ExitStack() as stack:
             for _ in range(MAX_REDIRECTS):
@@ -123,7 +123,7 @@ class HttpClient:
         server = origin(url)
         failures = self._connect_failures.get(server, ())
         if len(failures) >= _MAX_CONNECT_FAILURES:
-            raise DownloadError(f"could not be reached before:  {failures[-1]}")
+            raise DownloadError(f"was unreachable on earlier attempts: {failures[-1]}")
         try:
             yield
         except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
@@ -160,7 +160,7 @@ class HttpClient:
 
 
 def _redirected_headers(headers: Mapping[str, str], old_url: str, new_url: str) -> Mapping[str, str]:
-    """The headers for a redirect's target; Failure for a redirect that must not be followed."""
+    """Return the headers for a redirect's target. Raise DownloadError if it must not be followed."""
     old_and_new_scheme = urlsplit(old_url).scheme, urlsplit(new_url).scheme
     if old_and_new_scheme[1] not in ("http", "https") or old_and_new_scheme == ("https", "http"):
         raise DownloadError(f"{origin(old_url)} redirects to {new_url.split('?')[0]}, which is not https")
@@ -196,7 +196,7 @@ def _chunks(url: str, answer: httpx2.Response) -> Iterator[bytes]:
 def _require_rate(
     chunks: Iterator[bytes], seconds: float, clock: Callable[[], float] = time.monotonic
 ) -> Iterator[bytes]:
-    """Fail when less than MIN_RATE has come for so many seconds. The time of who uses the chunks is free."""
+    """Fail when the rate stays below MIN_RATE for `seconds`. Time spent by the consumer does not count."""
     waited, received = 0.0, 0
     while True:
         if waited >= seconds:
@@ -223,7 +223,7 @@ def _translate_errors(url: str) -> Iterator[None]:
     except httpx2.TransportError as error:
         raise _failure(url, error) from None
     except TimeoutError:
-        raise TooSlow("is too slow to begin its answer", retryable=True) from None
+        raise TooSlow("took too long to start its response", retryable=True) from None
 
 
 def _failure(url: str, error: httpx2.TransportError) -> DownloadError:
@@ -234,11 +234,11 @@ def _failure(url: str, error: httpx2.TransportError) -> DownloadError:
         if isinstance(cause, ssl.SSLCertVerificationError):
             return DownloadError(f"has a certificate that is not trusted: {cause.verify_message}")
         if isinstance(cause, ssl.SSLError):
-            return DownloadError(f"does not speak TLS as expected: {cause.reason or cause}")
+            return DownloadError(f"caused a TLS error: {cause.reason or cause}")
     if isinstance(error, httpx2.ConnectTimeout):
-        return DownloadError("does not answer", retryable=True)
+        return DownloadError("does not respond", retryable=True)
     if isinstance(error, httpx2.TimeoutException):
-        return DownloadError("stopped answering", retryable=True)
+        return DownloadError("stopped responding", retryable=True)
     if isinstance(error, httpx2.UnsupportedProtocol):
         return DownloadError(f"has the unsupported scheme `{urlsplit(url).scheme}`")
     reasons = [cause.strerror for cause in causes if isinstance(cause, OSError) and cause.strerror]
@@ -247,7 +247,7 @@ def _failure(url: str, error: httpx2.TransportError) -> DownloadError:
     )
 
 
-# Answers and status codes.
+# Responses and status codes.
 
 _RETRYABLE_STATUSES = frozenset({408, 425, 429, 500, 502, 503, 504})
 LONGEST_WAIT = 120.0
@@ -259,9 +259,9 @@ _RATE_LIMIT_HINT = (
 
 @dataclasses.dataclass(frozen=True)
 class Response:
-    """An answer with its body as a stream, which raises Failure when the connection breaks.
+    """A response with its body as a stream, which raises DownloadError when the connection breaks.
 
-    `seconds`: the time for the whole body, where it is a document.
+    `seconds`: the time limit for reading the whole body as a document.
     """
 
     status: int
@@ -277,12 +277,12 @@ class Response:
         return int(text) if re.fullmatch(r"[0-9]{1,18}", text) else None
 
     def read(self, most: int) -> bytes:
-        """The whole body of a document; Failure when it is larger than `most`, or does not end in time."""
+        """Return the whole body. Raise DownloadError if it exceeds `most` bytes or takes too long."""
         body, deadline = b"", time.monotonic() + self.seconds
         for chunk in self.chunks:
             body += chunk
             if len(body) > most:
-                raise DownloadError(f"the answer is larger than {most} bytes")
+                raise DownloadError(f"sent a response that is larger than {most} bytes")
             if time.monotonic() > deadline:
                 raise TooSlow(f"sent only {len(body)} bytes in {self.seconds:.0f} s", retryable=True)
         return body
@@ -300,14 +300,14 @@ def origin(url: str) -> str:
 
 
 def status_failure(reply: Response) -> DownloadError | None:
-    """The Failure for a status that is not a success."""
+    """Return the DownloadError for an unsuccessful status, or None."""
     if reply.status < 400:
         return (
             None
             if reply.status < 300
-            else DownloadError(f"answers {_status(reply.status)} without a redirect target")
+            else DownloadError(f"returned {_status(reply.status)} without a redirect target")
         )
-    why, after = f"answers {_status(reply.status)}", _parse_retry_after(reply.headers.get("retry-after", ""))
+    why, after = f"returned {_status(reply.status)}", _parse_retry_after(reply.headers.get("retry-after", ""))
     hint = _RATE_LIMIT_HINT if reply.status == HTTPStatus.TOO_MANY_REQUESTS else None
     if after is not None and after > LONGEST_WAIT:
         return DownloadError(f"{why}, and accepts no request before {_format_time(after)}", hint=hint)
@@ -322,7 +322,7 @@ def _status(number: int) -> str:
 
 
 def _parse_retry_after(text: str) -> float | None:
-    """The seconds of a Retry-After header, which is a number or a date."""
+    """Return the seconds of a Retry-After header, which is a number or a date."""
     if re.fullmatch(r"[0-9]+", text.strip()):
         return float(text)
     try:
@@ -333,11 +333,11 @@ def _parse_retry_after(text: str) -> float | None:
 
 
 def _format_time(after: float) -> str:
-    """The time after so many seconds."""
+    """Format the time that is `after` seconds from now."""
     try:
         moment = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=after)
     except OverflowError:
-        return "the end of time"
+        return "a date too far in the future to show"
     return f"{moment:%Y-%m-%d %H:%M} UTC"
 
 
@@ -347,12 +347,12 @@ REASON = "KB_ARTIFACT"
 
 
 def invalid_artifact(message: str, hint: str | None = None) -> errors.ConfigInvalid:
-    """The error for an invalid artifact or file."""
+    """Return the error for an invalid artifact or file."""
     return errors.ConfigInvalid(message, hint=hint, reason=REASON)
 
 
 def download_failed(message: str, hint: str | None = None, output: str | None = None) -> errors.Unreachable:
-    """The error when no server has an artifact."""
+    """Return the error when no server has an artifact."""
     return errors.Unreachable(message, hint=hint, reason="KB_DOWNLOAD", output=output)
 
 
@@ -373,11 +373,11 @@ class DownloadError(Exception):
 
 
 class TooSlow(DownloadError):
-    """The server sends, but almost nothing."""
+    """The server sends data too slowly."""
 
 
 class ChecksumMismatch(DownloadError):
-    """The server sends other bytes than the expected ones."""
+    """The content that the server sent does not have the expected checksum."""
 
 
 # Proxies from the environment: HTTPS_PROXY, HTTP_PROXY, ALL_PROXY and NO_PROXY.
@@ -406,7 +406,7 @@ class ProxyExemption:
     port: str = ""
 
     def covers(self, target: Network | str, port: str = "") -> bool:
-        """Whether requests to this network, name or domain (`.svc`) go directly."""
+        """Return whether requests to this network, name or domain (`.svc`) go directly."""
         if self.port not in ("", port):
             return False
         if isinstance(target, str):
@@ -432,7 +432,7 @@ _ALL_EXEMPT = (
 
 
 def proxy_for(url: str, environ: Mapping[str, str]) -> str | None:
-    """The URL of the proxy for a request; None when it goes directly."""
+    """Return the URL of the proxy for a request; None when it goes directly."""
     parts = urlsplit(url)
     value = proxy_variable(environ, f"{parts.scheme}_proxy") or _proxy_for_all(environ)
     port = str(parts.port or _PORTS.get(parts.scheme, 0))
@@ -442,7 +442,7 @@ def proxy_for(url: str, environ: Mapping[str, str]) -> str | None:
     if urlsplit(address).scheme not in SCHEMES or not urlsplit(address).hostname:
         raise invalid_artifact(
             f"the proxy for {parts.scheme} has the unsupported scheme `{address.split(':')[0]}`",
-            "write it like http://proxy.example:3128 in the environment",
+            "set the proxy variable in the environment to a URL like http://proxy.example:3128",
         )
     return address
 
@@ -453,12 +453,12 @@ def _proxy_for_all(environ: Mapping[str, str]) -> str:
 
 
 def proxy_variable(environ: Mapping[str, str], name: str) -> str:
-    """A proxy variable, in upper or lower case."""
+    """Return a proxy variable, in upper or lower case."""
     return environ.get(name.upper()) or environ.get(name.lower()) or ""
 
 
 def is_exempt(no_proxy: str, target: str, port: str = "") -> bool:
-    """Whether requests to a host, a domain (`.svc`) or a whole network (`10.0.0.0/8`) go directly.
+    """Return whether requests to a host, a domain (`.svc`) or a whole network (`10.0.0.0/8`) go directly.
 
     Without a `port`: those to every port.
     """
@@ -491,7 +491,7 @@ def _parse_no_proxy_entry(text: str) -> ProxyExemption:
 
 
 def _parse_network(text: str) -> Network | None:
-    """An address, or a subnet in CIDR notation."""
+    """Return an address, or a subnet in CIDR notation."""
     try:
         return ipaddress.ip_network(text, strict=False)
     except ValueError:

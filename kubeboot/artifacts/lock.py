@@ -40,7 +40,7 @@ class Entry:
     def merge(self, other: Entry) -> Entry:
         """Merge two entries; ValueError when they differ."""
         if self.sha256 != other.sha256 or (self.size and other.size and self.size != other.size):
-            raise ValueError(f"sha256 {self.sha256} here, {other.sha256} there")
+            raise ValueError(f"sha256 {self.sha256} in one file, {other.sha256} in the other")
         return Entry(self.sha256, self.size or other.size, _merge_entries(self.members, other.members))
 
 
@@ -119,7 +119,8 @@ def _entry_to_dict(entry: Entry, *, digest: bool = False) -> dict[str, Any]:
 
 
 _CREATE_LOCK = (
-    "`kubeboot artifacts lock --lock FILE` writes one, `kubeboot artifacts pull` a directory with it"
+    "create a lock file with `kubeboot artifacts lock --lock FILE`, or a directory that contains one with "
+    "`kubeboot artifacts pull`"
 )
 
 
@@ -166,7 +167,7 @@ class UserLock:
         return merged
 
     def _invalid(self, why: str) -> errors.ConfigInvalid:
-        return invalid_artifact(f"lock file {self.path} is not valid: {why}", "repair or remove it")
+        return invalid_artifact(f"lock file {self.path} is not valid: {why}", "repair or remove the file")
 
 
 @contextlib.contextmanager

@@ -23,7 +23,7 @@ class Reference:
     host: str
     repository: str
     tag: str
-    """What a registry is asked for: a tag, or a digest, which wins over a tag beside it."""
+    """The reference that is requested from a registry. A digest takes precedence over a tag."""
 
     @classmethod
     def parse(cls, name: str) -> Reference:
@@ -50,11 +50,11 @@ class Mirrors:
     table: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
 
     def urls(self, url: str) -> tuple[str, ...]:
-        """The URLs to download a file from, first choice first."""
+        """Return the URLs to download a file from, first choice first."""
         return _by_table(self.table, url) or _by_table(SECOND_SOURCES, url) or (url,)
 
     def repositories(self, reference: Reference) -> tuple[str, ...]:
-        """The API URLs of an image's repository, such as `https://registry.k8s.io/v2/pause`."""
+        """Return the API URLs of an image's repository, such as `https://registry.k8s.io/v2/pause`."""
         url = f"https://{reference.host}/{reference.repository}"
         return tuple(map(registry_api_url, self.urls(url)))
 

@@ -75,19 +75,19 @@ def digest(data: bytes) -> str:
 
 
 def blob_name(digest: str) -> str:
-    """The path of a blob in an image layout."""
+    """Return the path of a blob in an image layout."""
     return "blobs/" + digest.replace(":", "/")
 
 
 def manifest(config: Descriptor, layers: tuple[Descriptor, ...], artifact_type: str = "") -> bytes:
-    """A manifest of a config and layers."""
+    """Return a manifest of a config and layers."""
     body: dict[str, object] = {"schemaVersion": 2, "mediaType": MANIFEST}
     body |= {"artifactType": artifact_type} if artifact_type else {}
     return dumps(body | {"config": config.json(), "layers": [layer.json() for layer in layers]})
 
 
 def index(manifests: tuple[Descriptor, ...], annotations: Mapping[str, str] | None = None) -> bytes:
-    """The index.json of a layout."""
+    """Return the index.json of a layout."""
     body: dict[str, object] = {"schemaVersion": 2, "mediaType": INDEX}
     body |= {"annotations": dict(annotations)} if annotations else {}
     return dumps(body | {"manifests": [manifest.json() for manifest in manifests]})
@@ -96,7 +96,7 @@ def index(manifests: tuple[Descriptor, ...], annotations: Mapping[str, str] | No
 def layout(
     entry: Descriptor, blobs: Iterable[tuple[str, int]], read: Callable[[str], Iterator[T]]
 ) -> Iterator[bytes | T]:
-    """One image as a tar; `blobs` are (digest, size), including the manifest."""
+    """Return one image as a tar; `blobs` are (digest, size), including the manifest."""
     for name, data in ((LAYOUT_NAME, LAYOUT), (INDEX_NAME, index((entry,)))):
         yield header(name, len(data)) + data + padding(len(data))
     for digest, size in sorted(blobs):
@@ -107,14 +107,14 @@ def layout(
 
 
 def header(name: str, size: int) -> bytes:
-    """A member's tar header. It depends on name and size alone, so that readers can compare it."""
+    """Return a member's tar header. It depends on name and size alone, so that readers can compare it."""
     info = tarfile.TarInfo(name)
     info.size, info.mode, info.mtime = size, 0o644, 0
     return info.tobuf(tarfile.USTAR_FORMAT)
 
 
 def padding(size: int) -> bytes:
-    """The padding after a member of this size."""
+    """Return the padding after a member of this size."""
     return bytes(-size % BLOCK)
 
 
@@ -181,7 +181,7 @@ def parse_object(data: bytes) -> Mapping[str, Any]:
 
 
 def select_platform(index: Mapping[str, Any], arch: str) -> str:
-    """The digest of the manifest for Linux on this architecture, for the oldest variant of the CPU."""
+    """Return the digest of the manifest for Linux on this architecture, for the oldest variant of the CPU."""
     candidates = [
         (str(runs_on.get("variant", "")), entry)
         for entry in index["manifests"]

@@ -25,7 +25,7 @@ from kubeboot.config import syntax
 T = TypeVar("T")
 
 BINARIES = "kubeboot-binaries"
-_REFUSED = "check in the registry that the project exists, its quota, its rules for tags, and who may push"
+_REFUSED = "in the registry, check that the project exists, and check its quota, tag rules and permissions"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -118,7 +118,7 @@ class Pusher:
         self._pushed_to[blob.digest] = target.base
 
     def _start_upload(self, blob: oci.Descriptor, target: Repository) -> str | None:
-        """The upload URL; None when the registry has mounted the blob from another repository."""
+        """Return the upload URL; None when the registry has mounted the blob from another repository."""
         url = f"{target.base}/blobs/uploads/"
         if (other_base := self._pushed_to.get(blob.digest)) is not None:
             with contextlib.suppress(DownloadError):  # the login may not allow reading there
@@ -155,7 +155,7 @@ class Pusher:
                 raise _response_failure(reply)
 
     def _merged_index(self, target: Repository, tag: str, entry: oci.Descriptor, arch: str) -> bytes:
-        """The tag's new index: its manifests for other architectures, and this one."""
+        """Return the tag's new index: its manifests for other architectures, and this one."""
         others = [
             manifest
             for manifest in self._tagged_manifests(target, tag)
@@ -172,12 +172,12 @@ class Pusher:
 
 
 def _require_pushable(image: Image) -> None:
-    """ConfigInvalid for a digest of several architectures' manifests: a bundle has only one of these."""
+    """Raise ConfigInvalid for a multi-architecture digest: a bundle has only one architecture's manifest."""
     digest = Reference.parse(image.name).tag
     if digest.startswith("sha256:") and digest != image.digest:
         raise invalid_artifact(
-            f"{image.name} cannot be pushed: its digest is that of all architectures, and a bundle has one",
-            "name the image by its tag alone in addon.yaml, and create the bundle again",
+            f"{image.name} cannot be pushed: its digest covers all architectures, but a bundle has only one",
+            "refer to the image by its tag only in addon.yaml, and create the bundle again",
         )
 
 
@@ -188,7 +188,7 @@ def _platform(arch: str) -> dict[str, str]:
 def _response_failure(reply: http.Response) -> DownloadError:
     failure = status_failure(reply)
     if failure is None:
-        return DownloadError(f"answers {reply.status}, which is not expected for this request")
+        return DownloadError(f"returned status {reply.status}, which is not expected for this request")
     if reply.status < 500 and not failure.hint:
         failure.hint = _REFUSED
     return failure
@@ -205,5 +205,5 @@ def repositories_and_tags(image: str) -> tuple[tuple[str, str], ...]:
 
 
 def prefix_problem(text: str) -> str | None:
-    """What is wrong with the `registry/prefix` to push a bundle to."""
+    """Return what is wrong with the `registry/prefix` to push a bundle to, or None."""
     return syntax.check_repository(text.removeprefix("http://").removeprefix("https://"))[0]

@@ -1,4 +1,4 @@
-"""Releases with the versions that a catalog or a lock file records, in place of this kubeboot's pins.
+"""Releases that use the versions recorded in a catalog or a lock file instead of the pinned versions.
 
 A newer kubeboot pins newer versions. The clusters, directories and lock files of an earlier one stay usable,
 because what they record takes precedence wherever the pinned version cannot be used.
@@ -21,7 +21,7 @@ _SAME_MINOR = frozenset({"etcd"})
 
 
 def from_catalog(release: Release, catalog: Catalog) -> Release:
-    """The release with the catalog's version of each binary and image that both have."""
+    """Return the release with the catalog's version of each binary and image that both have."""
     versions = {binary.name: binary.version for binary in catalog.binaries}
     names = {image.component: image.name for image in catalog.images}
     return dataclasses.replace(
@@ -37,7 +37,7 @@ def from_catalog(release: Release, catalog: Catalog) -> Release:
 
 
 def image_digests(catalog: Catalog, unless_in: LockData) -> LockData:
-    """The digests of the catalog's images as lock data, because their tags may have moved since."""
+    """Return the digests of the catalog's images as lock data, because their tags may have moved since."""
     return LockData(
         images={
             image.name: {catalog.arch: Entry(image.digest.removeprefix("sha256:"))}
@@ -48,7 +48,7 @@ def image_digests(catalog: Catalog, unless_in: LockData) -> LockData:
 
 
 def from_lock(release: Release, lock_data: LockData, exact: frozenset[str] = frozenset()) -> Release:
-    """The release with the newest locked version of everything whose pinned version is not locked.
+    """Return the release with the newest locked version of everything whose pinned version is not locked.
 
     Kubernetes' own binaries and images keep their version, and so do the components in `exact`.
     """
@@ -74,7 +74,7 @@ def from_lock(release: Release, lock_data: LockData, exact: frozenset[str] = fro
 
 
 def kubernetes_versions(lock_data: LockData) -> frozenset[str]:
-    """The Kubernetes versions whose kubelet is locked, for any architecture."""
+    """Return the Kubernetes versions whose kubelet is locked, for any architecture."""
     return frozenset(
         kubelet.version
         for arch in releases.ARCHITECTURES
@@ -94,7 +94,7 @@ def _is_locked(executable: Executable, arch: str, lock_data: LockData) -> bool:
 
 
 def _can_replace(name: str, pinned: ImageRef) -> bool:
-    """Whether the image is another version of the pinned one."""
+    """Return whether the image is another version of the pinned one."""
     if name.rpartition(":")[0] != pinned.name.rpartition(":")[0] or "@" in name:
         return False
     return pinned.component not in _SAME_MINOR or _numbers(name)[:2] == _numbers(pinned.name)[:2]

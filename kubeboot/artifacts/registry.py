@@ -38,10 +38,10 @@ class Registries:
         self.public_url = self._access.public_url
 
     def resolve(self, name: str, arch: str, index: str = "") -> Manifest:
-        """The manifest that a tag refers to now; the request needs https.
+        """Return the manifest that a tag refers to now; the request needs https.
 
-        `index`: the digest that the tag must have in the image's own registry. A mirror may have made an
-        index of its own.
+        `index`: the digest that the tag must have in the image's own registry. A mirror may have built a
+        different index.
         """
 
         def ask(base: str, reference: Reference) -> Manifest:
@@ -51,17 +51,17 @@ class Registries:
         return self._from_first_registry(name, ask)
 
     def manifest(self, name: str, digest: str) -> Manifest:
-        """A platform's manifest, by digest."""
+        """Return a platform's manifest, by digest."""
         return self._from_first_registry(name, lambda base, _: self._by_digest(base, digest))
 
     def blob(self, name: str, blob: oci.Descriptor) -> DownloadRequest:
-        """The download of a layer or config."""
+        """Return the download of a layer or config."""
         bases = self._mirrors.repositories(Reference.parse(name))
         urls = tuple(f"{base}/blobs/{blob.digest}" for base in bases)
         return DownloadRequest(f"a layer of {name}", blob.sha256, urls, blob.size)
 
     def _from_first_registry(self, name: str, ask: Callable[[str, Reference], Manifest]) -> Manifest:
-        """The answer of the first registry that has the image."""
+        """Return the answer of the first registry that has the image."""
         reference = Reference.parse(name)
         failures: list[tuple[str, DownloadError]] = []
         for base in self._mirrors.repositories(reference):
@@ -76,7 +76,7 @@ class Registries:
             raise DownloadError("is not https: tags are only resolved over verified TLS")
         data, content_type = self._document(base, tag)
         if index and oci.digest(data) != index:
-            raise ChecksumMismatch(f"has another image at {tag}: {oci.digest(data)} instead of {index}")
+            raise ChecksumMismatch(f"has a different image at {tag}: {oci.digest(data)} instead of {index}")
         with decoding_errors():
             media_type = oci.parse_object(data).get("mediaType") or content_type
             if media_type in INDEXES:
@@ -84,7 +84,7 @@ class Registries:
             return oci.parse_manifest(data, content_type)
 
     def read_tag(self, base: str, tag: str) -> Mapping[str, Any]:
-        """The index or manifest of a tag, unparsed; empty when the tag does not exist."""
+        """Return the index or manifest of a tag, unparsed; empty when the tag does not exist."""
         with self.open(f"{base}/manifests/{tag}", {"Accept": ACCEPT}) as reply:
             if reply.status == 404:
                 return {}
@@ -107,12 +107,12 @@ class Registries:
         stated_digest = reply.headers.get("docker-content-digest", "")
         expected_digest = reference if reference.startswith("sha256:") else stated_digest
         if expected_digest.startswith("sha256:") and oci.digest(data) != expected_digest:
-            raise ChecksumMismatch(f"sends other bytes:  {oci.digest(data)} instead of {expected_digest}")
+            raise ChecksumMismatch(f"sent the wrong content: {oci.digest(data)} instead of {expected_digest}")
         return data, reply.headers.get("content-type", "")
 
 
 def status_failure(reply: Response) -> DownloadError | None:
-    """The Failure for a status that is not a success, with what the registry says about it."""
+    """Return the DownloadError for an unsuccessful status, including the registry's own messages."""
     failure = http.status_failure(reply)
     if failure is not None and (words := _error_messages(reply)):
         failure.why = f"{failure.why}: {words}"
@@ -216,22 +216,24 @@ class AuthenticatedClient:
         return self._credentials.find(host, _repository(url))
 
     def _login(self, url: str) -> Login:
-        """The login for a server; empty without https, so that no secret is sent."""
+        """Return the login for a server; empty without https, so that no secret is sent."""
         return (self._configured_login(url) if url.startswith("https://") else None) or Login()
 
     def _login_failure(self, url: str) -> DownloadError:
-        """Why the login to a server failed."""
+        """Return why the login to a server failed."""
         login = self._configured_login(url)
         if login is None:
-            hint = f"set artifacts.credentialsFile to a file with its login: {PODMAN_LOGIN}"
-            return DownloadError("requires credentials, and none are configured for it", hint=hint)
+            hint = f"set artifacts.credentialsFile to a file with the registry's login: {PODMAN_LOGIN}"
+            return DownloadError("requires credentials, but none are configured for it", hint=hint)
         if login.store:
-            why = f"requires credentials, and they are in the credential store `{login.store}`"
+            why = f"requires credentials that are kept in the credential store `{login.store}`"
             return DownloadError(f"{why}, which kubeboot does not support", hint=PODMAN_LOGIN)
         if not url.startswith("https://"):
-            why = "requires credentials, and the configured ones are not sent without https"
-            return DownloadError(why, hint="give the registry a certificate, or allow anonymous pulls")
-        return DownloadError("does not accept the configured credentials", hint="log in again")
+            why = "requires credentials, but kubeboot sends them only over https"
+            return DownloadError(why, hint="enable TLS on the registry, or allow anonymous pulls")
+        return DownloadError(
+            "does not accept the configured credentials", hint="log in to the registry again"
+        )
 
     def _token(self, url: str, parameters: Mapping[str, str], scope: str, login: Login) -> str:
         """Get a token for this login, which is only sent over https."""
@@ -261,7 +263,7 @@ class AuthenticatedClient:
                 return str(answer.get("token") or answer["access_token"])
 
     def public_url(self, url: str) -> str | None:
-        """The URL after redirects, if it works without a login or with an anonymous token; else None.
+        """Return the URL after redirects, if it works without a login or with an anonymous token; else None.
 
         The redirect after a login is secret: for some minutes its signature gives access to everybody.
         """
@@ -278,7 +280,7 @@ class AuthenticatedClient:
 
 
 def _has_safe_token_server(challenge: Challenge, url: str) -> bool:
-    """Whether it names a token server whose connection is as safe as that to the registry."""
+    """Return whether the challenge has a token server whose connection is as secure as the registry's."""
     realm = challenge.parameters.get("realm", "")
     safe = realm.startswith("https://") or (realm.startswith("http://") and url.startswith("http://"))
     return challenge.scheme == "bearer" and safe
@@ -290,18 +292,18 @@ def _repository(url: str) -> str:
 
 
 def _scope(url: str, method: str) -> str:
-    """The token scope that a request needs."""
+    """Return the token scope that a request needs."""
     actions = "pull" if method in ("GET", "HEAD") else "pull,push"
     return f"repository:{repository}:{actions}" if (repository := _repository(url)) else ""
 
 
 @contextlib.contextmanager
 def decoding_errors() -> Iterator[None]:
-    """Turn errors of decoding a registry's answer into a Failure."""
+    """Turn errors in decoding a registry's response into a DownloadError."""
     try:
         yield
     except oci.UNREADABLE as error:
-        raise DownloadError(f"returns an answer that is not a registry's: {error}") from None
+        raise DownloadError(f"did not respond like a container registry: {error}") from None
 
 
 # Credentials files, as `docker login` and `podman login` write them.
@@ -342,7 +344,7 @@ class Credentials:
     stores: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
     def find(self, host: str, repository: str = "") -> Login | None:
-        """The most specific login for a repository; None when there is none."""
+        """Return the most specific login for a repository; None when there is none."""
         name = f"{registry_host(host)}/{repository}".rstrip("/")
         while name not in self.logins and "/" in name:
             name = name.rpartition("/")[0]
@@ -353,7 +355,7 @@ class Credentials:
 
 
 def registry_host(host: str) -> str:
-    """The registry's canonical name: Docker Hub has several names, and port 443 is the default."""
+    """Return the registry's canonical name: Docker Hub has several names, and port 443 is the default."""
     name = host.lower().removesuffix(":443")
     return DOCKER_HUB if name in _DOCKER_HUB_NAMES else name
 
@@ -363,12 +365,12 @@ def read(path: str) -> Credentials:
     file = Path(path)
     try:
         if file.stat().st_mode & 0o007:
-            raise _credentials_error(path, "can be read by everybody", f"chmod 600 {path}")
+            raise _credentials_error(path, "is accessible to all users", f"chmod 600 {path}")
         return parse(user_files.read(file, 1 << 20))
     except OSError as error:
         raise _credentials_error(path, f"cannot be read: {(error.strerror or '').lower()}") from None
     except UNREADABLE:
-        raise _credentials_error(path, "is not a file of registry credentials", PODMAN_LOGIN) from None
+        raise _credentials_error(path, "is not a registry credentials file", PODMAN_LOGIN) from None
 
 
 def parse(data: bytes) -> Credentials:
@@ -384,7 +386,7 @@ def parse(data: bytes) -> Credentials:
 
 
 def kubelet_problem(data: bytes) -> str | None:
-    """Why the kubelet cannot use a credentials file; it supports passwords alone."""
+    """Return why the kubelet cannot use a credentials file; it supports passwords alone."""
     try:
         credentials = parse(data)
     except UNREADABLE:
@@ -399,7 +401,7 @@ def kubelet_problem(data: bytes) -> str | None:
 
 
 def _login(entry: Mapping[str, Any]) -> Login | None:
-    """An entry's login; None for an empty entry."""
+    """Return an entry's login; None for an empty entry."""
     password = _decode_password(entry["auth"]) if entry.get("auth") else ""
     if not password and (entry.get("username") or entry.get("password")):
         password = f"{entry.get('username', '')}:{entry.get('password', '')}"
@@ -416,7 +418,7 @@ def _decode_password(auth: str) -> str:
 
 
 def _login_key(name: str) -> str:
-    """An entry's key for `Credentials.find`. URLs, which docker writes, mean the whole registry."""
+    """Return an entry's key for `Credentials.find`. URLs, which docker writes, mean the whole registry."""
     host, *path = name.partition("://")[2].split("/")[:1] if "://" in name else name.split("/")
     if path and path[0] in ("v1", "v2"):
         path = []
@@ -428,4 +430,4 @@ def _host_of(name: str) -> str:
 
 
 def _credentials_error(path: str, why: str, hint: str | None = None) -> errors.ConfigInvalid:
-    return errors.ConfigInvalid(f"credentials {path}: {why}", hint=hint, reason="KB_CREDENTIALS")
+    return errors.ConfigInvalid(f"the credentials file {path} {why}", hint=hint, reason="KB_CREDENTIALS")

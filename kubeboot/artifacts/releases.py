@@ -49,16 +49,16 @@ class Release:
     images: tuple[ImageRef, ...]
 
     def urls(self) -> tuple[str, ...]:
-        """The URLs of all files, without duplicates."""
+        """Return the URLs of all files, without duplicates."""
         return tuple(dict.fromkeys(executable.url for executable in self.executables if executable.url))
 
     def image_names(self) -> tuple[str, ...]:
-        """The names of all images, without duplicates, including those that contain a binary."""
+        """Return the names of all images, without duplicates, including those that contain a binary."""
         sources = (executable.image for executable in self.executables if executable.image)
         return tuple(dict.fromkeys((*(image.name for image in self.images), *sources)))
 
     def members(self, url_or_image: str) -> tuple[str, ...]:
-        """The files that are used from an archive or an image."""
+        """Return the files that are used from an archive or an image."""
         return tuple(
             executable.member
             for executable in self.executables
@@ -73,7 +73,7 @@ def _lock_file() -> Mapping[str, Any]:
 
 
 def shipped_lock() -> lock.LockData:
-    """The checksums and digests in the package's lock file."""
+    """Return the checksums and digests in the package's lock file."""
     return lock.parse(_lock_file()["known"])
 
 
@@ -85,7 +85,7 @@ def find_release(
     addons: Mapping[str, str] = MappingProxyType({}),
     unused: frozenset[str] = frozenset(),
 ) -> Release:
-    """The release for a Kubernetes version: any patch of a supported minor.
+    """Return the release for a Kubernetes version: any patch of a supported minor.
 
     `repository` replaces registry.k8s.io. `optional`: optional components to include. `addons`: the images of
     addons, by component. `unused`: components to leave out.
@@ -93,7 +93,7 @@ def find_release(
     component_versions = _component_versions(version)
     if arch not in ARCHITECTURES:
         raise invalid_artifact(
-            f"architecture {arch} is not supported", f"supported are {' and '.join(ARCHITECTURES)}"
+            f"architecture {arch} is not supported", f"kubeboot supports {' and '.join(ARCHITECTURES)}"
         )
     table = _lock_file()
     executables = tuple(
@@ -122,7 +122,8 @@ def _component_versions(version: str) -> Mapping[str, str]:
     )
     if release_versions is None:
         raise invalid_artifact(
-            f"this kubeboot does not support Kubernetes {version}", f"it supports {versions.list_supported()}"
+            f"this version of kubeboot does not support Kubernetes {version}",
+            f"it supports {versions.list_supported()}",
         )
     return {**release_versions, "kubernetes": str(kubernetes)}
 

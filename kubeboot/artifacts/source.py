@@ -29,27 +29,27 @@ class Storage(Protocol):
     """The storage of a release's files: upstream with its cache, or a directory."""
 
     def label(self) -> str:
-        """A description for identities."""
+        """Return a description for identities."""
         ...
 
     def lock_data(self, release: Release) -> LockData:
-        """The checksums and digests of the release; a dry run leaves unknown ones out."""
+        """Return the checksums and digests of the release; a dry run leaves unknown ones out."""
         ...
 
     def file(self, url: str, entry: Entry) -> Path:
-        """The local path of a file, downloaded if necessary."""
+        """Return the local path of a file, downloaded if necessary."""
         ...
 
     def blob(self, name: str, blob: oci.Descriptor) -> Path:
-        """The local path of a manifest, config or layer, downloaded if necessary."""
+        """Return the local path of a manifest, config or layer, downloaded if necessary."""
         ...
 
     def urls(self, url: str) -> tuple[str, ...]:
-        """The URLs where other machines can download a file; none for a local directory."""
+        """Return the URLs where other machines can download a file; none for a local directory."""
         ...
 
     def blob_urls(self, name: str, blob: oci.Descriptor) -> tuple[str, ...]:
-        """The URLs where other machines can download a blob without a login."""
+        """Return the URLs where other machines can download a blob without a login."""
         ...
 
     def verify(self, release: Release, lock_data: LockData) -> None:
@@ -89,17 +89,17 @@ class ReleaseSource:
         return self.storage.lock_data(self.release)
 
     def only(self, components: frozenset[str]) -> ReleaseSource:
-        """The images of these components alone."""
+        """Return a source with only the images of these components."""
         images = tuple(image for image in self.release.images if image.component in components)
         return ReleaseSource(dataclasses.replace(self.release, executables=(), images=images), self.storage)
 
     def with_images(self, is_wanted: Callable[[str], bool]) -> ReleaseSource:
-        """All binaries, and the images of the components that are wanted."""
+        """Return all binaries, and the images of the components that are wanted."""
         images = tuple(image for image in self.release.images if is_wanted(image.component))
         return ReleaseSource(dataclasses.replace(self.release, images=images), self.storage)
 
     def catalog(self) -> api.Catalog:
-        """The catalog, from the lock data."""
+        """Return the catalog, from the lock data."""
         release = self.release
         images = tuple(
             api.Image(picture.component, picture.name, entry.digest if entry.sha256 else "", entry.size)
@@ -117,7 +117,7 @@ class ReleaseSource:
         return api.Binary(executable.name, executable.version, entry.sha256, entry.size, executable.path)
 
     def binary(self, binary: api.Binary) -> Iterator[bytes]:
-        """The content of one binary."""
+        """Return the content of one binary."""
         executable = next(
             candidate for candidate in self.release.executables if candidate.name == binary.name
         )
@@ -131,20 +131,20 @@ class ReleaseSource:
         return cache.read_verified(path, binary.sha256)
 
     def _layers(self, name: str) -> tuple[Path, ...]:
-        """The paths of an image's layers, the last one first."""
+        """Return the paths of an image's layers, the last one first."""
         manifest = self.manifest(name)
         return tuple(self.storage.blob(name, layer) for layer in reversed(manifest.layers))
 
     def manifest(self, name: str) -> Manifest:
-        """An image's manifest, verified by the lock data."""
+        """Return an image's manifest, verified by the lock data."""
         return read_manifest(self.storage, name, self._image(name))
 
     def image(self, image: api.Image) -> Iterator[bytes]:
-        """One image as an OCI image layout in a tar."""
+        """Return one image as an OCI image layout in a tar."""
         return self._layout(image, lambda blob, path: cache.read_verified(path, blob.sha256))
 
     def image_parts(self, image: api.Image) -> tuple[bytes | oci.FilePart, ...]:
-        """The stream of `image`, as bytes and as files."""
+        """Return the stream of `image`, as bytes and as files."""
         return tuple(self._layout(image, lambda blob, path: iter(((str(path.absolute()), 0, blob.size),))))
 
     def _layout(
@@ -192,7 +192,7 @@ class ReleaseSource:
         return tuple(oci.layout(entry, sizes, read))
 
     def identity(self) -> str:
-        """Changes with the storage, checksums and digests."""
+        """Return a string that changes whenever the storage, a checksum or a digest changes."""
         catalog = self.catalog()
         checksums = [binary.sha256 for binary in catalog.binaries] + [
             image.digest for image in catalog.images
@@ -205,7 +205,7 @@ class ReleaseSource:
 
 
 def locked_executable(executable: Executable, arch: str, lock_data: LockData) -> Entry | None:
-    """The lock entry of a binary itself, also when it is in an archive or an image."""
+    """Return the lock entry of a binary itself, also when it is in an archive or an image."""
     entry = (
         lock_data.image(executable.image, arch) if executable.image else lock_data.files.get(executable.url)
     )
@@ -223,7 +223,7 @@ def read_manifest(storage: Storage, name: str, entry: Entry) -> Manifest:
 
 
 def image_annotations(picture: ImageRef) -> dict[str, str]:
-    """An image's annotations in the index of a layout."""
+    """Return an image's annotations in the index of a layout."""
     return {COMPONENT: picture.component, REFERENCE_NAME: picture.name, CONTAINERD_NAME: picture.name}
 
 
@@ -255,7 +255,7 @@ def _read_member(tar: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]
 
 
 def member_checksums(paths: Sequence[Path], names: Sequence[str]) -> dict[str, Entry]:
-    """The lock entries of files in archives."""
+    """Return the lock entries of files in archives."""
     return {name: _measure(extract(paths, name)) for name in names}
 
 

@@ -1,4 +1,4 @@
-"""Upstream and its mirrors: checksums are read once, and required from then on."""
+"""Downloads from upstream and its mirrors. Checksums are read once, and enforced from then on."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Upstream:
         return f"upstream, kept in {self._settings.cache.root}"
 
     def lock_data(self, release: Release) -> LockData:
-        """The lock data; missing entries are read from upstream and added to the user's lock file."""
+        """Return the lock data; missing entries are read from upstream and added to the user's lock file."""
         lock_data = self._settings.shipped.merge(self._settings.lock.read())
         unlocked = missing_entries(release, lock_data)
         if self._offline or not unlocked:
@@ -66,7 +66,7 @@ class Upstream:
             raise invalid_artifact(
                 f"{len(unlocked)} artifacts are not in a lock file, and artifacts.locked is set:"
                 f" {unlocked[0]} …",
-                "`kubeboot artifacts lock` adds them from upstream; or set artifacts.locked to false",
+                "run `kubeboot artifacts lock` to add them from upstream, or set artifacts.locked to false",
             )
         return LockUpdater(self._settings, self._registries, self, self._download_files).over(
             release, lock_data
@@ -76,14 +76,14 @@ class Upstream:
         self._downloader.fetch_all([self._download(url, entry) for url, entry in files.items()])
 
     def file(self, url: str, entry: Entry) -> Path:
-        """The path of a file in the cache, downloaded if necessary."""
+        """Return the path of a file in the cache, downloaded if necessary."""
         return self._downloader.fetch(self._download(url, entry))
 
     def _download(self, url: str, entry: Entry) -> DownloadRequest:
         return DownloadRequest(url, entry.sha256, self._settings.mirrors.urls(url), entry.size)
 
     def blob(self, name: str, blob: oci.Descriptor) -> Path:
-        """The path of a blob in the cache, downloaded if necessary."""
+        """Return the path of a blob in the cache, downloaded if necessary."""
         if self._settings.cache.has(blob.sha256):
             return self._settings.cache.path(blob.sha256)
         if not blob.size:
@@ -92,11 +92,11 @@ class Upstream:
         return self._downloader.fetch(download, self._registries.open)
 
     def urls(self, url: str) -> tuple[str, ...]:
-        """The URLs at upstream or its mirrors."""
+        """Return the URLs at upstream or its mirrors."""
         return self._settings.mirrors.urls(url)
 
     def blob_urls(self, name: str, blob: oci.Descriptor) -> tuple[str, ...]:
-        """The registry's redirect target without a login, which is valid for some minutes."""
+        """Return the registry's redirect target without a login, which is valid for some minutes."""
         public_urls = (self._registries.public_url(url) for url in self._registries.blob(name, blob).urls)
         return tuple(itertools.islice((url for url in public_urls if url), 1))
 
@@ -132,7 +132,7 @@ class Upstream:
         for sha256 in checksums:
             path = self._settings.cache.path(sha256)
             if path.is_file() and file_sha256(path) != sha256:
-                self._settings.progress.on_message(f"{path} is damaged and is downloaded again")
+                self._settings.progress.on_message(f"{path} is damaged and will be downloaded again")
                 path.unlink(missing_ok=True)
 
 
@@ -162,7 +162,7 @@ class LockUpdater:
         return lock_data
 
     def _files(self, release: Release, lock_data: LockData) -> LockData:
-        """The published checksums of files."""
+        """Return the published checksums of files."""
         sums = {
             executable.url: executable.checksums_url
             for executable in release.executables
@@ -194,11 +194,11 @@ class LockUpdater:
             text = reply.read(MAX_CHECKSUMS_SIZE).decode(errors="replace")
         sha256 = published_sum(text, url)
         if sha256 is None:
-            raise DownloadError("has no checksum of the file")
+            raise DownloadError("does not list a checksum for the file")
         return sha256
 
     def _images(self, release: Release, lock_data: LockData) -> LockData:
-        """The manifests that the tags refer to now."""
+        """Return the manifests that the tags refer to now."""
         arch = release.arch
         names = [name for name in release.image_names() if lock_data.image(name, arch) is None]
         manifests = map_all(lambda name: self._resolve_image(name, arch), names)
@@ -243,7 +243,7 @@ class LockUpdater:
 
 
 def missing_entries(release: Release, lock_data: LockData) -> tuple[str, ...]:
-    """The URLs and image names of a release without a complete lock entry."""
+    """Return the URLs and image names of a release without a complete lock entry."""
     files = (url for url in release.urls() if _is_incomplete(lock_data.files.get(url), release.members(url)))
     images = (
         n

@@ -1,1 +1,1 @@
-"""The machine: what can be read of it (View), what can be changed (Target), and how to get there."""
+"""Access to a machine, local or over SSH: reads (HostView) and changes (HostTarget)."""

@@ -38,8 +38,8 @@ from kubeboot.host.model import (
 )
 
 PRIORITY: ContextVar[float] = ContextVar("urgency", default=float("inf"))
-"""Seconds of work that wait for this thread's commands. Where channels are short the longest goes first, and
-a thread without a value before all."""
+"""Seconds of work that wait for this thread's commands. When channels are scarce, the highest value goes
+first, and a thread without a value precedes all others."""
 
 
 class HostView(Protocol):
@@ -50,7 +50,7 @@ class HostView(Protocol):
     def facts(self) -> Facts: ...
     def read(self, path: str) -> bytes | None: ...
     def read_end(self, path: str, max_bytes: int) -> bytes | None:
-        """The last bytes of a file that may be large, such as a log."""
+        """Return the last bytes of a file that may be large, such as a log."""
         ...
 
     def read_part(self, path: str, offset: int, max_bytes: int) -> bytes | None:
@@ -65,7 +65,7 @@ class HostView(Protocol):
     def listdir(self, path: str) -> tuple[str, ...]: ...
     def sha256(self, path: str) -> str | None: ...
     def mislabelled(self, paths: tuple[str, ...]) -> tuple[str, ...]:
-        """Those of the paths that exist and have another label than that of SELinux's policy."""
+        """Return the existing paths whose SELinux label differs from the policy."""
         ...
 
     def unit(self, name: str) -> Unit: ...
@@ -77,15 +77,15 @@ class HostView(Protocol):
     def processes(self) -> tuple[Process, ...]: ...
     def nft_tables(self) -> tuple[tuple[str, str], ...]: ...
     def cri_socket(self) -> str:
-        """The recorded endpoint of the machine's external runtime; empty with kubeboot's containerd."""
+        """Return the endpoint of the machine's external runtime; empty with kubeboot's containerd."""
         ...
 
     def runtime_status(self, endpoint: str) -> RuntimeStatus:
-        """What the external runtime at this endpoint reports."""
+        """Return the status of the external runtime at this endpoint."""
         ...
 
     def images(self, endpoint: str = "") -> tuple[Image, ...]:
-        """The images in the machine's runtime, or in the external one at this endpoint."""
+        """Return the images in the machine's runtime, or in the external one at this endpoint."""
         ...
 
     def containers(self) -> tuple[Container, ...]: ...
@@ -94,11 +94,11 @@ class HostView(Protocol):
         ...
 
     def leaked_addresses(self, directory: str) -> tuple[str, ...]:
-        """The addresses that host-local has reserved for no sandbox; none if containerd does not answer."""
+        """Return the addresses that host-local reserves for no sandbox; none if containerd is unavailable."""
         ...
 
     def changed_since_start(self, pid: int, paths: tuple[str, ...]) -> tuple[str, ...]:
-        """Those of the paths that have changed since this process started."""
+        """Return the paths that have changed since this process started."""
         ...
 
     def journal_tail(self, unit: str, lines: int = 20, seconds: float | None = None) -> str: ...
@@ -107,23 +107,23 @@ class HostView(Protocol):
     def space(self, path: str) -> FileSystemSpace: ...
     def active_units(self) -> frozenset[str]: ...
     def installed_versions(self) -> Mapping[str, str]:
-        """The versions of containerd, runc and iptables, of those that are installed."""
+        """Return the versions of containerd, runc and iptables, if they are installed."""
         ...
 
     def package_updates(self, manager: PackageManager, proxy: Mapping[str, str]) -> PackageUpdates:
-        """The available updates. At most the package manager's cache changes."""
+        """Return the available updates. At most the package manager's cache changes."""
         ...
 
     def reboot_reasons(self) -> tuple[str, ...]:
-        """Why the machine needs a reboot."""
+        """Return why the machine needs a reboot."""
         ...
 
     def is_shutting_down(self) -> bool:
-        """Whether systemd is stopping the machine."""
+        """Return whether systemd is stopping the machine."""
         ...
 
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
-        """What dpkg or rpm has installed at or below these paths."""
+        """Return the files that dpkg or rpm has installed at or below these paths."""
         ...
 
     def containerd_namespaces(self) -> tuple[str, ...]:
@@ -140,7 +140,7 @@ class HostView(Protocol):
 
     def nft_chains(self) -> tuple[Chain, ...]: ...
     def nft_blocking_rules(self) -> tuple[Rule, ...]:
-        """The rules that drop or reject packets."""
+        """Return the rules that drop or reject packets."""
         ...
 
     def iptables(self) -> tuple[IptablesTable, ...]:
@@ -150,7 +150,7 @@ class HostView(Protocol):
     def sync_seconds(self, path: str) -> float | None:
         """Mean seconds of a small synced write on the file system of `path`; takes about half a second.
 
-        None where it cannot be measured with a file that has no name.
+        Return None if the file system does not support unnamed temporary files.
         """
         ...
 
@@ -160,7 +160,7 @@ class HostView(Protocol):
 
 
 class HostTarget(HostView, Protocol):
-    """Adds the writes. Each is atomic and idempotent: "ensure", never "toggle".
+    """Read and write access. Each write is atomic and idempotent: "ensure", never "toggle".
 
     Missing parent directories are created with mode 0755. A symbolic link at the path itself is replaced, not
     followed. A write that is killed leaves at most a temporary file, which the next run removes. An owner is
@@ -214,13 +214,13 @@ class HostTarget(HostView, Protocol):
     def install_packages(
         self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
     ) -> None:
-        """Install packages without questions, and start none of their services."""
+        """Install packages non-interactively, and start none of their services."""
         ...
 
     def upgrade_packages(
         self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
     ) -> None:
-        """Install the available updates without questions, and restart no service."""
+        """Install the available updates non-interactively, and restart no service."""
         ...
 
     def reboot(self) -> None:
@@ -253,12 +253,12 @@ class HostTarget(HostView, Protocol):
 
     def remove_image(self, name: str) -> None: ...
     def pin_image(self, name: str, *, pinned: bool) -> None:
-        """Say whether the kubelet may delete an image when it needs the space."""
+        """Set whether an image is protected from the kubelet's garbage collection."""
         ...
 
     def remove_container(self, id: str) -> None: ...
     def remove_snapshot(self, key: str) -> None:
-        """Remove an unpacked layer with the layers and containers on it; containerd unpacks it anew."""
+        """Remove an unpacked layer with the layers and containers on it; containerd unpacks it again."""
         ...
 
     def unmount(self, point: str) -> None: ...
@@ -275,7 +275,7 @@ class HostTarget(HostView, Protocol):
 
     def kill(self, pid: int, signal: int) -> None: ...
     def lock(self, path: str, holder: str) -> AbstractContextManager[None]:
-        """Hold an exclusive lock as long as this process, or its connection, lives.
+        """Hold an exclusive lock for as long as this process runs, or its connection is open.
 
         `holder` is what others are shown ("alice@ws1 pid 812 since 14:02: kubeboot init"). Raises
         errors.Occupied with the text of the current holder.
@@ -288,7 +288,7 @@ class HostTarget(HostView, Protocol):
 
 
 def write_methods(target: type, view: type) -> frozenset[str]:
-    """The names of the methods that `target` adds to `view`."""
+    """Return the names of the methods that `target` adds to `view`."""
     public = (name for name in vars(target) if not name.startswith("_"))
     return frozenset(name for name in public if name not in vars(view))
 
@@ -297,7 +297,7 @@ HOST_WRITES = write_methods(HostTarget, HostView) - {
     HostTarget.lock.__name__,
     HostTarget.describe_lock_holder.__name__,
 }
-"""The methods that change a machine; a lock is none of them."""
+"""The methods that change a machine. Locking does not count as a change."""
 
 
 class CommandFailed(errors.KubebootError):
@@ -307,7 +307,7 @@ class CommandFailed(errors.KubebootError):
 
 
 class ConnectionLost(errors.Unreachable):
-    """The connection broke, or the machine stopped answering."""
+    """The connection broke, or the machine stopped responding."""
 
     command_sent = True
     """Whether the command may have reached the machine."""

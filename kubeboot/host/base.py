@@ -1,4 +1,4 @@
-"""What local and remote machines do in the same way: run commands of the table."""
+"""The operations that are the same on local and remote machines, because they run a command."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class CommandView(abc.ABC):
         return query.parse_result(self._runner(query.argv, (query.stdin,), query.deadline), self._name)
 
     def unit(self, name: str) -> Unit:
-        """A systemd unit, and the environment of its main process.
+        """Return a systemd unit, and the environment of its main process.
 
         Recent versions of systemd report every unit as stale from the moment when any unit is enabled or
         disabled until the next reload. So a stale unit is read again when no such change is in progress.
@@ -68,11 +68,11 @@ class CommandView(abc.ABC):
     def _read_unit(self, name: str) -> Unit: ...
 
     def facts(self) -> Facts:
-        """All facts that a plan may depend on, in one round trip."""
+        """Return all facts that a plan may depend on, in one round trip."""
         return self._query(commands.probe())
 
     def mislabelled(self, paths: tuple[str, ...]) -> tuple[str, ...]:
-        """Those of the paths that have another label than that of SELinux's policy."""
+        """Return the paths whose SELinux label differs from the policy."""
         return self._query(selinux.find_mislabelled(paths))
 
     def links(self) -> tuple[Link, ...]:
@@ -85,14 +85,14 @@ class CommandView(abc.ABC):
 
     @abc.abstractmethod
     def read(self, path: str) -> bytes | None:
-        """A file's bytes."""
+        """Return a file's bytes."""
 
     @abc.abstractmethod
     def processes(self) -> tuple[Process, ...]:
         """Running processes."""
 
     def cri_socket(self) -> str:
-        """The recorded endpoint of the machine's external runtime."""
+        """Return the recorded endpoint of the machine's external runtime."""
         return (self.read(cri.RECORD) or b"").decode(errors="replace").strip()
 
     def _external_runtime(self, endpoint: str = "") -> Client | None:
@@ -100,7 +100,7 @@ class CommandView(abc.ABC):
         return Client(endpoint, self._query) if endpoint else None
 
     def runtime_status(self, endpoint: str) -> RuntimeStatus:
-        """What the external runtime at this endpoint reports."""
+        """Return the status of the external runtime at this endpoint."""
         return Client(endpoint, self._query).status()
 
     def images(self, endpoint: str = "") -> tuple[Image, ...]:
@@ -111,7 +111,7 @@ class CommandView(abc.ABC):
         return runtime.images() if runtime else ()
 
     def containers(self) -> tuple[Container, ...]:
-        """The containers of Kubernetes in the runtime."""
+        """Return the containers of Kubernetes in the runtime."""
         if containers := self._query(containerd.list_containers()):
             return containers
         runtime = self._external_runtime()
@@ -122,47 +122,47 @@ class CommandView(abc.ABC):
         return self._query(containerd.list_damaged_images())
 
     def leaked_addresses(self, directory: str) -> tuple[str, ...]:
-        """The addresses that host-local has reserved for no sandbox; none if containerd does not answer."""
+        """Return the addresses that host-local reserves for no sandbox; none if containerd is unavailable."""
         return self._query(containerd.list_leaked_addresses(directory))
 
     def changed_since_start(self, pid: int, paths: tuple[str, ...]) -> tuple[str, ...]:
-        """Those of the paths that have changed since this process started."""
+        """Return the paths that have changed since this process started."""
         return self._query(commands.changed_since_start(pid, paths))
 
     def journal_tail(self, unit: str, lines: int = 20, seconds: float | None = None) -> str:
-        """The last lines of a unit's log, not older than `seconds`."""
+        """Return the last lines of a unit's log, not older than `seconds`."""
         return self._query(commands.journal_tail(unit, lines, seconds))
 
     def route_source(self, address: str) -> str | None:
-        """The source address for packets to `address`; None without a route."""
+        """Return the source address for packets to `address`; None without a route."""
         return self._query(commands.route_source(address))
 
     def space(self, path: str) -> FileSystemSpace:
-        """The size and free space of the file system of `path`, which need not exist yet."""
+        """Return the size and free space of the file system of `path`, which need not exist yet."""
         return self._query(commands.space(path))
 
     def active_units(self) -> frozenset[str]:
-        """The names of the active systemd units."""
+        """Return the names of the active systemd units."""
         return self._query(commands.active_units())
 
     def installed_versions(self) -> Mapping[str, str]:
-        """The versions of containerd, runc and iptables, of those that are installed."""
+        """Return the versions of containerd, runc and iptables, if they are installed."""
         return self._query(commands.installed_versions())
 
     def package_updates(self, manager: PackageManager, proxy: Mapping[str, str]) -> PackageUpdates:
-        """The available updates. At most the package manager's cache changes."""
+        """Return the available updates. At most the package manager's cache changes."""
         return self._query(os_updates.list_updates(manager, proxy))
 
     def reboot_reasons(self) -> tuple[str, ...]:
-        """Why the machine needs a reboot."""
+        """Return why the machine needs a reboot."""
         return self._query(os_updates.reboot_reasons())
 
     def is_shutting_down(self) -> bool:
-        """Whether systemd is stopping the machine."""
+        """Return whether systemd is stopping the machine."""
         return self._query(os_updates.is_shutting_down())
 
     def packaged_files(self, paths: tuple[str, ...]) -> tuple[PackagedFile, ...]:
-        """What dpkg or rpm has installed at or below these paths."""
+        """Return the files that dpkg or rpm has installed at or below these paths."""
         return self._query(packages.list_files(paths))
 
     def containerd_namespaces(self) -> tuple[str, ...]:
@@ -170,7 +170,7 @@ class CommandView(abc.ABC):
         return self._query(containerd.list_namespaces())
 
     def runtime_config_of(self, executable: str, config: str) -> str:
-        """A configuration file as this copy of containerd reads it."""
+        """Return a configuration file as this copy of containerd reads it."""
         return self._query(containerd.dump_config_of(executable, config))
 
     def runtime_config(self) -> str:
@@ -186,15 +186,15 @@ class CommandView(abc.ABC):
         return self._query(commands.nft_blocking_rules())
 
     def iptables(self) -> tuple[IptablesTable, ...]:
-        """The tables of iptables."""
+        """Return the tables of iptables."""
         return self._query(iptables.tables())
 
     def sync_seconds(self, path: str) -> float | None:
-        """Mean seconds of a small synced write."""
+        """Return mean seconds of a small synced write."""
         return self._query(commands.sync_seconds(path))
 
     def has_module(self, name: str) -> bool:
-        """Whether the kernel module is loaded or built in."""
+        """Return whether the kernel module is loaded or built in."""
         raise NotImplementedError
 
 
@@ -217,7 +217,7 @@ class CommandTarget(CommandView):
     def upgrade_packages(
         self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
     ) -> None:
-        """Install the available updates without questions, and restart no service."""
+        """Install the available updates non-interactively, and restart no service."""
         self._execute(os_updates.upgrade(manager, names), (packages.proxy_input(proxy),))
 
     def reboot(self) -> None:
@@ -321,12 +321,12 @@ class CommandTarget(CommandView):
         Command(container.command).verify(Result(exit_code, b"", output.encode()), self._name)
 
     def start_container(self, container: StandaloneContainer) -> None:
-        """Start it, in place of one with the same id."""
+        """Start a container, replacing one with the same id."""
         self.remove_container(container.id)
         self._execute(containerd.start_container(container))
 
     def stop_container(self, id: str) -> None:
-        """Send SIGTERM to its main process, then delete it."""
+        """Send SIGTERM to a container's main process, then delete the container."""
         self._execute(containerd.stop_task(id))
         self.remove_container(id)
 

@@ -1,4 +1,4 @@
-"""Reads that may have to be fetched first, together (host.ssh.batch)."""
+"""Reads that are collected and then fetched in one batch (host.ssh.batch)."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ class BatchedView(Protocol):
     """A view that collects the reads that it cannot answer yet."""
 
     def fetch(self) -> None:
-        """Fetch them all."""
+        """Fetch all collected reads."""
         ...
 
 
 def fetch_and_read(view: HostView, read: Callable[[], T]) -> T:
-    """The result of `read`, which is repeated until the view has fetched all that it needs."""
+    """Return the result of `read`, which is repeated until the view has fetched all that it needs."""
     while True:
         try:
             return read()
@@ -31,7 +31,7 @@ def fetch_and_read(view: HostView, read: Callable[[], T]) -> T:
 
 
 def read_together(reads: Iterable[Callable[[], T]]) -> list[T]:
-    """The results of all reads. If one is missing it raises, after all have been requested."""
+    """Return the results of all reads. If one is missing it raises, after all have been requested."""
     results: list[T] = []
     incomplete = False
     for read in reads:

@@ -21,7 +21,7 @@ NOT_FOUND_STATUS = 127
 
 @dataclasses.dataclass(frozen=True)
 class Result:
-    """How a command ended."""
+    """The exit status and output of a command."""
 
     status: int
     out: bytes
@@ -37,20 +37,20 @@ class Query(Generic[T]):
     if_absent: tuple[T, ...] = ()
     """The result for "does not exist", if that is possible."""
     absent_statuses: tuple[int, ...] = ()
-    """Exit statuses that mean it."""
+    """Exit statuses that mean "does not exist"."""
     absent_messages: tuple[bytes, ...] = ()
-    """Messages on stderr that mean it."""
+    """Messages on stderr that mean "does not exist"."""
     stdin: bytes = b""
     deadline: float = 30.0
 
     def parse_result(self, result: Result, host: str) -> T:
-        """The parsed output. Raises CommandFailed if the command failed for another reason."""
+        """Return the parsed output. Raises CommandFailed if the command failed for another reason."""
         if result.status == 0:
             try:
                 return self.parse(result.out)
             except (ValueError, LookupError) as err:
                 raise CommandFailed(
-                    f"`{describe(self.argv)}` has unexpected output: {err}", host=host
+                    f"`{describe(self.argv)}` printed unexpected output: {err}", host=host
                 ) from err
         if self.if_absent and (
             result.status in self.absent_statuses or _mentions(result, self.absent_messages)
@@ -67,7 +67,7 @@ class Command:
     done_messages: tuple[bytes, ...] = ()
     """Messages on stderr of a command that had nothing to do."""
     done_statuses: tuple[int, ...] = ()
-    """Its exit statuses."""
+    """Exit statuses of a command that had nothing to do."""
     deadline: float = 120.0
     repeatable: bool = True
     """Whether it may run again after a lost connection, when it is not known whether it ran."""
@@ -83,7 +83,7 @@ class Command:
 
 
 class Runner(Protocol):
-    """Runs a command to its end. Raises errors.Unreachable if the machine does not answer."""
+    """Runs a command to completion. Raises errors.Unreachable if the machine does not respond."""
 
     def __call__(self, argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
         """Raises errors.TimedOut after `deadline` seconds; status 127 if the command is not installed."""
@@ -91,20 +91,20 @@ class Runner(Protocol):
 
 
 def command_error(argv: tuple[str, ...], result: Result, host: str) -> CommandFailed:
-    """The error for a command that failed."""
+    """Return the error for a command that failed."""
     lines = result.err.decode(errors="replace").strip().splitlines() or ["no output"]
-    message = f"`{describe(argv)}` ended with status {result.status}: {lines[-1].strip()}"
+    message = f"`{describe(argv)}` exited with status {result.status}: {lines[-1].strip()}"
     return CommandFailed(message, host=host, output="\n".join(lines[-20:]))
 
 
 def timeout_error(argv: tuple[str, ...], deadline: float, host: str) -> errors.TimedOut:
-    """The error for a command that did not end in time."""
-    message = f"`{describe(argv)}` did not end within {deadline:g} s"
+    """Return the error for a command that did not finish in time."""
+    message = f"`{describe(argv)}` did not finish within {deadline:g} s"
     return errors.TimedOut(message, host=host, hint="check the machine's load and its disk")
 
 
 def describe(argv: tuple[str, ...]) -> str:
-    """A command for messages; of a script only its name and arguments."""
+    """Format a command for messages. A script is shown by its name and arguments only."""
     arguments = argv[3:] if argv[:2] == ("sh", "-c") else argv
     return " ".join(argument if len(argument) <= 80 else argument[:77] + "..." for argument in arguments)
 

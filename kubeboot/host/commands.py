@@ -42,13 +42,13 @@ def sh(name: str, script: str, *args: str) -> tuple[str, ...]:
 
 
 def probe() -> Query[model.Facts]:
-    """All facts of a machine."""
+    """Query all facts of a machine."""
     script = resources.files("kubeboot.host").joinpath("probe.sh").read_bytes()
     return Query(("sh", "-s"), model.parse_facts, stdin=script)
 
 
 def unit(name: str) -> Query[dict[str, str]]:
-    """The properties of a systemd unit."""
+    """Query the properties of a systemd unit."""
     return Query(("systemctl", "show", f"--property={UNIT_PROPERTIES}", "--", name), parse.properties)
 
 
@@ -58,7 +58,7 @@ def links() -> Query[tuple[Link, ...]]:
 
 
 def route_source(host: str) -> Query[str | None]:
-    """The source address for packets to an address, or to a name as the machine resolves it."""
+    """Query the source address for packets to an address, or to a name as the machine resolves it."""
     argv = ("ip", "-oneline", "route", "get", host) if is_ip(host) else sh("route", _ROUTE, host)
     messages = (b"unreachable", b"No route")
     return Query(
@@ -78,7 +78,7 @@ def nft_tables() -> Query[tuple[tuple[str, str], ...]]:
 
 
 def journal_tail(name: str, lines: int, seconds: float | None = None) -> Query[str]:
-    """The last lines of a unit's log, not older than `seconds`."""
+    """Query the last lines of a unit's log, not older than `seconds`."""
     argv = ("journalctl", "--unit", name, "--lines", str(lines), "--no-pager", "--quiet", "--output", "cat")
     if seconds is None:
         return Query(argv, lambda out: out.decode(errors="replace").rstrip("\n"))
@@ -154,7 +154,7 @@ MAX_SYNC_SECONDS = 0.5
 EVICTION_THRESHOLDS = {"/var/lib/kubelet": 0.10, containerd.DATA_DIR: 0.15}
 """The share of free bytes below which the kubelet evicts pods (nodefs.available, imagefs.available)."""
 _INODES_BELOW = 0.05
-"""The same for inodes, on both."""
+"""The share of free inodes below which the kubelet evicts pods, on both file systems."""
 
 _TOOLS = ("containerd", "runc", "iptables")
 _VERSION = re.compile(r"v?\d+\.\d+[^\s,]*")
@@ -185,7 +185,7 @@ exit 0
 
 
 def is_low_on_bytes(space: FileSystemSpace, share: float) -> bool:
-    """Whether less than this share is free."""
+    """Return whether less than this share is free."""
     return space.free < share * space.size
 
 
@@ -195,7 +195,7 @@ def is_low_on_inodes(space: FileSystemSpace) -> bool:
 
 
 def active_units() -> Query[frozenset[str]]:
-    """The names of the active systemd units."""
+    """Query the names of the active systemd units."""
     argv = ("systemctl", "list-units", "--state=active,activating", "--no-legend", "--plain", "--no-pager")
     return Query(argv, _first_words, if_absent=(frozenset(),), absent_statuses=(1, NOT_FOUND_STATUS))
 
@@ -233,7 +233,7 @@ def _changed_paths(out: bytes) -> tuple[str, ...]:
 
 
 def space(path: str) -> Query[FileSystemSpace]:
-    """The size and free space of the file system of a path, which need not exist yet."""
+    """Query the size and free space of the file system of a path, which need not exist yet."""
     return Query(sh("space", _SPACE, path), _space)
 
 
@@ -243,7 +243,7 @@ def _space(out: bytes) -> FileSystemSpace:
 
 
 def installed_versions() -> Query[Mapping[str, str]]:
-    """The versions of containerd, runc and iptables, of those that are installed."""
+    """Query the versions of containerd, runc and iptables, if they are installed."""
     return Query(sh("versions", _VERSIONS, *_TOOLS), _versions)
 
 
@@ -259,7 +259,7 @@ def _versions(out: bytes) -> Mapping[str, str]:
 
 
 def nft_chains() -> Query[tuple[Chain, ...]]:
-    """The chains of nftables."""
+    """Query the chains of nftables."""
     return Query(("nft", "list", "chains"), _chains, if_absent=((),), absent_statuses=(1, NOT_FOUND_STATUS))
 
 
@@ -278,7 +278,7 @@ def _chains(out: bytes) -> tuple[Chain, ...]:
 
 
 def nft_blocking_rules() -> Query[tuple[Rule, ...]]:
-    """The rules of nftables that drop or reject packets, without the elements of sets."""
+    """Query the rules of nftables that drop or reject packets, without the elements of sets."""
     argv = ("nft", "--terse", "list", "ruleset")
     return Query(argv, _blocking_rules, if_absent=((),), absent_statuses=(1, NOT_FOUND_STATUS))
 
@@ -298,12 +298,12 @@ def _blocking_rules(out: bytes) -> tuple[Rule, ...]:
 
 
 def _policy(line: str) -> str:
-    """The policy in `type filter hook input priority filter; policy drop;`."""
+    """Return the policy in `type filter hook input priority filter; policy drop;`."""
     return line.rpartition("policy ")[2].strip(" ;") if "policy " in line else "accept"
 
 
 def sync_seconds(path: str) -> Query[float | None]:
-    """Mean seconds of a small synced write, to a file without a name."""
+    """Query mean seconds of a small synced write, to a file without a name."""
     script = sh("sync", _SYNC, path, str(_WRITE_SIZE), str(_SYNCED_WRITES), str(MAX_SYNC_SECONDS))
     return Query(script, _mean_seconds)
 
@@ -316,7 +316,7 @@ def _mean_seconds(out: bytes) -> float | None:
 
 
 def local_sync_seconds(path: str) -> float | None:
-    """The same on this machine; None if the file system is read-only or has no files without names."""
+    """Measure a synced write on this machine; None if the file system is read-only or lacks O_TMPFILE."""
     try:
         fd = os.open(files.nearest_existing(path), os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
     except OSError:

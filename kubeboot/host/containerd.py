@@ -38,7 +38,7 @@ done </proc/net/unix
 [ "$listening" ] || exit {ABSENT_STATUS}
 """
 """`ctr` itself would wait for ten seconds for a socket on which nothing listens. On a machine with an
-external runtime the socket is somebody else's, such as Docker's."""
+external runtime the socket belongs to other software, such as Docker."""
 _IMAGES = f"{_LISTENING}exec {CTR} images ls\n"
 _CONTAINERS = f"""\
 {_LISTENING}ids=$({CTR} containers ls -q) || exit
@@ -111,7 +111,7 @@ def list_namespaces() -> Query[tuple[str, ...]]:
 
 
 def dump_config_of(executable: str, config: str) -> Query[str]:
-    """A file as a copy of containerd reads it. The copy may lie on a file system with `noexec`."""
+    """Query a file as a copy of containerd reads it. The copy may lie on a file system with `noexec`."""
     script = '[ ! -x "$1" ] || [ ! -e "$2" ] || exec "$1" --config "$2" config dump'
     return Query(sh("config-dump", script, executable, config), lambda out: out.decode(errors="replace"))
 
@@ -160,9 +160,9 @@ def remove_container(id: str) -> Command:
 
 
 def restore_container(snapshot: str, to: str, tool: EtcdRestore) -> StandaloneContainer:
-    """The container in which etcdutl from etcd's own image restores a snapshot.
+    """Return the container in which etcdutl from etcd's own image restores a snapshot.
 
-    The revisions that it skips count as compacted: who watches from one of them lists again.
+    The skipped revisions count as compacted, so a client that watches from one of them lists again.
     """
     folder, _, name = to.rpartition("/")
     etcdutl = ("etcdutl", "snapshot", "restore", "/snapshot.db", "--data-dir", f"/data/{name}",
@@ -199,7 +199,7 @@ def stop_task(id: str) -> Command:
 
 
 def _mount(path: str, destination: str, mode: str) -> str:
-    """A value of `--mount`, which ctr reads as a line of CSV."""
+    """Return a value of `--mount`, which ctr reads as a line of CSV."""
     source = f"src={path}".replace('"', '""')
     return f'type=bind,"{source}",dst={destination},options=rbind:{mode}'
 
@@ -250,7 +250,7 @@ def _container(data: Mapping[str, Any], pids: Mapping[str, int]) -> Container:
 
 
 # Unpacked images with damaged files. After a power loss a file can be empty that was unpacked shortly before.
-# containerd goes on using the unpacked layers, also for an image that is deleted and imported again.
+# containerd keeps using the unpacked layers, even for an image that is deleted and imported again.
 
 _LOGS = "/var/log/containers"
 """A link for each container that the kubelet keeps; its name ends in the container's id."""
@@ -259,7 +259,7 @@ _COMPLAINTS = (
     "exec format error|accessing a corrupted shared library|file too short|invalid ELF header|"
     "cannot read file data"
 )
-"""All that a container says whose program or library is damaged."""
+"""The messages of a container whose program or library is damaged."""
 _DAMAGED = f"""\
 {_LISTENING}export LC_ALL=C
 logs=$(find -L "$1" -maxdepth 1 -name '*.log' -size -2 -exec grep -lE "$3" {{}} + 2>/dev/null)
@@ -319,7 +319,7 @@ done
 
 
 def list_damaged_images(logs: str = _LOGS, layers: str = _LAYERS) -> Query[tuple[DamagedImage, ...]]:
-    """Images whose unpacked files differ from their layers, of containers that complain of such files."""
+    """Query the images whose containers report damage and whose unpacked files differ from the layers."""
     script = sh("damaged images", _DAMAGED, logs, layers, _COMPLAINTS)
     return Query(
         script, parse_damaged_images, if_absent=((),), absent_statuses=_NO_CONTAINERD, deadline=300.0

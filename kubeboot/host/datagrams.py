@@ -25,7 +25,7 @@ class SendsDatagrams(Protocol):
         ...
 
     def exchange(self, address: str, port: int, request: bytes) -> bytes | None:
-        """The response to a UDP request; None if there is none."""
+        """Return the response to a UDP request; None if there is none."""
         ...
 
 
@@ -51,7 +51,7 @@ def ping(address: str, size: int) -> bool:
 
 
 def _echo_request(request_type: int, payload: bytes) -> bytes:
-    """The message with the checksum of RFC 1071, which the kernel replaces for IPv6."""
+    """Return the message with the checksum of RFC 1071, which the kernel replaces for IPv6."""
     body = os.urandom(4) + payload
     words = bytes((request_type, 0)) + body + bytes(len(body) % 2)
     return struct.pack("!BBH", request_type, 0, -int.from_bytes(words) % 0xFFFF) + body

@@ -1,4 +1,4 @@
-"""What differs between distributions: their package managers, and the names of their packages."""
+"""Differences between distributions: their package managers, and the names of their packages."""
 
 from __future__ import annotations
 
@@ -57,14 +57,14 @@ PACKAGES: Mapping[str, tuple[str | None, str | None, str | None]] = {
 
 @dataclasses.dataclass(frozen=True)
 class PackageManager:
-    """A package manager, and its arguments for a run without questions."""
+    """A package manager, and its arguments for non-interactive use."""
 
     program: str
     family: Family
     refresh_arguments: tuple[str, ...]
     install_arguments: tuple[str, ...]
     needs_refresh: bool = False
-    """It does not download its package lists by itself, and cloud images have none."""
+    """The manager does not download its package lists automatically, and cloud images have none."""
 
 
 _APT_OPTIONS = ("--yes", "--no-install-recommends", "--no-remove", "-o", "Dpkg::Options::=--force-confold")
@@ -85,13 +85,13 @@ _IMAGE_COMMANDS = {
 
 
 def parse_os_ids(lines: Iterable[str]) -> tuple[str, ...]:
-    """The words of ID, then those of ID_LIKE, from the lines of os-release(5)."""
+    """Return the words of ID, then those of ID_LIKE, from the lines of os-release(5)."""
     values = {key: value for key, _, value in (line.strip().partition("=") for line in lines)}
     return tuple(word for key in ("ID", "ID_LIKE") for word in values.get(key, "").strip("\"'").split())
 
 
 def family_of(os_ids: Iterable[str]) -> Family | None:
-    """The family of a distribution with these words in ID and ID_LIKE; None if it is unknown."""
+    """Return the family of a distribution with these words in ID and ID_LIKE; None if it is unknown."""
     return next((_FAMILIES[name] for name in os_ids if name in _FAMILIES), None)
 
 
@@ -103,24 +103,24 @@ def _installed_manager(facts: Facts) -> PackageManager | None:
 
 
 def family(facts: Facts) -> Family | None:
-    """The family of a machine's distribution, by its os-release or else by its package manager."""
+    """Return the family of a machine's distribution, by its os-release or else by its package manager."""
     manager = _installed_manager(facts)
     return manager.family if manager else family_of(facts.os_ids)
 
 
 def package_manager(facts: Facts) -> PackageManager | None:
-    """The package manager that can change the running system; None if there is none."""
+    """Return the package manager that can change the running system; None if there is none."""
     return None if facts.read_only_usr else _installed_manager(facts)
 
 
 def package_of(facts: Facts, name: str) -> str | None:
-    """The package that has something of PACKAGES; None if this distribution's is unknown."""
+    """Return the package that has something of PACKAGES; None if this distribution's is unknown."""
     own = family(facts)
     return PACKAGES[name][_COLUMNS.index(own)] if own else None
 
 
 def modules_package(facts: Facts) -> str | None:
-    """The package with the remaining modules of the running kernel.
+    """Return the package with the remaining modules of the running kernel.
 
     Debian's kernels have all their modules in one package. SUSE's small kernel can only be replaced.
     """
@@ -130,15 +130,15 @@ def modules_package(facts: Facts) -> str | None:
 
 
 def install_hint(facts: Facts, name: str) -> str:
-    """How to install something of PACKAGES by hand."""
+    """Return how to install something of PACKAGES by hand."""
     package = package_of(facts, name)
     if package is None:
-        return _with_obstacle(facts, f"install this distribution's package that has {name}")
+        return _with_obstacle(facts, f"install this distribution's package that provides {name}")
     return install_command(facts, package)
 
 
 def modules_hint(facts: Facts) -> str:
-    """How to get a module that the running kernel lacks."""
+    """Return how to get a module that the running kernel lacks."""
     if package := modules_package(facts):
         return install_command(facts, package)
     if family(facts) == "suse" and package_manager(facts):
@@ -149,14 +149,14 @@ def modules_hint(facts: Facts) -> str:
 
 
 def install_command(facts: Facts, package: str) -> str:
-    """The command that installs a package on this machine."""
+    """Return the command that installs a package on this machine."""
     manager = package_manager(facts)
     refresh = f"{manager.program} update && " if manager and manager.needs_refresh else ""
     return refresh + _command(facts, "install", package)
 
 
 def remove_command(facts: Facts, package: str) -> str:
-    """The command that removes a package from this machine."""
+    """Return the command that removes a package from this machine."""
     return _command(facts, "remove", package)
 
 
@@ -170,9 +170,9 @@ def _command(facts: Facts, verb: str, package: str) -> str:
 
 
 def _with_obstacle(facts: Facts, advice: str) -> str:
-    """The advice, with the reason why no command can be named."""
+    """Return the advice, with the reason why no command can be named."""
     if facts.read_only_usr:
         return f"{advice} in this system's image (/usr is read-only)"
     if package_manager(facts) is None:
-        return f"{advice} by hand (no package manager was found: apt-get, dnf, yum or zypper)"
+        return f"{advice} manually (no package manager was found: apt-get, dnf, yum or zypper)"
     return advice

@@ -20,10 +20,10 @@ from kubeboot.host.model import DIRECTORY_MODE, Stat
 from kubeboot.host.transfer import temporary_name
 
 MAX_BYTES = 256 << 20
-"""The most bytes that are read into memory: a file that someone names may have no end."""
+"""The most bytes that are read into memory: a file that a user specifies may be endless."""
 _MISSING = (FileNotFoundError, NotADirectoryError)
 """What a missing path raises."""
-_FULL = "make room there (df -h), then run the same command again"
+_FULL = "free up space on that file system (see `df -h`), then run the same command again"
 
 
 @contextlib.contextmanager
@@ -37,7 +37,7 @@ def wrap_os_errors(path: str) -> Iterator[None]:
 
 
 def read(path: str) -> bytes | None:
-    """All bytes, up to MAX_BYTES; None if the file does not exist."""
+    """Return all bytes, up to MAX_BYTES; None if the file does not exist."""
     try:
         return user_files.read(path, MAX_BYTES)
     except (*_MISSING, IsADirectoryError):
@@ -45,7 +45,7 @@ def read(path: str) -> bytes | None:
 
 
 def read_end(path: str, max_bytes: int) -> bytes | None:
-    """The last bytes; None if the file does not exist."""
+    """Return the last bytes; None if the file does not exist."""
     try:
         return user_files.read(path, max_bytes, end=True)
     except (*_MISSING, IsADirectoryError):
@@ -53,7 +53,7 @@ def read_end(path: str, max_bytes: int) -> bytes | None:
 
 
 def read_part(path: str, offset: int, max_bytes: int) -> bytes | None:
-    """The bytes from an offset; None if the file does not exist."""
+    """Return the bytes from an offset; None if the file does not exist."""
     try:
         with Path(path).open("rb") as file:
             file.seek(offset)
@@ -63,7 +63,7 @@ def read_part(path: str, offset: int, max_bytes: int) -> bytes | None:
 
 
 def lstat(path: str) -> Stat | None:
-    """One directory entry, links not followed."""
+    """Return one directory entry, links not followed."""
     try:
         status = os.lstat(path)
     except _MISSING:
@@ -73,7 +73,7 @@ def lstat(path: str) -> Stat | None:
 
 
 def make_stat(mode: int, uid: int, gid: int, size: int, target: str | None) -> Stat:
-    """A Stat from the fields of lstat(2)."""
+    """Return a Stat from the fields of lstat(2)."""
     permissions = stat.S_IMODE(mode)
     if stat.S_ISREG(mode):
         return Stat("file", permissions, uid, gid, size)
@@ -85,7 +85,7 @@ def make_stat(mode: int, uid: int, gid: int, size: int, target: str | None) -> S
 
 
 def sha256(path: str) -> str | None:
-    """The file's SHA-256 in hex; None if the file does not exist."""
+    """Return the file's SHA-256 in hex; None if the file does not exist."""
     try:
         with Path(path).open("rb") as file:
             return hashlib.file_digest(file, "sha256").hexdigest()
@@ -102,14 +102,14 @@ def listdir(path: str) -> tuple[str, ...]:
 
 
 def nearest_existing(path: str) -> str:
-    """The path, or its nearest parent directory that exists."""
+    """Return the path, or its nearest parent directory that exists."""
     while not os.path.exists(path):
         path = os.path.dirname(path)
     return path
 
 
 def free_bytes(path: str) -> int:
-    """The space that a user without privileges may use on the file system of a path."""
+    """Return the space that a user without privileges may use on the file system of a path."""
     filesystem = os.statvfs(nearest_existing(path))
     return filesystem.f_bavail * filesystem.f_frsize
 
@@ -120,7 +120,7 @@ _CHUNK = 1 << 20
 
 
 def owner_ids(owner: str) -> tuple[int, int]:
-    """The numeric ids of `user:group`, which may be names or numbers."""
+    """Return the numeric ids of `user:group`, which may be names or numbers."""
     user, _, group = owner.partition(":")
     try:
         uid = int(user) if user.isdigit() else pwd.getpwnam(user).pw_uid
@@ -228,7 +228,7 @@ def _temporary_path(path: str) -> str:
 
 
 def _rename(temporary_path: str, path: str) -> None:
-    """Replace a file, and let those know who watch it.
+    """Replace a file so that the programs that watch it are notified.
 
     Kubernetes' components watch the old inode. While a container has it mounted, the kernel does not tell
     them that it was deleted; so another link to it is renamed, which they take for the file's own renaming.
@@ -314,7 +314,7 @@ def remove_tree(path: str, mount_points: Iterable[str]) -> tuple[str, ...]:
 
 
 def mount_points_below(path: str, mount_points: Iterable[str]) -> tuple[str, ...]:
-    """The mount points at or below a path."""
+    """Return the mount points at or below a path."""
     return tuple(sorted({point for point in mount_points if point == path or point.startswith(f"{path}/")}))
 
 

@@ -1,7 +1,7 @@
 """An image registry on the loopback address, from which containerd pulls images that are on this machine.
 
-`ctr images import` sends every byte to containerd in messages, which takes three times as much of the
-processor.
+`ctr images import` sends every byte to containerd in gRPC messages, which takes three times as much CPU
+time.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ class _Registry(socketserver.ThreadingTCPServer):
 
 
 def _read_index(parts: tuple[Part, ...]) -> Mapping[str, Any]:
-    """The descriptor of the image's manifest, from index.json: the second member."""
+    """Return the descriptor of the image's manifest, from index.json: the second member."""
     index = cast(bytes, parts[1])[_HEADER_SIZE:].decode()
     return cast(Mapping[str, Any], json.JSONDecoder().raw_decode(index)[0]["manifests"][0])
 
 
 def _find_blobs(parts: tuple[Part, ...]) -> Mapping[str, FileSlice]:
-    """The blobs by digest. Each follows its tar header, which begins with the name: blobs/sha256/…"""
+    """Return the blobs by digest. Each follows its tar header, which begins with the name: blobs/sha256/…"""
     return {
         "sha256:" + header.partition(b"\0")[0].decode().rpartition("/")[2]: blob
         for header, blob in itertools.pairwise(parts)
@@ -96,4 +96,4 @@ class _Handler(BaseHTTPRequestHandler):
                 self.connection.sendfile(file, blob.offset, blob.size)
 
     def log_message(self, format: str, *args: object) -> None:
-        """containerd says what went wrong."""
+        """Log nothing: containerd reports any failure."""

@@ -32,7 +32,7 @@ printf '%s\\n' "$left" | grep -qvxE "$line" || nft delete table "$family" "$2"
 
 
 def tables() -> Query[tuple[IptablesTable, ...]]:
-    """The tables of all installed variants."""
+    """Query the tables of all installed variants."""
     return Query(sh("iptables", _SAVE, *TOOLS), lambda out: tuple(_tables(out.decode(errors="replace"))))
 
 
@@ -52,7 +52,7 @@ def delete(table: IptablesTable) -> Command:
 
 
 def deletion(table: IptablesTable) -> bytes:
-    """The input of `iptables-restore --noflush`. A chain is flushed before it is deleted."""
+    """Return the input of `iptables-restore --noflush`. A chain is flushed before it is deleted."""
     lines = (
         f"*{table.name}",
         *(f"-D {rule}" for rule in table.rules),

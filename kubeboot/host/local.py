@@ -33,22 +33,22 @@ class LocalView(CommandView):
         self._scale = timeout_scale
 
     def read(self, path: str) -> bytes | None:
-        """A file's bytes."""
+        """Return a file's bytes."""
         with files.wrap_os_errors(path):
             return files.read(path)
 
     def read_end(self, path: str, max_bytes: int) -> bytes | None:
-        """A file's last bytes."""
+        """Return a file's last bytes."""
         with files.wrap_os_errors(path):
             return files.read_end(path, max_bytes)
 
     def read_part(self, path: str, offset: int, max_bytes: int) -> bytes | None:
-        """A file's bytes from an offset."""
+        """Return a file's bytes from an offset."""
         with files.wrap_os_errors(path):
             return files.read_part(path, offset, max_bytes)
 
     def stat(self, path: str) -> Stat | None:
-        """One directory entry, links not followed."""
+        """Return one directory entry, links not followed."""
         with files.wrap_os_errors(path):
             return files.lstat(path)
 
@@ -57,12 +57,12 @@ class LocalView(CommandView):
         return {path: self.stat(path) for path in paths}
 
     def listdir(self, path: str) -> tuple[str, ...]:
-        """The sorted names in a directory."""
+        """Return the sorted names in a directory."""
         with files.wrap_os_errors(path):
             return files.listdir(path)
 
     def sha256(self, path: str) -> str | None:
-        """A file's SHA-256 in hex."""
+        """Return a file's SHA-256 in hex."""
         with files.wrap_os_errors(path):
             return transfer.noted_checksum(path, transfer.CHECKSUMS_PATH) or files.sha256(path)
 
@@ -79,16 +79,16 @@ class LocalView(CommandView):
             return b""
 
     def sysctl(self, key: str) -> str | None:
-        """A kernel setting, with single blanks."""
+        """Return a kernel setting, with runs of whitespace replaced by single spaces."""
         data = self.read(proc.sysctl_path(key))
         return None if data is None else " ".join(data.decode().split())
 
     def has_module(self, name: str) -> bool:
-        """Whether the kernel module is loaded or built in."""
+        """Return whether the kernel module is loaded or built in."""
         return proc.has_module(name)
 
     def mounts(self) -> tuple[Mount, ...]:
-        """The mount table."""
+        """Return the mount table."""
         return parse.mounts(self.read("/proc/self/mounts") or b"")
 
     def listeners(self) -> tuple[Listener, ...]:
@@ -100,12 +100,12 @@ class LocalView(CommandView):
         return proc.processes()
 
     def free_bytes(self, path: str) -> int:
-        """The space that a user without privileges may use on the file system of `path`."""
+        """Return the space that a user without privileges may use on the file system of `path`."""
         with files.wrap_os_errors(path):
             return files.free_bytes(path)
 
     def sync_seconds(self, path: str) -> float | None:
-        """Mean seconds of a small synced write."""
+        """Return mean seconds of a small synced write."""
         return commands.local_sync_seconds(path)
 
     def dial(self, address: str, port: int, timeout: float = 5.0) -> socket.socket:
@@ -113,16 +113,16 @@ class LocalView(CommandView):
         return socket.create_connection((address, port), timeout * self._scale)
 
     def ping(self, address: str, size: int) -> bool:
-        """Whether an ICMP echo request of this size is answered."""
+        """Return whether an ICMP echo request of this size is answered."""
         return datagrams.ping(address, size)
 
     def exchange(self, address: str, port: int, request: bytes) -> bytes | None:
-        """The response to a UDP request."""
+        """Return the response to a UDP request."""
         return datagrams.exchange(address, port, request)
 
 
 class LocalHost(LocalView, CommandTarget):
-    """This machine, with the writes."""
+    """This machine, with read and write access."""
 
     def __init__(self, name: str | None = None, timeout_scale: float = 1.0) -> None:
         super().__init__(name, timeout_scale)
@@ -162,7 +162,7 @@ class LocalHost(LocalView, CommandTarget):
         if isinstance(chunks, transfer.AssembledOnMachine):
             from kubeboot.host import image_server  # few commands import images, and it takes time to import
 
-            # What is wrong with the files or with containerd, the import says better.
+            # If the pull fails, the import below reports the problem with the files or containerd better.
             with contextlib.suppress(CommandFailed), image_server.serve(chunks.parts) as hosts:
                 return self._execute(containerd.pull_image(names[0], hosts, pinned=pinned))
         return super().import_images(chunks, names, pinned)
@@ -210,7 +210,7 @@ class LocalHost(LocalView, CommandTarget):
 
     @contextlib.contextmanager
     def lock(self, path: str, holder: str) -> Iterator[None]:
-        """Hold an exclusive lock as long as this process lives."""
+        """Hold an exclusive lock for as long as this process runs."""
         with locks.hold(path, holder, self.name) as held:
             self._locks[path] = held
             try:
@@ -234,7 +234,7 @@ _NO_COMMAND = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ENOEXEC)
 
 
 def run(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float, scale: float = 1.0) -> Result:
-    """Run a command to its end, in the C locale; the terminal's Ctrl-C does not reach it."""
+    """Run a command to completion, in the C locale; the terminal's Ctrl-C does not reach it."""
     deadline *= scale
     path = f"{SEARCH_PATH}:{os.environ.get('PATH', '')}"
     try:

@@ -45,7 +45,7 @@ class HeldLock:
 
 
 def _acquire(path: str, host: str) -> int:
-    """A locked descriptor of the file at the path: a `reset` removes the file while it holds the lock."""
+    """Lock the file that is now at the path, and return its descriptor. `reset` removes the locked file."""
     while True:
         with files.wrap_os_errors(path):
             Path(path).parent.mkdir(parents=True, exist_ok=True)
@@ -70,9 +70,9 @@ def _try_lock(fd: int, path: str, host: str) -> bool:
 
 
 def occupied_error(description: bytes, host: str) -> errors.Occupied:
-    """The error for a lock that someone else holds."""
+    """Return the error for a lock that someone else holds."""
     holder = description.decode(errors="replace").partition("\n")[0].strip() or "an unknown process"
-    hint = "wait until that run has ended; the lock of a run that has died ends within a minute"
+    hint = "wait until that run has finished; if it has crashed, its lock is released within a minute"
     return errors.Occupied(f"{host} is being changed by {holder}", host=host, hint=hint)
 
 
@@ -84,7 +84,7 @@ def _write_line(fd: int, text: str) -> None:
 
 
 def _read_holder(fd: int) -> bytes:
-    """The holder's description, which follows a moment after the lock is taken."""
+    """Return the holder's description, which follows a moment after the lock is taken."""
     end = time.monotonic() + HOLDER_TIMEOUT
     while not (holder := os.pread(fd, 4096, 0).strip()) and time.monotonic() < end:
         time.sleep(0.005)

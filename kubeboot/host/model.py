@@ -1,4 +1,4 @@
-"""What is read from a machine, as frozen values."""
+"""Immutable values that describe what is read from a machine."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from kubeboot.pki.addresses import is_ip
 
 
 def machine_addresses(facts: Facts) -> tuple[str, ...]:
-    """A machine's addresses, without loopback and link-local ones."""
+    """Return a machine's addresses, without loopback and link-local ones."""
     addresses = (ipaddress.ip_interface(text).ip for nic in facts.nics for text in nic.addresses)
     return tuple(str(ip) for ip in addresses if not ip.is_loopback and not ip.is_link_local)
 
 
 CONTAINER_PREFIX = "kubeboot-"
-"""How the ids of kubeboot's own containers begin; pods have none of these."""
+"""The prefix of the ids of kubeboot's own containers. No container of a pod has it."""
 DIRECTORY_MODE = 0o755
 """The mode of a missing parent directory that is created."""
 UMASK = 0o777 ^ DIRECTORY_MODE
@@ -137,7 +137,7 @@ class Image:
 
 @dataclasses.dataclass(frozen=True)
 class DamagedImage:
-    """An image of which containerd's unpacked copy has other files than its layers.
+    """An image whose unpacked files in containerd differ from its layers.
 
     `snapshot`: the lowest unpacked layer with such a file.
     """
@@ -167,7 +167,7 @@ class Container:
 
 @dataclasses.dataclass(frozen=True)
 class RuntimeStatus:
-    """What an external container runtime reports through the CRI. What it does not report is empty."""
+    """The status that an external container runtime reports through the CRI. Unreported fields are empty."""
 
     name: str = ""
     version: str = ""
@@ -176,7 +176,7 @@ class RuntimeStatus:
     problem: str = ""
     """Why it cannot be used."""
     lacks_v1: bool = False
-    """A gRPC server answers, and does not offer CRI v1."""
+    """A gRPC server responds, but does not offer CRI v1."""
 
     @property
     def is_docker(self) -> bool:
@@ -207,12 +207,12 @@ class StandaloneContainer:
         return container_log(self.id)
 
     def contains(self, process: Process) -> bool:
-        """Whether a process runs in it."""
+        """Return whether a process runs in it."""
         return process.cgroup.endswith(f"/{self.id}")
 
 
 def container_log(id: str) -> str:
-    """The output of a container outside of pods. It exists from its start until a step has removed it."""
+    """Return the log path of a container outside of pods. The log exists until a step removes it."""
     return f"/var/lib/kubeboot/{id}.log"
 
 
@@ -267,7 +267,7 @@ class EtcdRestore:
     revision_bump: int
 
 
-# What one round trip reads: all that a plan may depend on besides the spec.
+# The facts that one round trip reads: everything besides the spec that a plan may depend on.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -340,13 +340,13 @@ _SELINUX = {"1": "enforcing", "0": "permissive"}
 
 _ADVERTISED = "advertised_"
 _UNUSABLE = frozenset({"temporary", "deprecated", "tentative", "dadfailed"})
-"""The marks of IPv6 addresses that end soon, or that another machine may have."""
+"""The flags of IPv6 addresses that expire soon, or that another machine may have."""
 _LINK_LOCAL = ("fe8", "fe9", "fea", "feb")
 _Fields = Mapping[str, Sequence[str]]
 
 
 def is_loopback(nameserver: str) -> bool:
-    """Whether each machine that asks this nameserver asks itself: 0.0.0.0 counts, too."""
+    """Return whether this nameserver address refers to the querying machine itself, as 0.0.0.0 does too."""
     try:
         address = ipaddress.ip_address(nameserver.split("%")[0])
     except ValueError:
@@ -356,7 +356,7 @@ def is_loopback(nameserver: str) -> bool:
 
 
 def is_reachable_by_pods(nameserver: str) -> bool:
-    """Whether pods can reach this nameserver.
+    """Return whether pods can reach this nameserver.
 
     They cannot reach fe80::1%eth1, an IPv6 address of the machine's own link. They do reach the link-local
     IPv4 addresses of clouds' nameservers.
@@ -454,7 +454,7 @@ def _nics(fields: _Fields) -> tuple[Nic, ...]:
 
 
 def _default_route(route: list[str], nics: tuple[Nic, ...]) -> tuple[int, str, str]:
-    """A default route's IP version, interface and source address."""
+    """Return a default route's IP version, interface and source address."""
     options = dict(itertools.pairwise(route))
     name = options.get("dev", "")
     gateway = ipaddress.ip_address(options["via"]) if is_ip(options.get("via", "")) else None

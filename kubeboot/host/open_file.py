@@ -32,6 +32,6 @@ class _MachineFile(io.RawIOBase):
 
 
 def open_file(host: HostView, path: str) -> io.BufferedReader | None:
-    """The file, for reading; None if it does not exist."""
+    """Return the file, for reading; None if it does not exist."""
     stat = host.stat(path)
     return None if stat is None else io.BufferedReader(_MachineFile(host, path, stat.size), _BLOCK)

@@ -46,7 +46,7 @@ if printf '%s\\n' "$output" | grep -E '^(E: |W: Failed to fetch)'; then
 fi
 unlocked "$@" --simulate --with-new-pkgs upgrade || fail
 """
-"""It refreshes a copy of the package lists. apt-get's exit status is 0 even if no repository answers."""
+"""Refreshes a copy of the package lists. apt-get's exit status is 0 even if no repository responds."""
 _APT_UPGRADE = """\
 export UCF_FORCE_CONFFOLD=1
 unlocked dpkg --force-confdef --force-confold --configure --pending
@@ -106,7 +106,7 @@ def _argv(name: str, script: str, manager: PackageManager, *names: str) -> tuple
 
 
 def list_updates(manager: PackageManager, proxy: Mapping[str, str]) -> Query[PackageUpdates]:
-    """What `upgrade` would install, according to the repositories as they are now."""
+    """Query the packages that `upgrade` would install, according to the current repositories."""
     scripts = _SCRIPTS[manager.family]
 
     def parse(out: bytes) -> PackageUpdates:
@@ -126,7 +126,7 @@ def upgrade(manager: PackageManager, names: Iterable[str]) -> Command:
 
 
 def reboot_reasons(root: str = "") -> Query[tuple[str, ...]]:
-    """Why the machine needs a reboot."""
+    """Query why the machine needs a reboot."""
     from kubeboot import render  # jinja2 is slow to import, and most commands on a host need no template
 
     script = render.read("os/reboot-reasons.sh") + 'reboot_reasons "$1"'
@@ -140,7 +140,7 @@ def reboot() -> Command:
 
 
 def is_shutting_down() -> Query[bool]:
-    """Whether systemd is stopping the machine."""
+    """Query whether systemd is stopping the machine."""
     return Query(
         sh("system state", "systemctl is-system-running; true"), lambda out: out.strip() == b"stopping"
     )

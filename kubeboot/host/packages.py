@@ -1,4 +1,4 @@
-"""The commands that install packages without questions, and that list their files."""
+"""The commands that install packages non-interactively, and that list their files."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ _MODIFIED = re.compile(r"^(?:missing|\S\S5\S+) [^/\n]*(/.*)$", re.MULTILINE)
 
 
 def list_files(paths: Iterable[str]) -> Query[tuple[PackagedFile, ...]]:
-    """What dpkg or rpm has installed at or below these paths."""
+    """Query the files that dpkg or rpm has installed at or below these paths."""
     return Query(sh("packaged files", _LIST_FILES, *paths), _parse_files, deadline=300.0)
 
 

@@ -23,7 +23,7 @@ def properties(out: bytes) -> dict[str, str]:
 
 
 def unit(name: str, fields: Mapping[str, str], environ: bytes) -> Unit:
-    """A unit from its properties and the environment of its main process."""
+    """Return a unit from its properties and the environment of its main process."""
     return Unit(
         name=name,
         loaded=fields.get("LoadState") == "loaded",
@@ -66,7 +66,7 @@ def _link(data: Mapping[str, Any]) -> Link:
 
 
 def route_source(out: bytes) -> str | None:
-    """The word after `src` in the output of `ip route get`."""
+    """Return the word after `src` in the output of `ip route get`."""
     words = out.decode().split()
     return words[words.index("src") + 1] if "src" in words[:-1] else None
 
@@ -91,7 +91,7 @@ def _unescape(text: str) -> str:
 
 
 def sockets(kind: Literal["tcp", "udp"], out: bytes) -> tuple[tuple[Listener, str], ...]:
-    """The listening sockets in /proc/net/{tcp,tcp6,udp,udp6}, each with its inode."""
+    """Return the listening sockets in /proc/net/{tcp,tcp6,udp,udp6}, each with its inode."""
     rows = (line.split() for line in out.decode().splitlines()[1:])
     state = _LISTEN[kind]
     return tuple((_listener(kind, row[1]), row[9]) for row in rows if len(row) > 9 and row[3] == state)
@@ -106,19 +106,19 @@ def _listener(kind: Literal["tcp", "udp"], local: str) -> Listener:
 
 
 def socket_inode(target: bytes) -> str | None:
-    """The inode of an open file that is a socket, from its link in /proc/PID/fd."""
+    """Return the inode of an open file that is a socket, from its link in /proc/PID/fd."""
     match = _SOCKET.search(target)
     return match[1].decode() if match else None
 
 
 def process(pid: int, name: bytes, cgroup: bytes, cmdline: bytes) -> Process:
-    """A process from /proc/PID/{comm,cgroup,cmdline}."""
+    """Return a process from /proc/PID/{comm,cgroup,cmdline}."""
     words = cmdline.decode(errors="replace").rstrip("\0").split("\0") if cmdline.strip(b"\0") else []
     return Process(pid, name.decode(errors="replace").rstrip("\n"), _cgroup(cgroup.decode()), tuple(words))
 
 
 def _cgroup(text: str) -> str:
-    """The path in systemd's hierarchy on cgroup v1, or in the only one on v2."""
+    """Return the path in systemd's hierarchy on cgroup v1, or in the only one on v2."""
     rows = [line.split(":", 2) for line in text.splitlines()]
     paths = {row[1]: row[2] for row in rows if len(row) == 3}
     return paths.get("name=systemd") or paths.get("") or ""

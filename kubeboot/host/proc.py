@@ -33,7 +33,7 @@ def sysctl_path(key: str) -> str:
 
 
 def has_module(name: str) -> bool:
-    """Whether the kernel module is loaded or built in."""
+    """Return whether the kernel module is loaded or built in."""
     name = name.replace("-", "_")
     paths = (f"/sys/module/{name}", BUILT_IN.get(name, ""))
     return any(path and os.path.exists(path) for path in paths) or name in _built_in_modules()
@@ -45,7 +45,7 @@ def _built_in_modules() -> frozenset[str]:
 
 
 def processes() -> tuple[Process, ...]:
-    """All visible processes."""
+    """Return all visible processes."""
     return tuple(_process(pid) for pid in _pids() if os.path.exists(f"/proc/{pid}/comm"))
 
 
@@ -67,7 +67,7 @@ def listeners() -> tuple[Listener, ...]:
 
 
 def _owners(inodes: set[str]) -> dict[str, int]:
-    """The lowest pid that has a socket open, by the socket's inode."""
+    """Return the lowest pid that has a socket open, by the socket's inode."""
     owners: dict[str, int] = {}
     for pid in _pids():
         for inode in _socket_inodes(pid):

@@ -1,4 +1,4 @@
-"""Commands of the table that need a shell, and the parsers of their output."""
+"""The machine commands that need a shell, and the parsers of their output."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ _ABSENT = (ABSENT_STATUS,)
 
 
 def read(path: str) -> Query[bytes | None]:
-    """A file's bytes."""
+    """Query a file's bytes."""
     return Query(
         sh("read", shell_read.READ, path), lambda out: out, if_absent=(None,), absent_statuses=_ABSENT
     )
 
 
 def read_end(path: str, max_bytes: int) -> Query[bytes | None]:
-    """A file's last bytes."""
+    """Query a file's last bytes."""
     script = sh("read end", shell_read.READ_END, path, str(max_bytes))
     return Query(script, lambda out: out, if_absent=(None,), absent_statuses=_ABSENT)
 
 
 def read_part(path: str, offset: int, max_bytes: int) -> Query[bytes | None]:
-    """A file's bytes from an offset."""
+    """Query a file's bytes from an offset."""
     script = sh("read part", shell_read.READ_PART, path, str(offset), str(max_bytes))
     return Query(script, lambda out: out, if_absent=(None,), absent_statuses=_ABSENT)
 
 
 def stat(path: str) -> Query[Stat | None]:
-    """One directory entry."""
+    """Query one directory entry."""
     return Query(sh("stat", shell_read.STAT, path), parse_stat, if_absent=(None,), absent_statuses=_ABSENT)
 
 
@@ -54,7 +54,7 @@ def stats(paths: tuple[str, ...]) -> Query[Mapping[str, Stat | None]]:
 
 
 def listdir(path: str) -> Query[tuple[str, ...]]:
-    """The names in a directory."""
+    """Query the names in a directory."""
 
     def names(out: bytes) -> tuple[str, ...]:
         return tuple(sorted(out.decode(errors="surrogateescape").split("\0")[:-1]))
@@ -63,7 +63,7 @@ def listdir(path: str) -> Query[tuple[str, ...]]:
 
 
 def sha256(path: str) -> Query[str | None]:
-    """A file's SHA-256 in hex."""
+    """Query a file's SHA-256 in hex."""
     script = sh("sha256", shell_read.SHA256, transfer.CHECKSUMS_PATH, path)
     return Query(
         script,
@@ -75,12 +75,12 @@ def sha256(path: str) -> Query[str | None]:
 
 
 def real_path(path: str) -> Query[str]:
-    """The path with all symbolic links resolved."""
+    """Query the path with all symbolic links resolved."""
     return Query(sh("real path", shell_read.REAL_PATH, path), lambda out: out.decode().rstrip("\n"))
 
 
 def unit(name: str) -> Query[Unit]:
-    """A unit's properties and the environment of its main process."""
+    """Query a unit's properties and the environment of its main process."""
 
     def answer(out: bytes) -> Unit:
         properties, _, environ = out.partition(b"ENVIRON\n")
@@ -90,7 +90,7 @@ def unit(name: str) -> Query[Unit]:
 
 
 def has_module(name: str) -> Query[bool]:
-    """Whether the kernel module is loaded or built in."""
+    """Query whether the kernel module is loaded or built in."""
     name = name.replace("-", "_")
     pattern = f"/{name.replace('_', '[-_]')}\\.ko"
     script = sh("module", shell_read.MODULE, name, proc.BUILT_IN.get(name, ""), pattern)
@@ -108,7 +108,7 @@ def processes() -> Query[tuple[Process, ...]]:
 
 
 def free_bytes(path: str) -> Query[int]:
-    """The space that a user without privileges may use on the file system of a path."""
+    """Query the space that a user without privileges may use on the file system of a path."""
 
     def answer(out: bytes) -> int:
         blocks, size = out.split()
@@ -123,7 +123,7 @@ def replace(path: str, checksum: str, mode: int, owner: str, notes: str = "") ->
 
 
 def part_size(part: str) -> Query[int]:
-    """How many bytes of an upload have arrived."""
+    """Query how many bytes of an upload have arrived."""
     return Query(sh("part", write.PART, part), int)
 
 
@@ -228,7 +228,7 @@ def parse_stat(out: bytes) -> Stat:
 
 
 def parse_stats(out: bytes) -> Mapping[str, bytes]:
-    """The lines of `stat` by path; the target of a link follows its line."""
+    """Return the lines of `stat` by path; the target of a link follows its line."""
     entries: dict[str, bytes] = {}
     lines = iter(out.splitlines())
     for line in lines:
@@ -278,7 +278,7 @@ def parse_listeners(out: bytes) -> tuple[Listener, ...]:
 
 
 def _owners(listing: bytes) -> dict[str, int]:
-    """The lowest pid that has a socket open, by the socket's inode."""
+    """Return the lowest pid that has a socket open, by the socket's inode."""
     owners: dict[str, int] = {}
     pid = 0
     for line in listing.splitlines():
@@ -315,7 +315,7 @@ def consume(part: str, command: Command) -> Command:
 
 
 def with_concatenated_input(parts: Iterable[Part], argv: tuple[str, ...]) -> tuple[str, ...]:
-    """The same command; the machine concatenates its input from these parts."""
+    """Return the same command; the machine concatenates its input from these parts."""
     sources = [word for part in parts for word in _source(part)]
     return sh(
         argv[3] if argv[:2] == ("sh", "-c") else argv[0],

@@ -1,4 +1,4 @@
-"""SELinux's labels of what kubeboot creates.
+"""SELinux labels for the files and directories that kubeboot creates.
 
 A new file inherits the label of its directory, and keeps it when it is renamed. The policy's label for its
 path is often another one. So every write ends with restorecon, by the same shell functions on local and
@@ -34,7 +34,7 @@ _WOULD_RELABEL = re.compile(r"^Would relabel (.+) from \S+ to \S+$", re.MULTILIN
 
 
 def is_enabled() -> bool:
-    """Whether SELinux is enabled on this machine."""
+    """Return whether SELinux is enabled on this machine."""
     return Path(ENFORCE).exists()
 
 
@@ -49,7 +49,7 @@ def restore_labels(paths: tuple[str, ...]) -> Command:
 
 
 def find_mislabelled(paths: tuple[str, ...]) -> Query[tuple[str, ...]]:
-    """Those of the paths that exist and have another label than the policy's."""
+    """Query the existing paths whose label differs from the policy."""
     return Query(
         ("restorecon", "-i", "-n", "-v", "--", *paths),
         lambda out: tuple(_WOULD_RELABEL.findall(out.decode(errors="replace"))),

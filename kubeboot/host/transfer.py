@@ -12,12 +12,12 @@ _PART = re.compile(r"\.(.+)\.kubeboot-part-\w{8}")
 
 
 def temporary_name(name: str, suffix: str) -> str:
-    """A file's name before it is renamed: hidden, because the kubelet ignores hidden manifests."""
+    """Return a file's name before it is renamed: hidden, because the kubelet ignores hidden manifests."""
     return f".{name}.kubeboot-{suffix}"
 
 
 def interrupted_write(name: str) -> str | None:
-    """The file whose write was killed, if `name` is a temporary name, however often nested."""
+    """Return the file whose write was killed, if `name` is a temporary name, however often nested."""
     match = _TEMPORARY.fullmatch(name)
     return (interrupted_write(match[1]) or match[1]) if match else None
 
@@ -28,7 +28,7 @@ def partial_name(name: str, checksum: str) -> str:
 
 
 def interrupted_upload(name: str) -> str | None:
-    """The file whose upload was interrupted, if `name` is the name of one."""
+    """Return the file whose upload was interrupted, if `name` is the name of one."""
     match = _PART.fullmatch(name)
     return match[1] if match else None
 
@@ -84,7 +84,7 @@ STAT_FORMAT = "%d:%i %s %.9Y %.9Z %n"
 
 
 def noted_checksum(path: str, notes: str) -> str | None:
-    """The noted checksum, if the file has not changed since."""
+    """Return the noted checksum, if the file has not changed since."""
     try:
         with open(notes, encoding="utf-8") as lines:
             state = _state(path)
@@ -106,7 +106,7 @@ def note_checksum(path: str, sha256: str, notes: str) -> None:
 
 
 def _state(path: str) -> str:
-    """A file's state in the format of `stat -c`."""
+    """Return a file's state in the format of `stat -c`."""
     status = os.lstat(path)
     times = (f"{ns // 10**9}.{ns % 10**9:09d}" for ns in (status.st_mtime_ns, status.st_ctime_ns))
     return f"{status.st_dev}:{status.st_ino} {status.st_size} {' '.join(times)} {path}"

@@ -56,7 +56,7 @@ class Assignment:
 
 @dataclasses.dataclass(frozen=True)
 class UnitSettings:
-    """What is in effect once systemd has merged all files of a unit."""
+    """The effective settings of a unit, after systemd has merged all its files."""
 
     paths: tuple[str, ...]
     """The unit file and its drop-ins, in the order in which they are read."""
@@ -66,7 +66,7 @@ class UnitSettings:
     """The variables from `Environment` and from each `EnvironmentFile`."""
 
     def values(self, section: str, name: str) -> tuple[str, ...]:
-        """The values of a directive; empty if it is not set."""
+        """Return the values of a directive; empty if it is not set."""
         return tuple(each.value for each in self.directives.get((section, name), ()))
 
     @property
@@ -75,7 +75,7 @@ class UnitSettings:
         return tuple(word.value for word in self.command_words())
 
     def command_words(self) -> Iterator[Assignment]:
-        """The same words, each with the file that it comes from."""
+        """Return the same words, each with the file that it comes from."""
         for line in self.directives.get(("Service", "ExecStart"), ())[-1:]:
             for word in split_words(line.value.lstrip("-@:+!").replace("%%", "%")):
                 if not re.fullmatch(r"\$\w+", word):
@@ -113,7 +113,7 @@ def _read_unit(host: HostView, name: str, planned: Mapping[str, bytes]) -> UnitS
 
 
 def _find_drop_ins(host: HostView, name: str, planned: Iterable[str]) -> list[str]:
-    """Those of the unit and those of all units of its type, sorted by their file names."""
+    """Return the drop-ins of the unit and of its unit type, sorted by file name."""
     directories = [f"{root}/{owner}.d" for owner in (name, name.rpartition(".")[2]) for root in SEARCH_PATH]
     listings = batch_reads.read_together(functools.partial(host.listdir, each) for each in directories)
     found: dict[str, str] = {}
@@ -126,7 +126,7 @@ def _find_drop_ins(host: HostView, name: str, planned: Iterable[str]) -> list[st
 
 
 def _read_files(host: HostView, paths: Iterable[str], planned: Mapping[str, bytes]) -> dict[str, str]:
-    """The text of those that exist, or will."""
+    """Return the text of the files that exist or are planned."""
     wanted = tuple(paths)
     stored = batch_reads.read_together(functools.partial(host.read, path) for path in wanted)
     contents = {path: planned.get(path, data) for path, data in zip(wanted, stored, strict=True)}
@@ -152,7 +152,7 @@ def _merge(texts: Mapping[str, str]) -> dict[tuple[str, str], tuple[Assignment, 
 
 
 def is_list(directive: str) -> bool:
-    """Whether a further assignment adds to the directive instead of replacing its value."""
+    """Return whether a further assignment adds to the directive instead of replacing its value."""
     return bool(_LISTS.fullmatch(directive) or _DEPENDENCIES.fullmatch(directive))
 
 
@@ -169,7 +169,7 @@ def _parse_unit(text: str) -> Iterator[tuple[str, str, str]]:
 
 
 def parse_environment(text: str) -> dict[str, str]:
-    """The variables in an environment file."""
+    """Return the variables in an environment file."""
     return {
         name: "".join(split_words(quoted)) + re.sub(r"\\\n|\\(.)", r"\1", rest).rstrip()
         for name, quoted, rest in _ASSIGNMENT.findall(text)
@@ -177,7 +177,7 @@ def parse_environment(text: str) -> dict[str, str]:
 
 
 def split_words(text: str) -> list[str]:
-    """The words of a command line or of a variable, without their quotes."""
+    """Return the words of a command line or of a variable, without their quotes."""
     return [re.sub(_QUOTED, _unquote, word, flags=re.DOTALL) for word in _WORD.findall(text)]
 
 

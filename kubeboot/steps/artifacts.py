@@ -50,7 +50,7 @@ class EnsureBinary(Step):
     reader: UnitReader | None = None
     """The unit that runs the binary."""
     is_shared: bool = False
-    """Others install it too, and their version stays."""
+    """Other software installs this binary too, and an existing version is kept."""
 
     def exact_file(self) -> str | None:
         return None if self.is_shared else self.binary.path
@@ -61,11 +61,11 @@ class EnsureBinary(Step):
         if stat is None:
             return Drift(f"install {release} as {self.binary.path}", "create")
         if stat.kind == "dir":
-            return Blocked(f"{self.binary.path} is a directory", "move it away")
+            return Blocked(f"{self.binary.path} is a directory", "move or rename the directory")
         if self.is_shared:
             return Ok()
         if stat.kind != "file" or not self.is_current(view.host):
-            return Drift(f"replace {self.binary.path} by {release}", "change")
+            return Drift(f"replace {self.binary.path} with {release}", "change")
         modes = files.describe_mode_drift(stat, 0o755, "root:root")
         return Drift(f"{self.binary.path}: {modes}", "change", no_impact=True) if modes else Ok()
 
@@ -76,7 +76,7 @@ class EnsureBinary(Step):
         return (*restart, *files.undo_path(view, self.binary.path, self.binary.sha256))
 
     def is_current(self, host: HostView) -> bool:
-        """Whether the file is the executable in the catalog."""
+        """Return whether the file is the executable in the catalog."""
         return host.sha256(self.binary.path) == self.binary.sha256
 
     def apply(self, target: Target, values: Values) -> None:
@@ -142,10 +142,10 @@ class EnsureImage(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class UnpackDamagedImages(Step):
-    """No container fails because a power loss has damaged its image's unpacked files.
+    """Repairs images whose unpacked files were damaged by a power loss.
 
-    containerd uses unpacked layers again, also after an image is deleted and imported. So the damaged layers
-    are removed, with all that is on them, and containerd unpacks them for the next container.
+    containerd reuses unpacked layers, even after an image is deleted and imported again. So the damaged
+    layers are removed, with all layers on top of them, and containerd unpacks them for the next container.
     """
 
     impact: Impact = Impact.RESTART
@@ -154,7 +154,7 @@ class UnpackDamagedImages(Step):
         damaged = view.host.damaged_images()
         if not damaged:
             return kubelet_restart.check(view.host)
-        return Drift(f"unpack again, because of damaged files: {', '.join(map(str, damaged))}", "change")
+        return Drift(f"unpack images with damaged files again: {', '.join(map(str, damaged))}", "change")
 
     def undo(self, view: View) -> Sequence[Undo]:
         return kubelet_restart.UNDO
@@ -168,7 +168,7 @@ class UnpackDamagedImages(Step):
 
 
 def _end_api_server_without_etcd(host: HostTarget) -> None:
-    """It accepts requests and answers none: a kubelet that starts then starts no pod for two minutes."""
+    """Kill an API server that has no etcd: its requests hang, which stalls a new kubelet for two minutes."""
     pids = {process.name: process.pid for process in host.processes()}
     has_etcd = host.stat(f"{restarts.MANIFEST_DIR}/etcd.yaml") is not None
     if has_etcd and "etcd" not in pids and "kube-apiserver" in pids:
@@ -176,7 +176,7 @@ def _end_api_server_without_etcd(host: HostTarget) -> None:
 
 
 def unpack_step(on: str) -> Step:
-    """The step that repairs unpacked images."""
+    """Return the step that repairs unpacked images."""
     return UnpackDamagedImages(
         id="runtime/unpacked-images",
         title="Repair unpacked images",
@@ -219,7 +219,7 @@ class VerifySource(Step):
 
 
 def verify_steps(node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
-    """The step that verifies the source. All steps that install binaries and images require it."""
+    """Return the step that verifies the source. All steps that install binaries and images require it."""
     size = sum(binary.size for binary in catalog.binaries) + sum(image.size for image in catalog.images)
     verify = VerifySource(
         id=VERIFY_STEP,
@@ -242,7 +242,7 @@ def binary_step(
     *,
     is_shared: bool = False,
 ) -> Step:
-    """The step that installs one binary of the catalog; `reader` is the unit that runs it."""
+    """Return the step that installs one binary of the catalog; `reader` is the unit that runs it."""
     entry = catalog.binary(name)
     return EnsureBinary(
         id=step_id,
@@ -261,7 +261,7 @@ def binary_step(
 def inputs_step(
     step_id: str, node: NodeSettings, unit: str, digest: str, requires: frozenset[StepRef]
 ) -> Step:
-    """The step for the drop-in that sets the digest of a unit's inputs in its environment."""
+    """Return the step for the drop-in that sets the digest of a unit's inputs in its environment."""
     return files.EnsureFile(
         id=step_id,
         title=f"Record the input digest of {unit}",
@@ -301,12 +301,12 @@ class EnsureBundle(Step):
 
 
 def bundle_path(bundle: Bundle) -> str:
-    """The path of a bundle on the machines, which depends on its content."""
+    """Return the path of a bundle on the machines, which depends on its content."""
     return posixpath.join(BUNDLE_DIR, bundle.contents_id())
 
 
 def with_bundle_first(plan: Plan, on: str, bundle: Bundle) -> Plan:
-    """The plan with a step that sends the bundle, if it installs binaries or images."""
+    """Return the plan with a step that sends the bundle, if it installs binaries or images."""
     if not any(isinstance(step, EnsureBinary | EnsureImage) for step in plan.steps):
         return plan
     send = EnsureBundle(

@@ -13,7 +13,7 @@ from kubeboot.kube.records.change_record import ChangeRecord
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordChange(Step):
-    """The cluster says which change is under way, or has ended."""
+    """Records in the cluster that a change is in progress, or has finished."""
 
     record: ChangeRecord
 

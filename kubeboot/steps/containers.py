@@ -11,7 +11,7 @@ from kubeboot.host.model import container_log
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveContainer(Step):
-    """The container does not exist, not even one of a killed run. Its main process must end at SIGTERM."""
+    """Removes a container, even one left by a killed run. Its main process must exit on SIGTERM."""
 
     container: str
 

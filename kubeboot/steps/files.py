@@ -1,4 +1,4 @@
-"""Steps for files, directories and links, and the undo of a path."""
+"""Steps for files and directories, and the undo of a path."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class EnsureFile(Step):
         if stat is None:
             return Drift(f"create {self.path}", "create", self._diff(b""))
         if stat.kind == "dir":
-            return Blocked(f"{self.path} is a directory", f"move it away: mv {self.path} {self.path}.old")
+            return Blocked(f"{self.path} is a directory", f"rename it: mv {self.path} {self.path}.old")
         if stat.kind != "file":
             return Drift(f"replace {self.path}, which is not a regular file", "change")
         old = view.host.read(self.path) or b""
@@ -75,12 +75,12 @@ class EnsureFile(Step):
         target.host.write(self.path, self.data, self.mode, self.owner)
 
     def _matters(self, current: bytes | None) -> bool:
-        """Whether the reader does something else with the current content."""
+        """Return whether replacing the current content changes the behaviour of the unit that reads it."""
         return current != self.data
 
 
 def unified_diff(path: str, old: bytes, new: bytes) -> str | None:
-    """A unified diff of two texts; None if one of them is binary."""
+    """Return a unified diff of two texts; None if one of them is binary."""
     try:
         before, after = (data.decode().splitlines(keepends=True) for data in (old, new))
     except UnicodeDecodeError:
@@ -104,7 +104,7 @@ class EnsureDir(Step):
         if stat is None:
             return Drift(f"create {self.path}/", "create")
         if stat.kind != "dir":
-            return Blocked(f"{self.path} is not a directory", f"move it away: mv {self.path} {self.path}.old")
+            return Blocked(f"{self.path} is not a directory", f"rename it: mv {self.path} {self.path}.old")
         modes = describe_mode_drift(stat, self.mode, self.owner)
         return Drift(f"{self.path}/: {modes}", "change", no_impact=True) if modes else Ok()
 
@@ -137,7 +137,7 @@ class EnsureLink(Step):
         if stat is None:
             return Drift(f"link {self.path} → {self.target}", "create")
         if stat.kind == "dir":
-            return Blocked(f"{self.path} is a directory", f"move it away: mv {self.path} {self.path}.old")
+            return Blocked(f"{self.path} is a directory", f"rename it: mv {self.path} {self.path}.old")
         return Ok() if stat.target == self.target else Drift(f"link {self.path} → {self.target}", "change")
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -163,7 +163,7 @@ class EnsureUnitFile(EnsureFile):
         return (*restore, *super().undo(view))
 
     def _matters(self, current: bytes | None) -> bool:
-        """A script that runs does the same whether systemd has started it or its shell."""
+        """Ignore whether a script is started directly or through its shell: it behaves the same."""
         return current is None or current.replace(_SHELL, b"=/") != self.data.replace(_SHELL, b"=/")
 
 
@@ -189,12 +189,12 @@ def undo_path(view: View, path: str, sha256: str | None = None) -> tuple[Undo, .
 
 
 def list_content(host: HostView, path: str) -> tuple[str, ...]:
-    """The names in a directory, without the lost+found of a file system that is mounted there."""
+    """Return the names in a directory, without the lost+found of a file system that is mounted there."""
     return tuple(name for name in host.listdir(path) if name != "lost+found")
 
 
 def undo_new_parents(view: View, path: str) -> tuple[RemoveDir, ...]:
-    """How to remove the parent directories that do not exist yet, outermost first."""
+    """Return how to remove the parent directories that do not exist yet, outermost first."""
     missing = []
     parent = posixpath.dirname(path)
     while parent != "/" and view.host.stat(parent) is None:
@@ -204,7 +204,7 @@ def undo_new_parents(view: View, path: str) -> tuple[RemoveDir, ...]:
 
 
 def resolve_links(view: View, path: str) -> str:
-    """The path that symbolic links lead to: an administrator may have moved a directory."""
+    """Return the path that symbolic links lead to: an administrator may have moved a directory."""
     for _ in range(8):
         stat = view.host.stat(path)
         if stat is None or stat.kind != "link":
@@ -250,19 +250,19 @@ CONTAINERD_DIRS = (
     containerd.DATA_DIR,
     containerd.CONFIG_DIR,
 )
-"""Those that are not kubeboot's on a machine with an external runtime."""
+"""The directories that kubeboot does not manage on a machine with an external runtime."""
 
 KUBELET_DIRS = frozenset({"/var/lib/kubelet", "/var/log/containers", "/var/log/pods"})
 """Only the kubelet writes here, so `reset` removes everything that did not exist before."""
 STATES = frozenset({"cpu_manager_state", "memory_manager_state"})
-"""Always our kubelet's: preflight refuses a machine that has them from another one."""
+"""These files always belong to kubeboot's kubelet: preflight refuses a machine that already has them."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDataDir(Step):
     """A directory that `reset` empties, whoever has filled it. Mode and owner are left to its writer.
 
-    /run is empty after each boot. Who needs a directory there makes it again.
+    /run is empty after each boot. The programs that need a directory there recreate it.
     """
 
     path: str
@@ -322,7 +322,7 @@ def _wrong_modes(host: HostView) -> Mapping[str, Stat]:
 
 
 def undo_tree(view: View, path: str) -> tuple[Undo, ...]:
-    """How to restore a directory: remove it, empty it, or remove what was not in it before."""
+    """Return how to restore a directory: remove it, empty it, or remove what was not in it before."""
     stat = view.host.stat(path)
     if stat is None:
         return (RemoveTree(path),)
@@ -336,7 +336,7 @@ def undo_tree(view: View, path: str) -> tuple[Undo, ...]:
 
 
 def file_steps(host: str, table: Iterable[tuple[str, str, str, str, int]]) -> tuple[Step, ...]:
-    """A step for each row: its id and title, and the path, text and mode of its file."""
+    """Return a step for each row: its id and title, and the path, text and mode of its file."""
     return tuple(
         EnsureFile(
             id=step_id, title=title, on=host, requires=frozenset({"trees/"}), path=path,
@@ -347,7 +347,7 @@ def file_steps(host: str, table: Iterable[tuple[str, str, str, str, int]]) -> tu
 
 
 def data_dir_steps(host: str, paths: Sequence[str] = DATA_DIRS) -> tuple[Step, ...]:
-    """One step for each directory. All other steps on the machine require `trees/`."""
+    """Return one step for each directory. All other steps on the machine require `trees/`."""
     modes = EnsureDirectoryModes(
         id="trees/modes", title="Check the modes of the directories that kubeboot has created", on=host
     )
@@ -359,7 +359,7 @@ def data_dir_steps(host: str, paths: Sequence[str] = DATA_DIRS) -> tuple[Step, .
 
 
 def digest(*parts: bytes | str) -> str:
-    """The sha256 of several inputs, each with its length, so that they cannot be confused."""
+    """Return the sha256 of several inputs, each with its length, so that they cannot be confused."""
     total = hashlib.sha256()
     for part in parts:
         data = part.encode() if isinstance(part, str) else part

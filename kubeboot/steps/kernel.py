@@ -64,7 +64,7 @@ class EnsureSysctl(Step):
             return Later(f"the kernel module {self.module}")
         if self.optional:
             return Ok()
-        return Blocked(f"this kernel has no {self.key}", "boot a kernel that a distribution supports")
+        return Blocked(f"this kernel has no sysctl {self.key}", "boot a kernel that a distribution supports")
 
     def _is_read_only(self, view: View) -> bool:
         stat = view.host.stat("/proc/sys/" + self.key.replace(".", "/"))

@@ -1,4 +1,4 @@
-"""A restart of the kubelet after a repair, which a run that is killed between the two does not lose."""
+"""A kubelet restart after a repair. A marker file ensures that it happens even if the run is killed."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from kubeboot.host.api import HostTarget, HostView
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 DUE = "/run/kubeboot-kubelet-restart"
-"""Exists from before the repair until the restart. A boot, which starts the kubelet anew, removes it."""
+"""Exists from before the repair until the restart. A reboot, which also restarts the kubelet, removes it."""
 UNDO = (RemovePath(DUE),)
 
 
 def check(host: HostView) -> Check:
-    """The result for a machine on which nothing is left to repair."""
+    """Return the result for a machine on which nothing is left to repair."""
     return Drift(f"restart {KUBELET_UNIT}: a repair was interrupted", "change") if host.stat(DUE) else Ok()
 
 

@@ -17,7 +17,7 @@ from kubeboot.steps import files as file_steps
 WAITS_FOR_API_SERVER = Later("the API server")
 
 MAX_READS = 5
-"""Of an object that others change between its read and its dry run."""
+"""How often an object is read if others keep changing it between the read and the dry run."""
 _MISSING = object()
 _SERVER_METADATA = ("managedFields", "resourceVersion", "generation", "creationTimestamp", "uid")
 
@@ -31,7 +31,7 @@ class EnsureObject(Step):
     """Never show the content, not even as a diff."""
 
     def desired(self, values: Values) -> Object | None:
-        """The object to apply; None if it needs a value that does not exist yet."""
+        """Return the object to apply; None if it needs a value that does not exist yet."""
         return self.obj
 
     def check(self, view: View, values: Values) -> Check:
@@ -104,7 +104,7 @@ def object_key(obj: Object) -> tuple[str, str, str, str | None]:
 
 
 def comparable(obj: Object, desired: Object) -> dict[str, Any]:
-    """An object without the server's own metadata, and without its status unless that is desired."""
+    """Return an object without the server's own metadata, and without its status unless that is desired."""
     result = dict(obj)
     if "status" not in desired:
         result.pop("status", None)
@@ -114,7 +114,7 @@ def comparable(obj: Object, desired: Object) -> dict[str, Any]:
 
 
 def changed_fields(old: Mapping[str, Any], new: Mapping[str, Any], depth: int = 2) -> tuple[str, ...]:
-    """The dotted names of the fields that differ, two levels deep."""
+    """Return the dotted names of the fields that differ, two levels deep."""
     return tuple(sorted(set(_differences(old, new, "", depth))))
 
 
@@ -130,7 +130,7 @@ def _differences(old: Mapping[str, Any], new: Mapping[str, Any], path: str, dept
 
 
 def unified(old: Object, new: Object) -> str:
-    """A unified diff of two objects as YAML."""
+    """Return a unified diff of two objects as YAML."""
     old_lines, new_lines = (render.dump(obj).splitlines(keepends=True) if obj else [] for obj in (old, new))
     return "".join(difflib.unified_diff(old_lines, new_lines, "live" if old else "/dev/null", "wanted"))
 
@@ -159,7 +159,7 @@ class EnsureService(EnsureObject):
 
 
 def ensure_service(obj: Object, group: str, requires: Iterable[StepRef] = ()) -> EnsureObject:
-    """The step that applies a Service."""
+    """Return the step that applies a Service."""
     return ensure_object(obj, group, requires, EnsureService)
 
 
@@ -182,7 +182,7 @@ ConfigMapFiles = Sequence[tuple[str, str]]
 
 
 def load_template(template: str, **values: object) -> tuple[Object, ...]:
-    """The objects in a template, in its order."""
+    """Return the objects in a template, in its order."""
     return tuple(render.load_all(render.template(template, **values)))
 
 
@@ -193,7 +193,7 @@ def object_steps(
     workload: Mapping[str, Iterable[StepRef]],
     classes: Mapping[str, type[EnsureObject]] = MappingProxyType({}),
 ) -> tuple[Step, ...]:
-    """One step for each object. They require their Namespace, if it is among them.
+    """Return one step for each object. They require their Namespace, if it is among them.
 
     `workload`: further requirements, by kind. `classes`: the step's class, by kind.
     """
@@ -210,5 +210,5 @@ def object_steps(
 
 
 def config_map_digest(files: ConfigMapFiles) -> str:
-    """The digest of a ConfigMap for an annotation of its pods, which are replaced when it changes."""
+    """Return the digest of a ConfigMap for an annotation of its pods, which are replaced when it changes."""
     return file_steps.digest(*(part for file in files for part in file))[:32]

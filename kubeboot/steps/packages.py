@@ -1,4 +1,4 @@
-"""What a machine needs from its distribution, and the step that installs it."""
+"""The distribution packages that a machine needs, and the step that installs them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _PROBLEM = re.compile(
 
 
 def lists_module(modules_dep: str, name: str) -> bool:
-    """Whether the content of modules.dep has a module."""
+    """Return whether the content of modules.dep has a module."""
     return re.search(rf"/{name.replace('_', '[-_]')}\.ko", modules_dep) is not None
 
 
@@ -45,7 +45,7 @@ class Requirement:
     kind: Literal["command", "module", "policy"] = "command"
 
     def is_met(self, host: HostView, facts: Facts) -> bool:
-        """Whether the machine has it, no matter from which package."""
+        """Return whether the machine has it, no matter from which package."""
         if self.kind == "command":
             return self.name in facts.commands
         if self.kind == "policy":
@@ -54,17 +54,17 @@ class Requirement:
         return lists_module(listed, self.name) or host.has_module(self.name)
 
     def package(self, facts: Facts) -> str | None:
-        """The package that has it; None if there is none, or its name is unknown."""
+        """Return the package that has it; None if there is none, or its name is unknown."""
         if self.kind == "module":
             return distributions.modules_package(facts)
         return distributions.package_of(facts, self.name)
 
     def is_installable(self, facts: Facts) -> bool:
-        """Whether kubeboot can install it on this machine."""
+        """Return whether kubeboot can install it on this machine."""
         return distributions.package_manager(facts) is not None and self.package(facts) is not None
 
     def hint(self, facts: Facts) -> str:
-        """How to get it on this machine."""
+        """Return how to get it on this machine."""
         is_module = self.kind == "module"
         by_hand = (
             distributions.modules_hint(facts) if is_module else distributions.install_hint(facts, self.name)
@@ -133,7 +133,7 @@ def summarize_failure(error: CommandFailed) -> str:
 def install_step(
     host: str, facts: Facts, requirements: Iterable[Requirement], proxy: Mapping[str, str]
 ) -> InstallPackages | None:
-    """The step for those requirements that can be installed; None if there are none."""
+    """Return the step for those requirements that can be installed; None if there are none."""
     manager = distributions.package_manager(facts)
     packages = {each: package for each in requirements if (package := each.package(facts))}
     if manager is None or not packages:

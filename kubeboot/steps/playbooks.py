@@ -70,6 +70,6 @@ def describe_hook(playbook: str, place: str) -> str:
 
 
 def hook_mark(place: str, digest: str) -> Object:
-    """The ConfigMap with the digest of a playbook that has run for the cluster."""
+    """Return the ConfigMap with the digest of a playbook that has run for the cluster."""
     metadata = {"name": CONFIG_MAP, "namespace": KUBE_SYSTEM}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {place: digest}}

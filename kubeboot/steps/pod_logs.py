@@ -12,13 +12,13 @@ from kubeboot.host.cri.logs import parse_line
 _LOGS = "/var/log/pods"
 _LINES = 8
 BRIEF = 8.0
-"""Seconds in which a component ends that does not accept its settings. Without an API server it takes ten."""
+"""Seconds within which a component exits if it rejects its settings. Without an API server it takes ten."""
 _LINE = 1 << 14
 """Bytes of a line at most. Docker writes the time at its end."""
 
 
 def last_log_lines(host: HostView, node: str, components: Sequence[str]) -> str:
-    """The last log lines of each component, and of the kubelet if a component has no log."""
+    """Return the last log lines of each component, and of the kubelet if a component has no log."""
     logs = [(name, tail_log(host, node, name)) for name in components]
     parts = [f"{name}:\n{text}" for name, text in logs if text]
     if len(parts) < len(logs):
@@ -27,10 +27,10 @@ def last_log_lines(host: HostView, node: str, components: Sequence[str]) -> str:
 
 
 def count_crashes(host: HostView, node: str, component: str) -> int:
-    """How often a static pod's container was started again, if it ended soon after its last starts; else 0.
+    """Return how often a static pod's container restarted, if its last runs were short; otherwise 0.
 
     Each start has its own log file, and the last ones are kept. A component that has run for a while does
-    not crash because of its settings: it ends whenever the only API server is away for some seconds.
+    not crash because of its settings: it exits whenever the only API server is briefly unavailable.
     """
     paths = _log_files(host, node, component)
     starts = sorted((_start_time(host, path), *_start_order(path)) for path in paths)[-2:]
@@ -40,13 +40,13 @@ def count_crashes(host: HostView, node: str, component: str) -> int:
 
 
 def _start_time(host: HostView, path: str) -> float:
-    """Of a log's first line; one without lines has just started."""
+    """Return the time of a log's first line. An empty log belongs to a container that has just started."""
     time = _time(_first_line(host, path))
     return math.inf if time is None else time
 
 
 def _seconds(host: HostView, path: str) -> float:
-    """The time between the first line of a log and its last one."""
+    """Return the time between the first line of a log and its last one."""
     first, last = _first_line(host, path), host.read_end(path, _LINE) or b""
     times = [time for line in (first, *last.splitlines()) if (time := _time(line)) is not None]
     return times[-1] - times[0] if times else 0.0
@@ -83,7 +83,7 @@ def _log_files(host: HostView, node: str, component: str) -> list[str]:
 
 
 def _start_order(path: str) -> tuple[str, int]:
-    """The pod's directory and the number of the start: 0.log is the first."""
+    """Return the pod's directory and the number of the start: 0.log is the first."""
     directory, _, name = path.rpartition("/")
     number = name.partition(".")[0]
     return directory, int(number) if number.isdigit() else -1

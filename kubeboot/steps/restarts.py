@@ -1,4 +1,4 @@
-"""Whether a restarted unit or static pod works, by reports from after its restart."""
+"""Health checks for a restarted unit or static pod, based on reports from after the restart."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _ERROR = re.compile(r'^[EF]\d{4} .*\berr="((?:[^"\\]|\\.)*)"|^Error: (.+)')
 
 
 def start_time(host: HostView, unit: str) -> float | None:
-    """When the main process of a unit started, by the machine's clock; None if that is unknown.
+    """Return when the main process of a unit started, by the machine's clock; None if that is unknown.
 
     Infinity if it is not running: it is still to be started.
     """
@@ -41,7 +41,7 @@ def start_time(host: HostView, unit: str) -> float | None:
 
 
 def process_start_time(host: HostView, pid: int) -> float | None:
-    """When a process started, as `start_time` has it for a unit's."""
+    """Return when a process started, with the same conventions as `start_time`."""
     boot = _BOOT_TIME.search(host.read("/proc/stat") or b"")
     if boot is None:
         return None
@@ -52,14 +52,14 @@ def process_start_time(host: HostView, pid: int) -> float | None:
 
 
 def now(host: HostView) -> float:
-    """The time by the same clock."""
+    """Return the current time by the machine's clock."""
     boot = _BOOT_TIME.search(host.read("/proc/stat") or b"")
     uptime = (host.read("/proc/uptime") or b"0").split()[0]
     return int(boot[1] if boot else 0) + float(uptime)
 
 
 def unit_crash_error(host: HostView, unit: str) -> errors.KubebootError | None:
-    """The error of a unit that crashes repeatedly, with the last error in its log."""
+    """Return the error of a unit that crashes repeatedly, with the last error in its log."""
     state = host.unit(unit)
     if state.active == "active" or state.restarts < MAX_RESTARTS:
         return None
@@ -67,7 +67,7 @@ def unit_crash_error(host: HostView, unit: str) -> errors.KubebootError | None:
 
 
 def pod_crash_error(host: HostView, node: str, component: str) -> errors.KubebootError | None:
-    """The error of a static pod that crashes repeatedly, with the last error in its log."""
+    """Return the error of a static pod that crashes repeatedly, with the last error in its log."""
     restarts = pod_logs.count_crashes(host, node, component)
     if restarts < MAX_RESTARTS:
         return None
@@ -78,22 +78,22 @@ def _crash_error(name: str, log: str, restarts: int) -> errors.KubebootError:
     message = last_error(log)
     return errors.KubebootError(
         f"{name} crashes repeatedly ({restarts} restarts){f': {message}' if message else ''}",
-        hint="correct the setting in the message, then run the same command again; a setting that you leave "
-        "out keeps the value that it has in the cluster",
+        hint="correct the setting that the message mentions, then run the same command again; a setting that "
+        "you omit keeps its current value in the cluster",
         reason="KB_NOT_CONVERGED",
         output=None if message else log,
     )
 
 
 def last_error(log: str) -> str:
-    """The last error in the log of a Kubernetes component; empty if there is none."""
+    """Return the last error in the log of a Kubernetes component; empty if there is none."""
     matches = [match for line in log.splitlines() if (match := _ERROR.search(line))]
     message = matches[-1][1] or matches[-1][2] if matches else ""
     return message.replace('\\"', '"').replace("\\n", " ").strip()
 
 
 def stale_status_reason(host: HostView, node: Object) -> str | None:
-    """Why a Node's status is not from the kubelet that is running now; None if it is."""
+    """Return why a Node's status is not from the kubelet that is running now; None if it is."""
     if host.unit(KUBELET_UNIT).active != "active":
         return "its kubelet is not running"
     if _reported_before(node, start_time(host, KUBELET_UNIT)):
@@ -102,7 +102,7 @@ def stale_status_reason(host: HostView, node: Object) -> str | None:
 
 
 def _reported_before(node: Object, time: float | None) -> bool:
-    """Whether the Node's last heartbeat is older; the kubelet uses the same machine's clock."""
+    """Return whether the Node's last heartbeat is older; the kubelet uses the same machine's clock."""
     conditions = node.get("status", {}).get("conditions") or ()
     ready: dict[str, Any] = next((c for c in conditions if c.get("type") == "Ready"), {})
     heartbeat = ready.get("lastHeartbeatTime")
@@ -135,7 +135,7 @@ class UnitRuns:
 
 @functools.lru_cache(16)
 def manifest_inputs(manifest: bytes) -> str | None:
-    """The digest of its inputs in a static pod's manifest; a wait asks for it ten times a second."""
+    """Return the digest of its inputs in a static pod's manifest; a wait asks for it ten times a second."""
     try:
         return str(render.load_untrusted(manifest)["metadata"]["annotations"][INPUTS_ANNOTATION])
     except (ValueError, LookupError, TypeError):
@@ -143,7 +143,7 @@ def manifest_inputs(manifest: bytes) -> str | None:
 
 
 def is_outdated(mirror_pod: Object, manifest: bytes) -> bool:
-    """Whether the mirror pod comes from another manifest than this one."""
+    """Return whether the mirror pod comes from another manifest than this one."""
     inputs: str | None = mirror_pod["metadata"].get("annotations", {}).get(INPUTS_ANNOTATION)
     return inputs != manifest_inputs(manifest)
 

@@ -1,4 +1,4 @@
-"""The step that corrects SELinux's labels."""
+"""The step that corrects SELinux labels."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ class EnsureLabels(Step):
         if not wrong:
             return Ok()
         more = f" and {len(wrong) - _SHOWN} more" if len(wrong) > _SHOWN else ""
-        return Drift(f"restore the labels of {', '.join(wrong[:_SHOWN])}{more}", "change", no_impact=True)
+        return Drift(
+            f"restore the SELinux labels of {', '.join(wrong[:_SHOWN])}{more}", "change", no_impact=True
+        )
 
     def apply(self, target: Target, values: Values) -> None:
         if wrong := self._find_mislabelled(target.host):
@@ -44,5 +46,5 @@ class EnsureLabels(Step):
 
 
 def labels_step(host: str, directories: tuple[str, ...]) -> Step:
-    """The step belongs to `trees/`, so it ends before any unit is started."""
-    return EnsureLabels(id="trees/labels", title="Restore SELinux's labels", on=host, directories=directories)
+    """Return the step. It belongs to `trees/`, so it finishes before any unit is started."""
+    return EnsureLabels(id="trees/labels", title="Restore SELinux labels", on=host, directories=directories)

@@ -44,7 +44,7 @@ class UndoChange(Step):
 
 
 def describe(undo: Undo) -> str:
-    """A short description for the plan."""
+    """Return a short description for the plan."""
     match undo:
         case RemovePath(path) | RemoveTree(path) | RemoveDir(path):
             return f"remove {path}"
@@ -65,7 +65,7 @@ def describe(undo: Undo) -> str:
 
 
 def is_undone(undo: Undo, view: View) -> bool:
-    """Whether the machine already has its earlier state."""
+    """Return whether the machine already has its earlier state."""
     match undo:
         case RemovePath(path) | RemoveTree(path):
             return view.host.stat(path) is None

@@ -59,7 +59,7 @@ class _NodeCondition:
         return f"Node {self.name} does not exist yet" if node is None else self.check_node(node, view)
 
     def check_node(self, node: Object, view: View) -> str | None:
-        """None if the Node meets the condition, else its state."""
+        """Return None if the Node meets the condition, else its state."""
         raise NotImplementedError
 
     def explain(self, view: View) -> str:
@@ -93,12 +93,12 @@ class NodeHasPodCidr(_NodeCondition):
         return None if node.get("spec", {}).get("podCIDR") else f"{self.name} has no podCIDR yet"
 
     def explain(self, view: View) -> str:
-        return "kube-controller-manager assigns it: check its log, and whether the pod subnet is full"
+        return "kube-controller-manager assigns the range: check its log, and whether the pod subnet is full"
 
 
 @dataclasses.dataclass(frozen=True)
 class NodeReady(_NodeCondition):
-    """The Node is Ready, by a report of the kubelet that is running now."""
+    """The Node is Ready, according to a report from the kubelet that is running now."""
 
     deadline: float = 240.0
 
@@ -108,15 +108,15 @@ class NodeReady(_NodeCondition):
 
     def check_node(self, node: Object, view: View) -> str | None:
         if not is_ready(node):
-            return condition_message(node, "Ready") or f"{self.name} has not reported yet"
+            return condition_message(node, "Ready") or f"{self.name} has not reported its status yet"
         return restarts.stale_status_reason(view.host, node)
 
 
 @dataclasses.dataclass(frozen=True)
 class NodeReadyOrWithoutNetwork(NodeReady):
-    """The Node is Ready, or lacks only the pod network, which somebody else installs.
+    """The Node is Ready, or lacks only a pod network that kubeboot does not manage.
 
-    Where other Nodes have one, it gets `patience` seconds to reach this one.
+    If other Nodes have a pod network, it is given `patience` seconds to reach this Node.
     """
 
     patience: float = 60.0
@@ -137,7 +137,7 @@ class NodeReadyOrWithoutNetwork(NodeReady):
 
 @dataclasses.dataclass(frozen=True)
 class ObjectExists:
-    """An object exists that a controller creates."""
+    """A controller has created this object."""
 
     api_version: str
     kind: str
@@ -158,12 +158,12 @@ class ObjectExists:
         return None if obj is not None else "it does not exist yet"
 
     def explain(self, view: View) -> str:
-        return "kube-controller-manager creates it: check its log"
+        return "kube-controller-manager creates this object: check its log"
 
 
 @dataclasses.dataclass(frozen=True)
 class PodReadyOn:
-    """A DaemonSet's pod is Ready on a node, and one with the current template on any node.
+    """A DaemonSet has a Ready pod on this node, and a Ready pod with its current template on any node.
 
     A DaemonSet replaces its pods node by node, and stops at the first that does not become Ready. So a pod of
     the current template that is Ready anywhere shows that the template works.
@@ -211,7 +211,7 @@ class PodReadyOn:
 
 
 def is_current(view: View, pod: Object) -> bool:
-    """Whether a DaemonSet's pod was created from the DaemonSet's current template."""
+    """Return whether a DaemonSet's pod was created from the DaemonSet's current template."""
     meta = pod["metadata"]
     owner = next((ref for ref in meta.get("ownerReferences") or () if ref["kind"] == "DaemonSet"), None)
     daemon_set = view.api.get("apps/v1", "DaemonSet", owner["name"], meta["namespace"]) if owner else None
@@ -219,14 +219,14 @@ def is_current(view: View, pod: Object) -> bool:
 
 
 def has_template_of(pod: Object, daemon_set: Object) -> bool:
-    """Whether the pod was created from this DaemonSet's current template."""
+    """Return whether the pod was created from this DaemonSet's current template."""
     generation = (daemon_set["metadata"].get("annotations") or {}).get(_GENERATION)
     labels = pod["metadata"].get("labels") or {}
     return generation is None or labels.get("pod-template-generation") == generation
 
 
 def is_ready(obj: Object) -> bool:
-    """Whether a Node or a Pod is Ready."""
+    """Return whether a Node or a Pod is Ready."""
     return condition_status(obj, "Ready") == "True"
 
 
@@ -236,23 +236,23 @@ def has_ended(pod: Object) -> bool:
 
 
 def lacks_network(node: Object) -> bool:
-    """Whether a Node is not Ready because its machine has no pod network."""
+    """Return whether a Node is not Ready because its machine has no pod network."""
     message = condition_message(node, "Ready") or ""
     return not is_ready(node) and _NO_NETWORK.search(message) is not None
 
 
 def count_silent_nodes(api: ApiView) -> int:
-    """How many Nodes are not Ready: machines that are off, above all. DaemonSets count a pod on each."""
+    """Return how many Nodes are not Ready, usually because they are off. DaemonSets still count them."""
     return sum(not ready for ready in api.list("v1", "Node", keep=is_ready))
 
 
 def condition_status(obj: Object, kind: str) -> str:
-    """The status of a condition: `True`, `False` or `Unknown`; empty if it was never reported."""
+    """Return the status of a condition: `True`, `False` or `Unknown`; empty if it was never reported."""
     return next((str(c.get("status")) for c in _conditions(obj) if c.get("type") == kind), "")
 
 
 def condition_message(obj: Object, kind: str) -> str | None:
-    """The message or reason of a Node's or a Pod's condition."""
+    """Return the message or reason of a Node's or a Pod's condition."""
     condition = next((condition for condition in _conditions(obj) if condition["type"] == kind), {})
     return condition.get("message") or condition.get("reason")
 

@@ -25,7 +25,7 @@ _POLL_SECONDS = 0.2
 
 
 def full_image_name(reference: str) -> str:
-    """An image's name with its registry, which Docker omits for Docker Hub."""
+    """Return an image's name with its registry, which Docker omits for Docker Hub."""
     registry, slash, path = reference.partition("/")
     if not slash or not (re.search(r"[.:]", registry) or registry == "localhost"):
         registry, path = "docker.io", reference
@@ -46,7 +46,7 @@ class Client:
         return self.run(grpc.call(socket, f"runtime.v1.{service}/{method}", request, seconds))
 
     def _list(self, method: str) -> list[Message]:
-        """A runtime that does not run has nothing."""
+        """Return the items of a list call; none if the runtime is not running."""
         try:
             return self._call(method, {}).messages(1)
         except grpc.CallFailed as error:
@@ -55,7 +55,7 @@ class Client:
             return []
 
     def status(self) -> RuntimeStatus:
-        """What the runtime is, and whether it works."""
+        """Return the runtime's name, version and health."""
         try:
             version = self._call("Version", {}, seconds=20)
             verbose = self._call("Status", {1: True})

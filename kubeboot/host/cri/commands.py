@@ -1,4 +1,4 @@
-"""Commands for what the CRI has no call for."""
+"""Commands for operations that the CRI does not provide."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ etcd_tool() { # DATABASE PROGRAM ARGUMENT...: a statically linked program from t
 
 
 def run_etcd_tool(database: str, argv: tuple[str, ...]) -> Query[str]:
-    """The output of etcdctl or etcdutl, also if it fails."""
+    """Query the output of etcdctl or etcdutl, also if it fails."""
     script = sh("etcd tool", f'{ETCD_TOOL}etcd_tool "$@" 2>&1 || :\n', database, *argv)
     return Query(script, lambda out: out.decode(errors="replace"), deadline=3600.0)
 

@@ -30,7 +30,7 @@ printf '\\000%s\\000%s' "$?" "$metadata"
 
 
 class CallFailed(CommandFailed):
-    """A call has ended with this status code and description."""
+    """A call failed with this status code and description."""
 
     def __init__(self, socket: str, method: str, code: int, description: str) -> None:
         super().__init__(f"the call {method.rpartition('/')[2]} to {socket} failed: {description}")

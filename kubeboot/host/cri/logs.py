@@ -6,7 +6,7 @@ import json
 
 
 def parse_line(line: str) -> tuple[str, str]:
-    """The timestamp and the message of a line."""
+    """Return the timestamp and the message of a line."""
     if line.startswith("{"):
         try:
             entry = json.loads(line)

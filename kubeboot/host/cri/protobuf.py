@@ -14,7 +14,7 @@ _FIXED_SIZES = {1: 8, 5: 4}
 
 
 def encode(fields: Fields) -> bytes:
-    """A message. A mapping is an embedded message, and a sequence is a repeated field."""
+    """Return a message. A mapping is an embedded message, and a sequence is a repeated field."""
     data = b""
     for number, value in fields.items():
         for item in (value,) if isinstance(value, int | str | Mapping) else value:
@@ -27,7 +27,7 @@ def encode(fields: Fields) -> bytes:
 
 
 def map_entries(pairs: Mapping[str, str]) -> list[Fields]:
-    """The value of a field of the type map<string, string>."""
+    """Return the value of a field of the type map<string, string>."""
     return [{1: key, 2: value} for key, value in pairs.items()]
 
 
@@ -55,27 +55,27 @@ class Message:
             raise ValueError("the message is truncated")
 
     def integer(self, number: int) -> int:
-        """An unsigned integer, a boolean or an enum."""
+        """Return an unsigned integer, a boolean or an enum."""
         return self._integers.get(number, 0)
 
     def texts(self, number: int) -> list[str]:
-        """A repeated string."""
+        """Return a repeated string."""
         return [data.decode(errors="replace") for data in self._bytes[number]]
 
     def text(self, number: int) -> str:
-        """A string."""
+        """Return a string."""
         return "".join(self.texts(number)[-1:])
 
     def messages(self, number: int) -> list[Message]:
-        """A repeated message."""
+        """Return a repeated message."""
         return [Message(data) for data in self._bytes[number]]
 
     def message(self, number: int) -> Message:
-        """An embedded message."""
+        """Return an embedded message."""
         return Message(b"".join(self._bytes[number]))
 
     def mapping(self, number: int) -> dict[str, str]:
-        """A map<string, string>."""
+        """Return a map<string, string>."""
         return {entry.text(1): entry.text(2) for entry in self.messages(number)}
 
 

@@ -1,1 +1,1 @@
-"""A machine over SSH: from the login to the commands that the table has."""
+"""Access to a machine over SSH: configuration, login, sessions and commands."""

@@ -58,7 +58,7 @@ class BatchView(SshView):
     def fetch(self) -> None:
         """Run the wanted commands, as many as fit on one command line."""
         with self._fetching:
-            if requested := tuple(self.pending):  # a copy: other threads go on requesting
+            if requested := tuple(self.pending):  # a copy: other threads keep adding requests
                 self._fetch(requested)
 
     def _fetch(self, requested: tuple[Key, ...]) -> None:
@@ -74,7 +74,7 @@ class BatchView(SshView):
             self._known[argv, b""] = results.get(argv) or self.connection.run(argv, (), query.deadline)
 
     def _together(self, requested: list[Key]) -> Mapping[Key, Result]:
-        """Run all of them by one command; the result lacks those that must run by themselves."""
+        """Run the requested commands in one batch. The result omits those that must run separately."""
         groups = {
             script: [argv for argv in requested if argv[_SCRIPT_INDEX : _SCRIPT_INDEX + 1] == (script,)]
             for script in MANY
@@ -94,7 +94,7 @@ class BatchView(SshView):
         return answers | {argv: result for argv, result in single if self._usable(argv, result)}
 
     def _usable(self, argv: Key, result: Result) -> bool:
-        """A batch drops error messages: where they may matter, the command is run by itself."""
+        """Return whether a batch result is enough. A batch drops error messages, which may matter."""
         return result.status == 0 or result.status in self.pending[argv].absent_statuses
 
     def _run(self, commands: list[Key]) -> list[Result]:
@@ -109,7 +109,7 @@ class BatchView(SshView):
 
 
 def _split_results(out: bytes, mark: bytes) -> Iterator[Result]:
-    """The output of each command, which ends at a mark, and the exit status after that."""
+    """Return the output of each command, which ends at a mark, and the exit status after that."""
     output, *rest = out.split(mark)
     for part in rest:
         status, _, next_output = part.partition(b"\n")
@@ -120,7 +120,7 @@ def _split_results(out: bytes, mark: bytes) -> Iterator[Result]:
 def _split_by_path(
     requested: list[Key], parse: Callable[[bytes], Mapping[str, bytes]], result: Result
 ) -> dict[Key, Result]:
-    """Each command's own result; a path that the output does not contain does not exist."""
+    """Return each command's own result; a path that the output does not contain does not exist."""
     try:
         contents = parse(result.out) if result.status == 0 else None
     except ValueError:

@@ -89,12 +89,12 @@ class Settings:
     values: Values
 
     def get(self, keyword: str, default: str = "") -> str:
-        """An option with one value; the default if it is not set, or `none`."""
+        """Return an option with one value; the default if it is not set, or `none`."""
         value = self.values.get(keyword, ("",))[0]
         return default if value.lower() in ("", "none") else value
 
     def get_all(self, keyword: str) -> tuple[str, ...]:
-        """An option that may have several values, with tokens expanded; empty for `none`."""
+        """Return an option that may have several values, with tokens expanded; empty for `none`."""
         return tuple(self.expand(v) for v in self.values.get(keyword, ()) if v.lower() != "none")
 
     def get_files(self, keyword: str) -> tuple[Path, ...]:
@@ -125,7 +125,7 @@ class Settings:
         return self.get("hostkeyalias") or (host if self.port == PORT else f"[{host}]:{self.port}")
 
     def host_block(self) -> str:
-        """The options for the connection, as lines of a Host block."""
+        """Return the options for the connection, as lines of a Host block."""
         files = {name: " ".join(f'"{file}"' for file in self.get_files(name)) for name in _FILE_LISTS}
         values = {name: self.values.get(name, ()) for name in _CONNECTION_OPTIONS}
         single = (
@@ -168,7 +168,7 @@ class Settings:
 
 
 def resolve(source: Source, name: str, address: str | None = None) -> Settings:
-    """The settings for a machine. As with Ansible, its address is the destination, if it has one.
+    """Return the settings for a machine. As with Ansible, its address is the destination, if it has one.
 
     Options for its name count too, where the address has none.
     """
@@ -200,11 +200,11 @@ class _Lookup:
     is_dynamic: bool
 
     def has_pattern_for(self, name: str) -> bool:
-        """Whether a block other than that for all hosts matches this name."""
+        """Return whether a block other than that for all hosts matches this name."""
         return any(fnmatch.fnmatchcase(name.lower(), pattern) for pattern in self.patterns)
 
     def needs_lookup(self, name: str) -> bool:
-        """Whether ssh must be run for this name."""
+        """Return whether ssh must be run for this name."""
         return self.is_dynamic or self.has_pattern_for(name)
 
 
@@ -234,7 +234,7 @@ def _has_ssh() -> bool:
 
 
 def _run_ssh(source: Source, destination: str) -> tuple[Values, tuple[str, ...]] | None:
-    """None if the installed ssh is too old for `-G`."""
+    """Return None if the installed ssh is too old for `-G`."""
     home = Path(pwd.getpwuid(os.getuid()).pw_dir)
     file = "/dev/stdin" if source.text is not None else source.file or _config_in_home(home)
     options = [word for name, value in source.options for word in ("-o", f"{name}={_quoted(name, value)}")]
@@ -243,7 +243,7 @@ def _run_ssh(source: Source, destination: str) -> tuple[Values, tuple[str, ...]]
     try:
         result = subprocess.run(argv, input=text, capture_output=True, timeout=SSH_TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
-        raise _config_error(destination, f"`ssh -G` did not end within {SSH_TIMEOUT:g} s") from None
+        raise _config_error(destination, f"`ssh -G` did not finish within {SSH_TIMEOUT:g} s") from None
     log = result.stderr.decode(errors="surrogateescape")
     if "usage: ssh" in log:
         return None
@@ -265,7 +265,7 @@ def _run_ssh(source: Source, destination: str) -> tuple[Values, tuple[str, ...]]
 
 
 def _config_in_home(home: Path) -> str | None:
-    """The file in $HOME, if that differs from the user database, where ssh looks for it."""
+    """Return the file in $HOME, if that differs from the user database, where ssh looks for it."""
     file = Path(_FILES[0]).expanduser()
     return str(file) if Path.home() != home and file.exists() else None
 
@@ -300,14 +300,14 @@ def _text(path: Path) -> str:
 
 def _config_error(destination: str, why: str) -> errors.ConfigInvalid:
     return errors.ConfigInvalid(
-        f"ssh's configuration is not valid for {destination}: {why}",
-        hint="correct it until `ssh -G HOST` shows the settings",
+        f"the SSH configuration for {destination} is not valid: {why}",
+        hint="correct the SSH configuration until `ssh -G HOST` prints the settings without an error",
         reason="KB_SSH_CONFIG",
     )
 
 
 def jump_hosts(settings: Settings) -> Iterable[tuple[str, Options]]:
-    """The jump hosts on the way to a destination, each with the options that ProxyJump gives it."""
+    """Return the jump hosts on the way to a destination, each with the options that ProxyJump gives it."""
     for hop in filter(None, settings.get("proxyjump").split(",")):
         user, _, address = hop.strip().removeprefix("ssh://").rpartition("@")
         match = re.fullmatch(r"\[(.+)\](?::(\d+))?", address) or re.fullmatch(r"([^:]+):(\d+)", address)

@@ -1,4 +1,4 @@
-"""Why a login failed (host keys, encrypted keys, sudo, the network), and how to fix it."""
+"""Errors and hints for failed SSH logins: host keys, encrypted keys, sudo and the network."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kubeboot.host.ssh.identities import Refused
 
 
 def explain(err: BaseException, name: str, connection: Hop) -> errors.Unreachable:
-    """The error for a failed login, with a hint."""
+    """Return the error for a failed login, with a hint."""
     address = address_of(connection)
     error_type = _actual_type(err)
     if isinstance(err, host_keys.UnknownKey):
@@ -43,7 +43,7 @@ def address_of(connection: Hop) -> str:
 
 
 def _describe(err: BaseException) -> str:
-    """The message of an error; of several addresses, that of each."""
+    """Return an error's message, or one message per address if several addresses were tried."""
     if isinstance(err, paramiko.ssh_exception.NoValidConnectionsError):
         return ", ".join(dict.fromkeys(_describe(error) for error in err.errors.values()))
     if isinstance(err, OSError) and err.strerror:
@@ -52,14 +52,14 @@ def _describe(err: BaseException) -> str:
 
 
 def _actual_type(err: BaseException) -> type[BaseException]:
-    """The type of a failure, which paramiko's messages sometimes tell better than its classes."""
+    """Return the type of a failure. paramiko's messages are sometimes more exact than its classes."""
     return next(
         (error_type for message, error_type in _MISCLASSIFIED.items() if message in str(err)), type(err)
     )
 
 
 def is_temporary(err: BaseException, *, was_reached: bool) -> bool:
-    """Whether another attempt may succeed. `was_reached`: an earlier one did, the machine may be booting."""
+    """Return whether a retry may succeed. `was_reached`: the machine was up before, and may be booting."""
     if isinstance(err, _KEYS):
         return False
     if was_reached:
@@ -70,9 +70,9 @@ def is_temporary(err: BaseException, *, was_reached: bool) -> bool:
 def _revoked_key_error(err: host_keys.RevokedKey, name: str, connection: Hop) -> errors.Unreachable:
     fingerprint, address = host_keys.fingerprint(err.key), address_of(connection)
     return errors.Unreachable(
-        f"{name}: {address} shows the host key {fingerprint}, which a known-hosts file marks as @revoked",
-        hint="whoever holds this key must not be trusted; give the machine a new one (`ssh-keygen -t ed25519 "
-        "-f /etc/ssh/ssh_host_ed25519_key`, and restart its sshd)",
+        f"{name}: {address} presents the host key {fingerprint}, which a known-hosts file marks as @revoked",
+        hint="do not trust any machine that holds this key; generate a new host key on the machine "
+        "(`ssh-keygen -t ed25519 -f /etc/ssh/ssh_host_ed25519_key`), and restart its sshd",
         reason="KB_HOST_KEY",
         host=name,
     )
@@ -81,14 +81,14 @@ def _revoked_key_error(err: host_keys.RevokedKey, name: str, connection: Hop) ->
 def _changed_key_error(
     err: host_keys.ChangedKey | paramiko.BadHostKeyException, name: str, connection: Hop
 ) -> errors.Unreachable:
-    """Another key than the known one is never accepted, whatever the policy."""
+    """Return the error for a changed host key, which no policy accepts."""
     expected = err.known if isinstance(err, host_keys.ChangedKey) else host_keys.fingerprint(err.expected_key)
     fingerprint, address = host_keys.fingerprint(err.key), address_of(connection)
     replacing = (
         getattr(err, "replacing", "") or "connect again"
     )  # another key than a moment ago, and none is known
     return errors.Unreachable(
-        f"{name}: {address} shows the host key {fingerprint}, but the known one is {expected}",
+        f"{name}: {address} presents the host key {fingerprint}, but its known host key is {expected}",
         hint=f"someone may be intercepting the connection; if the machine was reinstalled, {replacing}",
         reason="KB_HOST_KEY",
         host=name,
@@ -97,8 +97,8 @@ def _changed_key_error(
 
 def _hardware_key_error(token: str, name: str, address: str) -> errors.Unreachable:
     return errors.Unreachable(
-        f"{name}: {address} refuses the login, and kubeboot cannot use {token} itself",
-        hint="load it into ssh-agent: `ssh-add FILE` for a security key, `ssh-add -s MODULE` for PKCS#11",
+        f"{name}: {address} refuses the login, and kubeboot can use {token} only through ssh-agent",
+        hint="add the key to ssh-agent: `ssh-add FILE` for a security key, `ssh-add -s MODULE` for PKCS#11",
         reason="KB_AUTH",
         host=name,
     )
@@ -106,8 +106,8 @@ def _hardware_key_error(token: str, name: str, address: str) -> errors.Unreachab
 
 def _proxy_error(complaint: str, name: str, address: str) -> errors.Unreachable:
     return errors.Unreachable(
-        f"{name}: {address} cannot be reached by its ProxyCommand, which printed: {complaint}",
-        hint="run `ssh` to the same host: it uses the same command",
+        f"{name}: {address} cannot be reached through its ProxyCommand, which printed: {complaint}",
+        hint="test the ProxyCommand by running `ssh` to the same host",
         reason="KB_UNREACHABLE",
         host=name,
     )
@@ -126,30 +126,30 @@ _KEYS = (host_keys.UnknownKey, host_keys.RevokedKey, host_keys.ChangedKey, param
 _TEMPORARY = (paramiko.SSHException, EOFError, ConnectionResetError, BrokenPipeError)
 _PERMANENT = (paramiko.AuthenticationException, paramiko.ChannelException)
 
-_NETWORK_HINT = "check the address, the port and the firewalls, and that sshd runs there"
+_NETWORK_HINT = "check the address, the port and the firewalls, and that sshd is running on the machine"
 
 _FAILURES: dict[type[BaseException], tuple[str, str, str]] = {
     paramiko.AuthenticationException: (
         "KB_AUTH",
         "{at} refuses the login: {err}",
-        "check the user and the key; `ssh -v` shows what is tried",
+        "check the user and the key; `ssh -v` shows which keys are tried",
     ),
     paramiko.ChannelException: (
         "KB_UNREACHABLE",
         "{at} cannot be reached through its jump host: {err}",
-        "check the address as the jump host sees it, and that its sshd allows forwarding",
+        "check that the jump host can reach this address, and that its sshd allows forwarding",
     ),
     socket.gaierror: (
         "KB_UNREACHABLE",
-        "the name of {at} cannot be resolved",
-        "check the spelling, or give an address",
+        "the host name in {at} cannot be resolved",
+        "check the spelling, or specify an IP address",
     ),
     ConnectionError: ("KB_UNREACHABLE", "{at}: {err}", _NETWORK_HINT),
-    TimeoutError: ("KB_UNREACHABLE", "{at} does not answer", _NETWORK_HINT),
+    TimeoutError: ("KB_UNREACHABLE", "{at} does not respond", _NETWORK_HINT),
     paramiko.SSHException: (
         "KB_UNREACHABLE",
         "{at}: {err}",
-        "sshd may be starting, or refuse too many logins at once (MaxStartups)",
+        "sshd may still be starting, or may be limiting concurrent logins (MaxStartups)",
     ),
     EOFError: ("KB_UNREACHABLE", "{at} closed the connection during login", _NETWORK_HINT),
     OSError: ("KB_UNREACHABLE", "{at}: {err}", _NETWORK_HINT),
@@ -160,7 +160,7 @@ _FAILURES: dict[type[BaseException], tuple[str, str, str]] = {
 
 
 class UnknownHostKey(errors.Unreachable):
-    """The machine shows a host key that is not known."""
+    """The machine presents a host key that is not known."""
 
     reason = "KB_HOST_KEY"
     known_hosts_name = ""
@@ -187,10 +187,10 @@ class SudoPasswordNeeded(errors.Unreachable):
 
 
 def unknown_host_key(name: str, known_as: str, fingerprint: str, line: str) -> UnknownHostKey:
-    """The error for a machine whose host key is not known. Nothing is sent to it."""
+    """Return the error for a machine whose host key is not known. Nothing is sent to it."""
     error = UnknownHostKey(
-        f"{name}: {known_as} shows an unknown host key {fingerprint}",
-        hint="compare this with the machine's own (`ssh-keygen -lf /etc/ssh/ssh_host_*.pub`), then "
+        f"{name}: {known_as} presents an unknown host key {fingerprint}",
+        hint="verify the fingerprint on the machine (`ssh-keygen -lf /etc/ssh/ssh_host_*.pub`), then "
         "run the same command with --accept-new-host-keys, or pin the key in the inventory",
         host=name,
     )
@@ -199,7 +199,7 @@ def unknown_host_key(name: str, known_as: str, fingerprint: str, line: str) -> U
 
 
 def locked_key(name: str, file: str, *, refused: bool) -> EncryptedKey:
-    """The error for an encrypted key. `refused`: there was a passphrase, but the wrong one."""
+    """Return the error for an encrypted key. `refused`: there was a passphrase, but the wrong one."""
     problem = "cannot be decrypted with the given passphrase" if refused else "is encrypted"
     error = EncryptedKey(
         f"{name}: the private key {file} {problem}",
@@ -211,7 +211,7 @@ def locked_key(name: str, file: str, *, refused: bool) -> EncryptedKey:
 
 
 def sudo_password(name: str, user: str, message: str, *, refused: bool) -> SudoPasswordNeeded:
-    """The error for a missing or wrong password. `message` is that of sudo."""
+    """Return the error for a missing or wrong password. `message` is that of sudo."""
     problem = f"sudo refuses the password of {user}" if refused else f"sudo needs the password of {user}"
     error = SudoPasswordNeeded(
         f"{name}: {problem}: {message}",

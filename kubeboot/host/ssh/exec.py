@@ -72,7 +72,7 @@ class RemoteProcess:
     failure: BaseException | None = None
 
     def run(self, stdin: Iterable[bytes], argv: tuple[str, ...], deadline: float | None, host: str) -> int:
-        """The exit status of a command that was started. `deadline` None: no limit."""
+        """Return the exit status of a command that was started. `deadline` None: no limit."""
         self.channel.settimeout(self.idle)
         self.last_activity = time.monotonic()
         end = self.last_activity + deadline if deadline is not None else float("inf")
@@ -87,7 +87,7 @@ class RemoteProcess:
             if self.failure is not None:
                 raise self.failure
             if not self.channel.eof_received:  # sshd may send the status before the rest of the output
-                raise EOFError("it broke off before the output had ended")
+                raise EOFError("it was closed before the command's output was complete")
             return self._status(argv, end, deadline or 0.0, host)
 
     def _read_available(self, data_event: DataEvent) -> bool:
@@ -128,7 +128,7 @@ class RemoteProcess:
             self.check_alive()
         status = int(self.channel.exit_status)
         if status < 0:
-            raise EOFError("it broke off in the middle of a command")
+            raise EOFError("it was closed while a command was running")
         return status
 
     @contextlib.contextmanager
@@ -181,7 +181,7 @@ class RemoteProcess:
 
 
 def from_file(file: BinaryIO, channel: paramiko.Channel) -> Iterator[bytes]:
-    """The data of a file (a pipe, a terminal), until it or the channel ends."""
+    """Return the data of a file (a pipe, a terminal), until it or the channel ends."""
     while not channel.closed:
         ready, _, _ = select.select([file], [], [], 0.1)
         if ready:
@@ -206,7 +206,7 @@ _NOT_PORTABLE = re.compile(rb"[^ -~]|[\\'!]")
 
 
 def quote_for_login_shell(text: str) -> str:
-    """A line for sh that any login shell passes on unchanged.
+    """Return a line for sh that any login shell passes on unchanged.
 
     csh interprets `!` and line breaks in quotes, and fish backslashes: the line contains none of them.
     """
@@ -270,11 +270,11 @@ class CommandStarter:
         while not greeting.endswith(START_MARK):
             data = self._receive(session, session.recv, end)
             if not data:
-                raise EOFError("it broke off before the command began")
+                raise EOFError("it was closed before the command started")
             greeting += data
 
     def _receive(self, session: paramiko.Channel, receive: Callable[[int], bytes], end: float) -> bytes:
-        """One byte: what follows the mark belongs to the command."""
+        """Return one byte: what follows the mark belongs to the command."""
         while time.monotonic() < end:
             try:
                 return receive(1)
@@ -286,20 +286,20 @@ class CommandStarter:
         """The output of a login shell that ended without the command. A lost connection has no status."""
         session.status_event.wait(max(0.0, end - time.monotonic()))
         if session.exit_status < 0:
-            raise EOFError("it broke off before the command began")
+            raise EOFError("it was closed before the command started")
         return b"".join(iter(lambda: session.recv(4096), b""))
 
     def _start_error(
         self, output: bytes | bytearray, *, password_sent: bool, root: bool
     ) -> errors.Unreachable:
-        """The error for a command that was not started, from what was printed instead."""
+        """Return the error for a command that was not started, from what was printed instead."""
         text = output.decode(errors="replace")
         if root and self._sudo:
             return sudo_error(text, self._login.name, self._transport.user, password_sent=password_sent)
         lines = [line.strip() for line in text.splitlines() if line.strip()] or ["no output"]
         return errors.Unreachable(
             f"{self._login.name}: {self._transport.address} does not run commands for this user: {lines[-1]}",
-            hint="log in as a user whose shell runs commands; `ssh` with a command shows the same",
+            hint="log in as a user whose shell can run commands; test this with `ssh HOST COMMAND`",
             reason="KB_AUTH",
             host=self._login.name,
         )
@@ -318,21 +318,21 @@ _PASSWORD_NEEDED = (
 )
 _PASSWORD_REFUSED = ("try again", "incorrect password", "incorrect authentication", "authentication failed")
 _HINTS = (
-    (("have a tty",), "lift `requiretty` for this user in sudoers (`Defaults:{user} !requiretty`)"),
-    (("no such file", "not found"), "install sudo there"),
+    (("have a tty",), "disable `requiretty` for this user in sudoers (`Defaults:{user} !requiretty`)"),
+    (("no such file", "not found"), "install sudo on the machine"),
     (
         ("sudoers", "not allowed", "may not run", "i can't do that"),
         "let the user run sudo (`{user} ALL=(ALL) ALL` in sudoers)",
     ),
 )
 _HINT = (
-    "`sudo true` as {user} on the machine shows the same; if it wants a password, run the same command with "
-    "--ask-sudo-password"
+    "run `sudo true` as {user} on the machine to reproduce this; if sudo asks for a password, run the same "
+    "kubeboot command with --ask-sudo-password"
 )
 
 
 def sudo_command(argv: tuple[str, ...], *, asking: bool, program: str = "sudo") -> tuple[str, ...]:
-    """The command as root. `asking`: sudo reads the password from standard input, if it needs one."""
+    """Return the command as root. `asking`: sudo reads the password from standard input, if it needs one."""
     options = ("-S", "-p", SUDO_PROMPT) if asking else ("-n",)
     return ("env", "LC_ALL=C", program, *options, "--", *argv)
 
@@ -346,10 +346,10 @@ def strip_line_break(password: str) -> str:
 
 
 def unsupported_become_error(method: str, name: str, user: str) -> errors.Unreachable:
-    """The error for an inventory with another way to become root: its password is not that of sudo."""
+    """Return the error for an inventory with another way to become root: its password is not that of sudo."""
     return errors.Unreachable(
         f"{name}: ansible_become_method `{method}` is not supported, only sudo is",
-        hint=f"set it to sudo and let {user} run that, or log in as root",
+        hint=f"set ansible_become_method to sudo and allow {user} to run sudo, or log in as root",
         reason="KB_SUDO",
         host=name,
     )
@@ -370,9 +370,9 @@ def sudo_error(output: str, name: str, user: str, *, password_sent: bool) -> err
 
 
 def _reason_line(lines: list[str]) -> str:
-    """The line with the reason: sudo's last one, or else the last of all."""
+    """Return the line with the reason: sudo's last one, or else the last of all."""
     sudo_lines = [line for line in lines if "sudo" in line and "unable to resolve host" not in line]
-    return (sudo_lines or lines or ["sudo ended without a message"])[-1]
+    return (sudo_lines or lines or ["sudo exited without a message"])[-1]
 
 
 def _mention(lines: list[str], patterns: tuple[str, ...]) -> bool:
@@ -391,7 +391,7 @@ _SIGNALLED = 128
 
 
 def shell_line(argv: tuple[str, ...], stdin: tuple[bytes, ...]) -> bytes | None:
-    """A command line that contains its input; None if that would be too long."""
+    """Return a command line that contains its input; None if that would be too long."""
     words = shlex.join(argv).encode(errors="surrogateescape")
     data = base64.b64encode(b"".join(stdin))
     line = b"printf %s " + data + b" | base64 -d | " + words if data else b"exec " + words
@@ -407,19 +407,19 @@ class Reply:
     err: bytearray = dataclasses.field(default_factory=bytearray)
 
     def status(self) -> int | None:
-        """The command's exit status, once all output has arrived."""
+        """Return the command's exit status, once all output has arrived."""
         ends = [_status_after(stream, self.mark) for stream in (self.out, self.err)]
         return None if None in ends else int(ends[0] or b"0")
 
     def result(self, status: int) -> Result:
-        """The command's result. EOFError if it was killed, which a lost connection may cause."""
+        """Return the command's result. EOFError if it was killed, which a lost connection may cause."""
         if status > _SIGNALLED:
-            raise EOFError("it broke off in the middle of a command")
+            raise EOFError("it was closed while a command was running")
         return Result(status, *(bytes(stream.partition(self.mark)[0]) for stream in (self.out, self.err)))
 
 
 def _status_after(stream: bytearray, mark: bytes) -> bytes | None:
-    """What stands between the mark and the end of its line; None before that has arrived."""
+    """Return the text between the mark and the end of its line, or None if it has not arrived yet."""
     tail = stream[-len(mark) - 8 :]
     _, separator, status = tail.rpartition(mark)
     return bytes(status[:-1]) if separator and status.endswith(b"\n") else None
@@ -439,14 +439,14 @@ class RootShell:
         return not (self.channel.closed or self.channel.eof_received) and self.channel.active
 
     def begin(self, line: bytes) -> tuple[bytes, Reply]:
-        """What to send for a command, and the object that collects its output."""
+        """Return what to send for a command, and the object that collects its output."""
         text = line + b" #" + self.mark
         framed = b"%d\n%s" % (len(text), text)
         return framed if self.used else self.mark + b"\n" + framed, Reply(self.mark)
 
     def end(self, reply: Reply, status: int) -> Result:
-        """The command's result; EOFError if the shell ended before that was complete."""
+        """Return the command's result; EOFError if the shell ended before that was complete."""
         if reply.status() is None:
-            raise EOFError("it broke off in the middle of a command")
+            raise EOFError("it was closed while a command was running")
         self.used = True
         return reply.result(status)

@@ -1,4 +1,4 @@
-"""TCP connections that a machine makes for kubeboot: forwarded by its sshd, else by a process there."""
+"""TCP connections from a machine: forwarded by its sshd, or else relayed by a process on it."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class PortForwarder:
         raise self._refused_error(address, port, "connect failed")
 
     def _first_line(self, session: paramiko.Channel, address: str, port: int, timeout: float) -> bytes:
-        """The first line that the relay prints."""
+        """Return the first line that the relay prints."""
         session.settimeout(timeout)
         try:
             return session.recv(len(_CONNECTED))
@@ -91,7 +91,7 @@ _CHUNK = 1 << 17
 
 
 def as_socket(channel: paramiko.Channel) -> socket.socket:
-    """A socket that is connected with the channel."""
+    """Return a socket that is connected with the channel."""
     ours, theirs = socket.socketpair()
     channel.settimeout(None)
     threading.Thread(target=_copy_both_ways, args=(theirs, channel), daemon=True).start()
@@ -122,7 +122,7 @@ def _copy_from_socket(socket_end: socket.socket, channel: paramiko.Channel) -> N
 
 
 def _is_closed(socket_end: socket.socket) -> bool:
-    """Whether the other end is closed, and not only shut down for writing."""
+    """Return whether the other end is closed, and not only shut down for writing."""
     if socket_end.fileno() < 0:
         return True
     poll = select.poll()

@@ -1,4 +1,4 @@
-"""One SSH server on the way to a machine, or the machine itself, and how to connect to it."""
+"""The connection to one SSH server: a jump host, or the machine itself."""
 
 from __future__ import annotations
 
@@ -153,7 +153,7 @@ class Proxy:
         self._closing = threading.Lock()
 
     def close(self) -> None:
-        """End it, and keep its last line."""
+        """Stop the command, and keep its last line on stderr."""
         with self._closing:
             self._end()
 
@@ -172,7 +172,7 @@ class Proxy:
 
 
 def hops(last: Hop) -> Iterator[Hop]:
-    """The hop and the gateways before it."""
+    """Return the hop and the gateways before it."""
     hop: Hop | None = last
     while hop is not None:
         yield hop

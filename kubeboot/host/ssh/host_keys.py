@@ -61,7 +61,7 @@ class Verifier(paramiko.MissingHostKeyPolicy):
         self.verified = False
 
     def algorithms(self) -> tuple[str, ...]:
-        """The algorithms of the known keys, which are asked for first."""
+        """Return the algorithms of the known keys, which are asked for first."""
         sources = self._sources()
         if not self._keys.pins and any(True for _ in self._with_marker(sources, _AUTHORITY)):
             return tuple(f"{kind}{_CERTIFICATE}" for kind in paramiko.Transport._preferred_keys)  # type: ignore[attr-defined]
@@ -96,16 +96,19 @@ class Verifier(paramiko.MissingHostKeyPolicy):
     def _is_trusted(
         self, sources: tuple[KnownHosts, ...], key: paramiko.PKey, known: tuple[object, ...]
     ) -> bool:
-        """Signed by a known authority, or known without the port, which counts if nothing else is known."""
+        """Return whether a known CA signed the key, or it is known without the port and no other key is."""
         if self._keys.pins:
             return False
         without_port = not known and any(key in tuple(group.find(self._host)) for group in sources)
         return without_port or self._is_certified(sources, key)
 
     def _replace_hint(self) -> str:
-        """How to accept the new key of a machine that was reinstalled."""
+        """Return how to accept the new key of a machine that was reinstalled."""
         if self._keys.pins:
-            return "change its pin: `kubeboot_host_key` in the inventory, `ssh.hostKey` in the Cluster file"
+            return (
+                "update its pinned key: `kubeboot_host_key` in the inventory, "
+                "or `ssh.hostKey` in the Cluster file"
+            )
         files = (file for file in (*self._keys.files, *self._keys.kubeboot_files) if self._has_entry(file))
         commands = [shlex.join(("ssh-keygen", "-R", self._name, "-f", str(file))) for file in files]
         if not commands:
@@ -121,7 +124,7 @@ class Verifier(paramiko.MissingHostKeyPolicy):
         return (*map(read, self._keys.files), *from_command, *map(read, self._keys.kubeboot_files))
 
     def _known_keys(self, sources: tuple[KnownHosts, ...]) -> Iterator[paramiko.PKey]:
-        """The accepted keys. For each type, kubeboot's own files replace what others have."""
+        """Return the accepted keys. For each type, kubeboot's own files replace what others have."""
         if self._keys.pins:
             yield from (public_key(pin) for pin in self._keys.pins if _FINGERPRINT not in pin)
             return
@@ -147,7 +150,7 @@ class Verifier(paramiko.MissingHostKeyPolicy):
             raise RevokedKey(key)
 
     def _is_certified(self, sources: tuple[KnownHosts, ...], key: paramiko.PKey) -> bool:
-        """Whether the key has a certificate for this host from an authority that a file names."""
+        """Return whether the key has a certificate for this host from a CA in a known-hosts file."""
         certificate = getattr(key, "public_blob", None)
         if certificate is None:
             return False
@@ -199,13 +202,13 @@ def public_key(text: str) -> paramiko.PKey:
 
 
 def fingerprint(key: paramiko.PKey) -> str:
-    """As `ssh-keygen -lf` prints it."""
+    """Return a key's fingerprint as `ssh-keygen -lf` prints it."""
     digest = hashlib.sha256(key.asbytes()).digest()
     return f"{key.get_name()} {_FINGERPRINT}{base64.b64encode(digest).decode().rstrip('=')}"
 
 
 def known_hosts_line(name: str, key: paramiko.PKey) -> str:
-    """The line of a known-hosts file for a key."""
+    """Return the line of a known-hosts file for a key."""
     return f"{name} {key.get_name()} {key.get_base64()}"
 
 
@@ -219,8 +222,8 @@ def remember_host_key(file: Path, line: str) -> None:
             os.fsync(stream.fileno())
     except OSError as error:
         raise errors.ConfigInvalid(
-            f"{file}: {(error.strerror or '').lower()}",
-            hint="set XDG_STATE_HOME to a directory that you may write to",
+            f"the host key cannot be saved in {file}: {(error.strerror or '').lower()}",
+            hint="set XDG_STATE_HOME to a writable directory",
             reason="KB_HOST_KEY",
         ) from None
 
@@ -265,7 +268,7 @@ class KnownHosts:
     others: Mapping[str, list[str]]
 
     def find(self, name: str, marker: str = "") -> Iterator[paramiko.PKey]:
-        """The keys of a host, which is `host` or `[host]:port`."""
+        """Return the keys of a host, which is `host` or `[host]:port`."""
         name = name.lower()
         yield from filter(None, map(_key, self.named.get((marker, name), ())))
         for entry in self.others.get(marker, ()):
@@ -274,7 +277,7 @@ class KnownHosts:
 
 
 def read(file: Path) -> KnownHosts:
-    """A file's entries; none if it does not exist."""
+    """Return a file's entries; none if it does not exist."""
     try:
         status = file.stat()
         return _read(file, status.st_mtime_ns, status.st_size)
@@ -284,7 +287,7 @@ def read(file: Path) -> KnownHosts:
 
 @functools.lru_cache(maxsize=16)
 def _read(file: Path, mtime: int, size: int) -> KnownHosts:
-    """The numbers change with the file."""
+    """Parse a file. `mtime` and `size` only invalidate the cache when the file changes."""
     return parse(file.read_text(errors="replace"))
 
 
@@ -306,7 +309,7 @@ def parse(text: str) -> KnownHosts:
 
 
 def _key(line: str) -> paramiko.PKey | None:
-    """The key of an entry; None if it is invalid, which ssh ignores as well."""
+    """Return the key of an entry; None if it is invalid, which ssh ignores as well."""
     try:
         entry = HostKeyEntry.from_line(line)
     except (InvalidHostKey, paramiko.SSHException, ValueError):

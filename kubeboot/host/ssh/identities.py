@@ -1,4 +1,4 @@
-"""The keys that a login offers in ssh's order: configured ones that the agent has, its others, then files."""
+"""SSH authentication. Keys are offered in ssh's order: configured agent keys, other agent keys, files."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _MAX_ATTEMPTS = 5
 _MAGIC = b"openssh-key-v1\0"
 _SECOND_FACTORS = {"keyboard-interactive", "password"}
 """What a server may require besides a key."""
-_TOO_MANY_KEYS = "too many keys were offered: name the right one with IdentityFile, and set IdentitiesOnly"
+_TOO_MANY_KEYS = "too many keys were offered: select the right one with IdentityFile, and set IdentitiesOnly"
 _READ_LOCK = threading.Lock()
 """Held while a key is read, so that other threads find it in the cache."""
 
@@ -108,7 +108,7 @@ class Identities:
         return Agent(os.environ.get(path, "") if path == "SSH_AUTH_SOCK" else self.settings.expand(path))
 
     def _keys(self, agent: Agent, locked: list[str]) -> Iterator[paramiko.PKey]:
-        """Each key once. Adds encrypted files to `locked` if the agent does not have their keys."""
+        """Return each key once. Adds encrypted files to `locked` if the agent does not have their keys."""
         files = self._existing_files()
         agent_keys = list(agent.get_keys())
         public_keys = {file: _read_public_key(file) for file in files}
@@ -136,14 +136,14 @@ class Identities:
                 yield from _with_certificates(copy.copy(private_key), private_key.asbytes(), certificates)
 
     def _existing_files(self) -> list[Path]:
-        """The configured files, and the default ones unless IdentitiesOnly is set."""
+        """Return the configured files, and the default ones unless IdentitiesOnly is set."""
         configured = self.settings.get_all("identityfile")
         defaults = () if self.settings.get("identitiesonly") in _YES else _DEFAULTS
         names = dict.fromkeys((*configured, *map(self.settings.expand, defaults)))
         return [Path(name) for name in names if os.path.isfile(name)]  # noqa: PTH113 - never raises
 
     def _read(self, file: Path, locked: list[str]) -> paramiko.PKey | None:
-        """None if the file has no private key, or needs a passphrase."""
+        """Return None if the file has no private key, or needs a passphrase."""
         if not _read_bytes(file).startswith(_PEM_HEADER):
             return None
         try:
@@ -156,7 +156,7 @@ class Identities:
         return None
 
     def _token(self) -> str | None:
-        """A key that only an agent can use: on a security key or in a PKCS#11 module."""
+        """Return a key that only an agent can use: on a security key or in a PKCS#11 module."""
         files = self._existing_files()
         keys = (str(file) for file in files if (_read_public_key(file) or b"")[4:7] == b"sk-")
         return self.settings.get("pkcs11provider") or next(keys, None)
@@ -165,7 +165,7 @@ class Identities:
 def _with_certificates(
     key: paramiko.PKey, public_key: bytes, certificates: list[PublicBlob]
 ) -> Iterator[paramiko.PKey]:
-    """The key with each of its certificates, then without one."""
+    """Return the key with each of its certificates, then without one."""
     for blob in (blob for blob in certificates if _is_same_key(public_key, blob.key_blob)):
         key.public_blob = blob
         yield key
@@ -174,7 +174,7 @@ def _with_certificates(
 
 
 def _is_same_key(key: bytes, other: bytes) -> bool:
-    """Whether it is the same key, or a certificate for it, which contains the key's numbers."""
+    """Return whether it is the same key, or a certificate for it, which contains the key's numbers."""
     type_length = int.from_bytes(key[:4], "big")
     return key == other or key[4 + type_length :] in other
 

@@ -1,4 +1,4 @@
-"""The way to a machine: what the inventory says takes precedence over ssh's own configuration."""
+"""The login settings of a machine. The inventory takes precedence over the SSH configuration."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kubeboot.host.ssh.host_keys import HostKeys, Verifier
 from kubeboot.host.ssh.identities import Identities
 
 logging.getLogger("paramiko").addHandler(logging.NullHandler())  # or it would write to stderr
-# Who opens a channel gets its error, and may be waiting for a port.
+# The caller that opens a channel gets this error anyway, and may just be waiting for a port to open.
 logging.getLogger("paramiko.transport").addFilter(lambda record: " open FAILED: " not in record.getMessage())
 
 _ACCEPTS_NEW = ("accept-new", "no", "off", "false")
@@ -44,7 +44,7 @@ class Deadlines:
     scale: float = 1.0
 
     def scaled(self, factor: float) -> Deadlines:
-        """All timeouts multiplied by a factor; the keepalive interval stays."""
+        """Return all timeouts multiplied by a factor; the keepalive interval stays."""
         keepalive = {"keepalive": self.keepalive}
         scaled = {field.name: getattr(self, field.name) * factor for field in dataclasses.fields(self)}
         return dataclasses.replace(self, **{**scaled, **keepalive})
@@ -89,12 +89,12 @@ class Login:
     deadlines: Deadlines = Deadlines()
 
     def settings(self) -> Settings:
-        """The settings for this machine, from its options and ssh's configuration."""
+        """Return the settings for this machine, from its options and ssh's configuration."""
         source = self._source.with_options(("User", self.user), ("Port", self.port), *self.options)
         return client_config.resolve(source, self.name, self.host)
 
     def connection(self) -> Hop:
-        """The connection to the machine, with those to its jump hosts, not yet open."""
+        """Return the connection to the machine, with those to its jump hosts, not yet open."""
         return self._hop(self.settings(), (), is_machine=True)
 
     @property
@@ -104,7 +104,7 @@ class Login:
     def _hop(
         self, settings: Settings, destinations: tuple[Settings, ...], *, is_machine: bool = False
     ) -> Hop:
-        """A hop with the jump hosts before it. `destinations` are reached through it."""
+        """Return a hop with the jump hosts before it. `destinations` are reached through it."""
         gateway: Hop | None = None
         for number, (host, options) in enumerate(client_config.jump_hosts(settings)):
             source = dataclasses.replace(self._source, options=options)
@@ -144,9 +144,9 @@ class Login:
 
     def _loop_error(self, jump: Settings, settings: Settings) -> errors.ConfigInvalid:
         return errors.ConfigInvalid(
-            f"{self.name}: ssh's configuration has a loop: the jump host {jump.destination} is reached "
-            f"through {settings.destination}, and that through {jump.destination}",
-            hint="set `ProxyJump none` in ssh's configuration for the one that is reached directly",
+            f"{self.name}: the SSH configuration has a loop: the jump host {jump.destination} is reached "
+            f"through {settings.destination}, which is reached through {jump.destination}",
+            hint="set `ProxyJump none` in the SSH configuration for the host that can be reached directly",
             reason="KB_SSH_CONFIG",
             host=self.name,
         )
@@ -173,15 +173,15 @@ def _host_keys_of(settings: Settings) -> HostKeys:
 
 
 def _run_known_hosts_command(settings: Settings, command: str) -> str:
-    """The output of a KnownHostsCommand, which ssh runs without a shell."""
+    """Return the output of a KnownHostsCommand, which ssh runs without a shell."""
     tokens = {"I": "ORDER", "H": settings.known_hosts_name, "f": "NONE", "t": "NONE", "K": "NONE"}
     argv = [settings.expand_command(word, environment=True, **tokens) for word in shlex.split(command)]
     try:
         result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=30, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise errors.ConfigInvalid(
-            f"KnownHostsCommand of {settings.destination} cannot be run: {error}",
-            hint="correct it in ssh's configuration",
+            f"the KnownHostsCommand for {settings.destination} cannot be run: {error}",
+            hint="correct KnownHostsCommand in the SSH configuration",
             reason="KB_SSH_CONFIG",
         ) from None
     return result.stdout.decode(errors="replace")

@@ -179,7 +179,7 @@ class SessionTracker:
         ssh_transport.close_channel(session, self._login.deadlines.answer)
 
     def take_shell(self) -> RootShell | None:
-        """An idle root shell, if there is one."""
+        """Return an idle root shell, if there is one."""
         with contextlib.suppress(IndexError):  # other threads take them as well
             while True:
                 shell = self._idle_shells.pop()
@@ -210,7 +210,7 @@ class SessionTracker:
         silent = transport.is_active()
         ssh_transport.hang_up(transport)
         answer = self._login.deadlines.answer
-        error = self._transport.lost(TimeoutError(f"no answer for {answer:g} s") if silent else err)
+        error = self._transport.lost(TimeoutError(f"no response for {answer:g} s") if silent else err)
         error.command_sent = False
         return error
 
@@ -227,7 +227,7 @@ ROOM_TIMEOUT = 900.0
 
 
 class Closable(Protocol):
-    """What a pool closes; it opens again on its next use."""
+    """A connection that a pool may close; it opens again on its next use."""
 
     def close(self) -> None: ...
 
@@ -246,7 +246,7 @@ class Pool:
     def using(self, member: Closable) -> Iterator[None]:
         """Within the block the member may be open.
 
-        Waits until there is room; TimedOut if nobody makes any.
+        Wait for a free slot; raise TimedOut if none becomes free.
         """
         self.keep(member)
         try:
@@ -268,7 +268,7 @@ class Pool:
                 self._changed.notify_all()
 
     def _take(self, member: Closable) -> Closable | None:
-        """None if there is room for the member; else the member that must be closed first."""
+        """Take a slot for the member and return None, or return the member that must be closed first."""
         with self._changed:
             while not self._may_open(member):
                 if self._idle and member not in self._closing:
@@ -291,8 +291,8 @@ class Pool:
 
 def _no_room_error(size: int) -> errors.TimedOut:
     return errors.TimedOut(
-        f"all {size} connections were in use for {ROOM_TIMEOUT:g} s",
-        hint="run the same command again: nothing is done twice",
+        f"all {size} SSH connections were in use for {ROOM_TIMEOUT:g} s",
+        hint="run the same command again; completed steps are not repeated",
     )
 
 

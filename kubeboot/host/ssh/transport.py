@@ -19,14 +19,14 @@ from kubeboot.host.ssh import host_keys
 from kubeboot.host.ssh.hop import Hop, hops
 from kubeboot.host.ssh.login import Login
 
-_RETRY_HINT = "check that the machine runs, then run the same command again"
+_RETRY_HINT = "check that the machine is running, then run the same command again"
 
 
 class ReconnectingTransport:
     """Connects on first use, and again after the connection was lost. Thread-safe.
 
-    For a machine that was reached before it waits as long as `absence` says, from the moment when the loss
-    was noticed. This is the only wait for it, however many commands are repeated.
+    If the machine was reached before, it may take up to `absence` seconds to return, counted from when the
+    loss was noticed. That wait happens only once, however many commands are repeated.
     """
 
     def __init__(self, login: Login) -> None:
@@ -72,13 +72,13 @@ class ReconnectingTransport:
                 connect(self._login, self._hop.gateway, self._seconds_left())
 
     def host_keys(self) -> tuple[str, ...]:
-        """The host keys of the machine and its jump hosts, as lines of a known-hosts file."""
+        """Return the host keys of the machine and its jump hosts, as lines of a known-hosts file."""
         self.open()
         return tuple(map(_known_hosts_line, hops(self._hop)))
 
     @property
     def verified_keys(self) -> tuple[str, ...]:
-        """Those of them that were compared with a known key when the connection was last opened."""
+        """The host keys that were compared with a known key when the connection was last opened."""
         return self._verified
 
     def check_alive(self, session: paramiko.Channel) -> None:
@@ -92,10 +92,10 @@ class ReconnectingTransport:
                 return
             hang_up(transport)
             silence = deadlines.idle + deadlines.answer
-            raise self.lost(TimeoutError(f"no answer for {silence:g} s")) from None
+            raise self.lost(TimeoutError(f"no response for {silence:g} s")) from None
 
     def lost(self, err: Exception) -> ConnectionLost:
-        """The error for a lost connection."""
+        """Return the error for a lost connection."""
         name, why = self._login.name, str(err) or "it was closed"
         return ConnectionLost(
             f"{name}: lost the connection to {self.address}: {why}", hint=_RETRY_HINT, host=name
@@ -124,7 +124,7 @@ class ReconnectingTransport:
         self._verified = tuple(_known_hosts_line(hop) for hop in hops(self._hop) if hop.verifier.verified)
 
     def _seconds_left(self) -> float | None:
-        """How long to wait for a lost machine; None if it was never reached."""
+        """Return how long to wait for a lost machine; None if it was never reached."""
         if self._lost_at is None:
             return None
         return max(0.0, self._lost_at + self._login.deadlines.absence - time.monotonic())
@@ -242,7 +242,7 @@ class OrderedTransport:
 
 
 def ordered(channel: paramiko.Channel) -> paramiko.Channel:
-    """The channel, with its messages in order."""
+    """Return the channel, with its messages in order."""
     channel.transport = OrderedTransport(channel.get_transport())  # type: ignore[assignment]
     return channel
 
@@ -283,7 +283,7 @@ def close_channel(channel: paramiko.Channel, seconds: float) -> None:
 
 
 def refused(err: Exception, transport: paramiko.Transport) -> bool:
-    """Whether the server refused a channel.
+    """Return whether the server refused a channel.
 
     paramiko keeps one reason for all threads; the second one gets "Unable to open channel".
     """

@@ -1,1 +1,1 @@
-"""What lets a machine join or keeps it out: tokens, discovery, uploaded certificates and RBAC."""
+"""Admission of machines to a cluster: bootstrap tokens, discovery, uploaded certificates and RBAC."""

@@ -36,18 +36,18 @@ class StoredToken:
     groups: tuple[str, ...] = (tokens.BOOTSTRAP_GROUP,)
 
     def is_valid(self, at: datetime.datetime) -> bool:
-        """Whether a machine can join with it at this time."""
+        """Return whether a machine can join with it at this time."""
         usable = set(USAGES) <= set(self.usages) and tokens.BOOTSTRAP_GROUP in self.groups
         return usable and (self.expires is None or self.expires > at)
 
 
 def utc_now() -> datetime.datetime:
-    """The current time in UTC: the default clock."""
+    """Return the current time in UTC: the default clock."""
     return datetime.datetime.now(datetime.UTC)
 
 
 def to_secret(token: StoredToken) -> Object:
-    """The Secret of a token, as kubeadm writes it."""
+    """Return the Secret of a token, as kubeadm writes it."""
     fields = {
         "token-id": token.token.id,
         "token-secret": token.token.secret,
@@ -67,7 +67,7 @@ def to_secret(token: StoredToken) -> Object:
 
 
 def from_secret(secret: Object) -> StoredToken | None:
-    """The token in a Secret; None when it has no valid one."""
+    """Return the token in a Secret; None when it has no valid one."""
     if secret.get("type") != tokens.SECRET_TYPE:
         return None
     try:
@@ -98,13 +98,13 @@ def _parse_time(text: str | None) -> datetime.datetime | None:
 
 
 def find(api: ApiView, token_id: str) -> StoredToken | None:
-    """The token with this id."""
+    """Return the token with this id."""
     secret = api.get("v1", "Secret", tokens.SECRET_PREFIX + token_id, rbac.KUBE_SYSTEM)
     return from_secret(secret) if secret else None
 
 
 def list_all(api: ApiView) -> tuple[StoredToken, ...]:
-    """All tokens, ordered by expiry."""
+    """Return all tokens, ordered by expiry."""
     is_token = f"type={tokens.SECRET_TYPE}"
     stored = api.list("v1", "Secret", rbac.KUBE_SYSTEM, fields=is_token, keep=from_secret)
     return tuple(sorted((token for token in stored if token), key=_by_expiry))
@@ -126,8 +126,8 @@ def create(api: Api, token: StoredToken) -> None:
         if error.status != 409:
             raise
         raise errors.KubebootError(
-            f"a token {token.token.id} already exists",
-            hint=f"`kubeboot token delete {token.token.id}`, or choose another",
+            f"a token with the ID {token.token.id} already exists",
+            hint=f"delete it with `kubeboot token delete {token.token.id}`, or choose a different ID",
             reason="KB_TOKEN_EXISTS",
         ) from None
 
@@ -138,7 +138,7 @@ def delete(api: Api, token_id: str) -> bool:
 
 
 def signature_problem(api: ApiView, token: BootstrapToken) -> str | None:
-    """Why joining machines cannot verify cluster-info with this token; None when they can."""
+    """Return why joining machines cannot verify cluster-info with this token, or None if they can."""
     config_map = api.get("v1", "ConfigMap", configmaps.CLUSTER_INFO, rbac.KUBE_PUBLIC)
     if config_map is None:
         return "ConfigMap cluster-info does not exist yet"
@@ -156,7 +156,7 @@ def _require_cluster_info(api: ApiView) -> Object:
     if info is None:
         raise errors.KubebootError(
             "ConfigMap kube-public/cluster-info does not exist",
-            hint="run `sudo kubeboot init` on a control plane: it creates it again",
+            hint="run `sudo kubeboot init` on a control plane to recreate the ConfigMap",
             reason="KB_NO_CLUSTER_INFO",
         )
     return info

@@ -1,7 +1,7 @@
-"""Discovery of the cluster by a joining machine, as in kubeadm, always with a pinned authority.
+"""Token-based cluster discovery by a joining machine, as in kubeadm, but always with a pinned CA.
 
-1. Read cluster-info without verification. 2. Its authority must be pinned. 3. It must be signed with the
-token. 4. Read it again over TLS verified by the pinned authority: it must be the same.
+1. Read cluster-info without verification. 2. Its CA must match a pinned hash. 3. It must be signed with the
+token. 4. Read it again over TLS verified by the pinned CA: the content must be the same.
 The token itself is only sent over verified TLS.
 """
 
@@ -36,7 +36,7 @@ ANSWER_TIMEOUT = 2.0
 MAX_CLUSTER_INFO = 4 << 20
 """Bytes; a ConfigMap has 1 MB at most."""
 RETRY_SECONDS = 3.0
-"""Seconds of retries when nothing answers, for a load balancer that is changing to another API server."""
+"""Seconds to retry when nothing responds: a load balancer may be failing over to another API server."""
 SIGNED_WITHIN = 60.0
 """Seconds to wait for the signature of a token that the cluster accepts."""
 STALE_SIGNATURE_SECONDS = 2.0
@@ -59,7 +59,7 @@ class Discovery:
     timeout_scale: float = 1.0
 
     def session(self, authority: bytes = b"", token: str = "") -> Session:
-        """A connection to the address; without an authority, the server's certificate is not verified."""
+        """Return a session for the address. Without a CA, the server's certificate is not verified."""
         endpoint = Endpoint(
             f"https://{self.address}",
             authority,
@@ -71,7 +71,7 @@ class Discovery:
 
 
 def discover(search: Discovery) -> tuple[client.Client, bytes]:
-    """A client with the token as credential, and the cluster's authorities (PEM)."""
+    """Return a client that authenticates with the token, and the cluster's CA certificates (PEM)."""
     cluster_info = _read_signed(search)
     verified = _read_data(search, cluster_info.pinned)
     if verified.get(configmaps.CLUSTER_INFO_KEY) != cluster_info.text:
@@ -84,7 +84,7 @@ def discover(search: Discovery) -> tuple[client.Client, bytes]:
 
 @dataclasses.dataclass(frozen=True)
 class _ClusterInfo:
-    """cluster-info: its kubeconfig, the authorities in it (PEM), and the pinned ones of these."""
+    """The content of cluster-info: its kubeconfig, all its CA certificates (PEM), and the pinned ones."""
 
     text: str
     authorities: bytes
@@ -118,14 +118,14 @@ def _parse_cluster_info(search: Discovery, data: dict[str, str]) -> _ClusterInfo
 
 
 def _read_data(search: Discovery, authority: bytes = b"") -> dict[str, str]:
-    """The data of ConfigMap cluster-info."""
+    """Return the data of ConfigMap cluster-info."""
     with contextlib.closing(search.session(authority)) as session:
         answer = _request(search, session)
     body = http.json_object(answer.body) or {}
     if answer.status == 200 and body.get("kind") == "ConfigMap":
         return _string_values(body.get("data"))
     if body.get("kind") != "Status":
-        why = f"it answers {answer.status} to a request for cluster-info"
+        why = f"it responds with status {answer.status} to a request for cluster-info"
         raise not_kubernetes(search.address, why)
     if answer.status == 404:
         raise no_cluster_info(search.address)
@@ -133,7 +133,7 @@ def _read_data(search: Discovery, authority: bytes = b"") -> dict[str, str]:
 
 
 def _string_values(data: object) -> dict[str, str]:
-    """A ConfigMap's string values. The server is not verified yet, so the data may be anything."""
+    """Return a ConfigMap's string values. The server is not verified yet, so the data may be anything."""
     items = data.items() if isinstance(data, dict) else ()
     return {str(key): value for key, value in items if isinstance(value, str)}
 
@@ -149,7 +149,7 @@ def _request(search: Discovery, session: Session) -> Response:
                 return answer
             why = f"it is not ready ({answer.status})"
         except AnswerTooLarge:
-            raise not_kubernetes(search.address, "it sends more than a ConfigMap can have") from None
+            raise not_kubernetes(search.address, "its response is too large for a ConfigMap") from None
         except ApiUnavailable as error:
             if error.reason == CERTIFICATE_DATES:
                 raise
@@ -172,7 +172,7 @@ def _authorities(search: Discovery, text: str) -> bytes:
 
 
 def _pinned_authorities(search: Discovery, authorities: bytes) -> bytes:
-    """The pinned ones of these authorities."""
+    """Return the CA certificates that match a pinned hash."""
     certificates = _PEM.findall(authorities)
     pinned = b"".join(
         certificate for certificate in certificates if tokens.is_pinned(certificate, search.pins)
@@ -205,7 +205,7 @@ def _authenticate(search: Discovery, pinned: bytes) -> None:
 
 # The errors of discovery.
 
-NEW_TOKEN = "`kubeboot token create --print-join-command` on a control plane prints a new one"  # noqa: S105
+NEW_TOKEN = "run `kubeboot token create --print-join-command` on a control plane to get a new token"  # noqa: S105
 
 
 def unreachable(address: str, why: str) -> errors.Unreachable:
@@ -219,13 +219,13 @@ def unreachable(address: str, why: str) -> errors.Unreachable:
 
 
 def unverified_server(address: str, error: ApiUnavailable) -> errors.Unreachable:
-    """The server's certificate is not from the pinned authority, or it does not speak TLS."""
+    """The server's certificate is not issued by the pinned CA, or the server does not use TLS."""
     if error.reason == TLS_FAILED:
         known = REQUIRES_CLIENT_CERTIFICATE in error.message
-        return not_kubernetes(address, REQUIRES_CLIENT_CERTIFICATE if known else "it does not speak TLS")
+        return not_kubernetes(address, REQUIRES_CLIENT_CERTIFICATE if known else "it does not use TLS")
     return errors.Unreachable(
-        f"{address} has a certificate that the pinned authority did not issue: {error.message}",
-        hint="someone may be intercepting the connection; check before you try again",
+        f"{address} has a certificate that was not issued by the pinned CA: {error.message}",
+        hint="someone may be intercepting the connection; investigate before you try again",
         reason="KB_DISCOVERY_UNTRUSTED",
     )
 
@@ -234,7 +234,7 @@ def not_kubernetes(address: str, why: str) -> errors.Unreachable:
     """The server is not a Kubernetes API server."""
     return errors.Unreachable(
         f"the server at {address} is not a Kubernetes API server: {why}",
-        hint="give the address and port of a control plane's haproxy (8443) or API server (6443)",
+        hint="specify the address and port of a control plane's haproxy (8443) or API server (6443)",
         reason="KB_DISCOVERY_NOT_KUBERNETES",
     )
 
@@ -251,8 +251,8 @@ def unknown_token(address: str, token: BootstrapToken) -> errors.Unreachable:
 def wrong_token_secret(address: str, token: BootstrapToken) -> errors.Unreachable:
     """The cluster has a token with this id and another secret."""
     return errors.Unreachable(
-        f"the token's secret is wrong: the cluster at {address} has another secret for {token.id}",
-        hint=f"check what comes after the dot; {NEW_TOKEN}",
+        f"the token's secret is wrong: the cluster at {address} has a different secret for {token.id}",
+        hint=f"check the part of the token after the dot, or {NEW_TOKEN}",
         reason="KB_TOKEN_INVALID",
     )
 
@@ -261,7 +261,7 @@ def unsigned_token(address: str, waited: float) -> errors.TimedOut:
     """cluster-info was not signed with the token within `waited` seconds."""
     return errors.TimedOut(
         f"waited {waited:.0f}s for cluster-info at {address} to be signed with the token",
-        hint="kube-controller-manager signs it: check that it runs on a control plane",
+        hint="kube-controller-manager signs cluster-info: check that it is running on a control plane",
         reason="KB_TOKEN_UNSIGNED",
     )
 
@@ -270,7 +270,7 @@ def no_cluster_info(address: str) -> errors.Unreachable:
     """The cluster has no ConfigMap cluster-info."""
     return errors.Unreachable(
         f"the cluster at {address} has no ConfigMap kube-public/cluster-info, which joining needs",
-        hint="was this cluster made by kubeboot or kubeadm?",
+        hint="check that this cluster was created by kubeboot or kubeadm",
         reason="KB_NO_CLUSTER_INFO",
     )
 
@@ -294,11 +294,11 @@ def no_authority(address: str) -> errors.Unreachable:
 
 
 def not_pinned(address: str, pins: Iterable[str], found: Iterable[str]) -> errors.Unreachable:
-    """None of the cluster's authorities is pinned."""
+    """None of the cluster's CA certificates matches a pinned hash."""
     return errors.Unreachable(
-        f"the cluster at {address} has an authority other than the pinned one: "
+        f"the CA certificate of the cluster at {address} does not match the pinned hash: "
         f"expected {', '.join(pins)}, found {', '.join(found)}",
-        hint="take --discovery-token-ca-cert-hash from that cluster: "
+        hint="use the --discovery-token-ca-cert-hash of that cluster: "
         "`kubeboot token create --print-join-command` on a control plane prints it",
         reason="KB_CA_PIN_MISMATCH",
     )
@@ -307,7 +307,7 @@ def not_pinned(address: str, pins: Iterable[str], found: Iterable[str]) -> error
 def cluster_info_changed(address: str) -> errors.Unreachable:
     """cluster-info was different over verified TLS."""
     return errors.Unreachable(
-        f"{address} returned another cluster-info over verified TLS than before",
-        hint="someone may be intercepting the connection; check before you try again",
+        f"{address} returned a different cluster-info over verified TLS than on the first request",
+        hint="someone may be intercepting the connection; investigate before you try again",
         reason="KB_DISCOVERY_CHANGED",
     )

@@ -13,7 +13,7 @@ API_VERSION = f"{API_GROUP}/v1"
 KUBE_SYSTEM = "kube-system"
 KUBE_PUBLIC = "kube-public"
 SYSTEM_NAMESPACES = (KUBE_SYSTEM, "kube-flannel")
-"""Where the cluster's own pods are."""
+"""The namespaces of the cluster's system pods."""
 
 BOOTSTRAPPERS = ("Group", "system:bootstrappers:kubeadm:default-node-token")
 """Machines that join with a bootstrap token."""
@@ -21,7 +21,7 @@ NODES = ("Group", "system:nodes")
 
 LOAD_BALANCER = "kubeboot-load-balancer"
 LOAD_BALANCER_USER = f"system:serviceaccount:{KUBE_SYSTEM}:{LOAD_BALANCER}"
-"""Machines that run haproxy alone."""
+"""The user of dedicated load balancer machines."""
 
 ADMINISTRATORS = "kubeadm:cluster-admins"
 """The group of admin.conf's user, and the ClusterRoleBinding that gives it its permissions."""
@@ -106,7 +106,7 @@ _CLUSTER_ROLES: Mapping[str, Rule] = MappingProxyType(
 
 
 def objects() -> tuple[Object, ...]:
-    """All objects. The first one makes the user of admin.conf an administrator."""
+    """Return all objects. The first one makes the user of admin.conf an administrator."""
     return (
         *(
             _binding("ClusterRoleBinding", name, "ClusterRole", role, (subject,))
@@ -122,9 +122,9 @@ def objects() -> tuple[Object, ...]:
 
 
 def load_balancer_objects() -> tuple[Object, ...]:
-    """A ServiceAccount for machines that run haproxy alone: it reads endpoints and requests its next token.
+    """Return the ServiceAccount of dedicated load balancers, which may read endpoints and renew its token.
 
-    Joining machines may request the first one.
+    Joining machines may request the first token.
     """
     user = ("User", LOAD_BALANCER_USER)
     endpoints, tokens = "kubeboot:balancer-endpoints", "kubeboot:balancer-tokens"
@@ -156,13 +156,13 @@ def token_request(account: str, namespace: str, *, seconds: int) -> Object:
 def reader_role(
     name: str, resource: str, object_name: str, subjects: tuple[Subject, ...]
 ) -> tuple[Object, Object]:
-    """A Role in kube-system that allows reading one object, and its RoleBinding."""
+    """Return a Role in kube-system that allows reading one object, and its RoleBinding."""
     binding = _binding("RoleBinding", name, "Role", name, subjects, KUBE_SYSTEM)
     return _role("Role", name, _get_rule(resource, object_name), KUBE_SYSTEM), binding
 
 
 def cluster_role(name: str, rule: Rule, subjects: tuple[Subject, ...]) -> tuple[Object, Object]:
-    """A ClusterRole with one rule, and its ClusterRoleBinding."""
+    """Return a ClusterRole with one rule, and its ClusterRoleBinding."""
     return _role("ClusterRole", name, rule), _binding(
         "ClusterRoleBinding", name, "ClusterRole", name, subjects
     )

@@ -20,7 +20,7 @@ _REFUSED = (("", "nodes"), ("certificates.k8s.io", "certificatesigningrequests")
 
 
 def policy(node: str) -> Object:
-    """The policy that refuses the kubelet of this Node."""
+    """Return the policy that refuses the kubelet of this Node."""
     rules = [
         {"apiGroups": [group], "apiVersions": ["*"], "operations": ["CREATE"], "resources": [resource]}
         for group, resource in _REFUSED
@@ -39,7 +39,7 @@ def policy(node: str) -> Object:
 
 
 def dependents(stored_policy: Object) -> tuple[Object, ...]:
-    """The permission of bootstrap tokens to delete the policy, and then the binding that enforces it.
+    """Return the permission of bootstrap tokens to delete the policy, and then the binding that enforces it.
 
     The garbage collector deletes these objects with the policy.
     """
@@ -63,7 +63,7 @@ def dependents(stored_policy: Object) -> tuple[Object, ...]:
 
 
 def find_policy(api: ApiView, node: str) -> Object | None:
-    """The policy of this Node, if it has one. A bootstrap token may read only policies that exist."""
+    """Return the policy of this Node, if it has one. A bootstrap token may read only policies that exist."""
     try:
         return api.get(*POLICY, PREFIX + node)
     except ApiAccessDenied:

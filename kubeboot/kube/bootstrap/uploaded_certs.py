@@ -14,7 +14,7 @@ from kubeboot.pki import sealed, tokens
 NAME = "kubeadm-certs"
 TTL = datetime.timedelta(hours=2)
 DESCRIPTION = "Proxy for managing TTL for the kubeadm-certs secret"
-_UPLOAD_AGAIN = "`kubeboot certs upload` on a control plane uploads them again and prints a new key"
+_UPLOAD_AGAIN = "run `kubeboot certs upload` on a control plane to upload the certificates and get a new key"
 
 
 def upload(

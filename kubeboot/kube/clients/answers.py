@@ -1,4 +1,4 @@
-"""An API server's answers that are no success: what is wrong, and how to fix it."""
+"""Conversion of an API server's error responses to errors that explain the problem and the fix."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ BUSY_STATUSES = frozenset({429, 503, 504})
 
 
 def is_temporary(answer: Response) -> bool:
-    """Whether a retry may succeed soon."""
+    """Return whether a retry may succeed soon."""
     if answer.status == 429:
         return DISRUPTION_BUDGET not in cause_reasons(answer.body)
     asked = answer.status >= 500 and answer.retry_after is not None
@@ -22,11 +22,11 @@ def is_temporary(answer: Response) -> bool:
 
 
 _RENEW_CREDENTIALS = (
-    "they have expired or belong to another cluster; `sudo kubeboot init` on a control plane renews its "
-    "/etc/kubernetes/admin.conf"
+    "the credentials have expired or belong to another cluster; `sudo kubeboot init` on a control plane "
+    "renews that machine's /etc/kubernetes/admin.conf"
 )
 _USE_ADMINISTRATOR = (
-    "run this on a control plane with sudo, or name an administrator's kubeconfig: --kubeconfig"
+    "run this command with sudo on a control plane, or pass an administrator's kubeconfig with --kubeconfig"
 )
 _ADMINISTRATOR_REFUSED = 'User "kubernetes-admin" cannot '
 _RESTORE_BINDING = (
@@ -41,23 +41,23 @@ _TRY_LATER = "run the same command again in {}; `sudo kubeboot doctor` on a cont
 _MINUTE = 60.0
 _QUOTA_EXCEEDED = "database space exceeded"
 _FREE_SPACE = "`sudo kubeboot doctor` on a control plane prints the commands that free space in etcd"
-_CHECK_ADDRESS = "check the address in the kubeconfig, and that no proxy answers instead of the server"
+_CHECK_ADDRESS = "check the address in the kubeconfig, and that no proxy responds in place of the server"
 
 
 def response_error(server: str, answer: Response) -> errors.KubebootError:
-    """The error for an answer with a status of 400 or above."""
+    """Return the error for an answer with a status of 400 or above."""
     reason = status_message(answer.body)
     if answer.status == 401:
         text = f"{server} does not accept these credentials (401)"
         return ApiAccessDenied(text, status=401, hint=_RENEW_CREDENTIALS)
     if answer.status == 403:
         hint = _forbidden_hint(reason)
-        return ApiAccessDenied(f"{server} does not allow this (403): {reason}", status=403, hint=hint)
+        return ApiAccessDenied(f"{server} does not allow this request (403): {reason}", status=403, hint=hint)
     if is_temporary(answer):
         wait = f"{answer.retry_after:.0f} s" if (answer.retry_after or 0) > _MINUTE else "a minute"
-        text = f"{server} is too busy to answer ({answer.status}): {reason}"
+        text = f"{server} is too busy to handle the request ({answer.status}): {reason}"
         return ApiUnavailable(text, hint=_TRY_LATER.format(wait))
-    text = f"the API server says: {reason} ({answer.status})"
+    text = f"the API server returned an error: {reason} ({answer.status})"
     return ApiError(text, status=answer.status, hint=_FREE_SPACE if _QUOTA_EXCEEDED in reason else None)
 
 
@@ -68,13 +68,13 @@ def _forbidden_hint(reason: str) -> str:
 
 
 def _denied_by_admission(reason: str) -> bool:
-    """Whether admission denied it, and not an authorizer, which says `User "x" cannot get …`."""
+    """Return whether admission denied the request. An authorizer reports `User "x" cannot get …`."""
     return "denied the request" in reason or (" is forbidden: " in reason and " cannot " not in reason)
 
 
 def not_kubernetes(server: str) -> ApiUnavailable:
-    """The error for an answer that is not an API object."""
-    return ApiUnavailable(f"{server} answers, but is not a Kubernetes API server", hint=_CHECK_ADDRESS)
+    """Return the error for an answer that is not an API object."""
+    return ApiUnavailable(f"{server} responds, but is not a Kubernetes API server", hint=_CHECK_ADDRESS)
 
 
 # Text from Status objects and from /readyz.
@@ -89,7 +89,7 @@ _LEADER_ERRORS = tuple(
 
 
 def status_message(body: bytes) -> str:
-    """The message of a Status object, or the beginning of any other body."""
+    """Return the message of a Status object, or the beginning of any other body."""
     try:
         return str(json.loads(body)["message"])
     except (ValueError, KeyError, TypeError):
@@ -97,7 +97,7 @@ def status_message(body: bytes) -> str:
 
 
 def message_with_causes(body: bytes) -> str:
-    """The message of a Status with its causes: which PodDisruptionBudget, and what it needs."""
+    """Return the message of a Status with its causes: which PodDisruptionBudget, and what it needs."""
     try:
         causes = json.loads(body)["details"]["causes"]
         return " ".join((status_message(body), *(str(cause["message"]) for cause in causes)))
@@ -106,7 +106,7 @@ def message_with_causes(body: bytes) -> str:
 
 
 def cause_reasons(body: bytes) -> frozenset[str]:
-    """The types of a Status's causes."""
+    """Return the types of a Status's causes."""
     try:
         return frozenset(str(cause.get("reason")) for cause in json.loads(body)["details"]["causes"])
     except (ValueError, KeyError, TypeError, AttributeError):
@@ -114,16 +114,16 @@ def cause_reasons(body: bytes) -> frozenset[str]:
 
 
 def is_election_error(text: str) -> bool:
-    """Whether an error comes from etcd's leader election, and so is temporary."""
+    """Return whether an error comes from etcd's leader election, and so is temporary."""
     return any(words in text for words in _LEADER_ERRORS)
 
 
 def readyz_failure(url: str, status: int, body: bytes) -> str:
-    """Why a server is not ready: the failed checks that /readyz lists, else the status.
+    """Return why a server is not ready: the failed checks that /readyz lists, else the status.
 
     A ClusterRole lets everybody read /readyz; a starting API server answers 403 until it has loaded it.
     """
     lines = body.decode(errors="replace").splitlines()
     failed = [line[3:].split()[0] for line in lines if line.startswith("[-]")]
     why = ", ".join(failed) or ("it is starting: RBAC is not loaded yet" if status == 403 else "")
-    return f"{url} answers {status}{f': {why}' if why else ''}"
+    return f"{url} responds with status {status}{f': {why}' if why else ''}"

@@ -21,7 +21,7 @@ FIELD_MANAGER = "kubeboot"
 
 
 def whole(obj: Object) -> Object:
-    """What `list` keeps of an object by default."""
+    """Return the object unchanged: the default for the `keep` argument of `list`."""
     return obj
 
 
@@ -42,7 +42,7 @@ class ApiConnectionError(ApiUnavailable):
 
 
 class AnswerTooLarge(ApiUnavailable):
-    """An answer is larger than any that was asked for."""
+    """A response exceeds the size limit of its request."""
 
 
 class ApiAccessDenied(ApiUnavailable):
@@ -56,7 +56,7 @@ class ApiAccessDenied(ApiUnavailable):
 
 
 class ApiError(errors.KubebootError):
-    """The API server rejects a request; the message is its own."""
+    """The API server rejects a request; the message comes from the server."""
 
     reason = "KB_API"
 
@@ -66,10 +66,10 @@ class ApiError(errors.KubebootError):
 
 
 class ApiView(Protocol):
-    """Reads."""
+    """Read access to the Kubernetes API."""
 
     def readiness_problem(self) -> str | None:
-        """Why GET /readyz fails; None when the server is ready. Never raises."""
+        """Return why GET /readyz fails; None when the server is ready. Never raises."""
         ...
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None: ...
@@ -101,16 +101,16 @@ class ApiView(Protocol):
         ...
 
     def dry_run(self, obj: Object) -> Object:
-        """The object that a server-side apply of `obj` would give."""
+        """Return the object that a server-side apply of `obj` would give."""
         ...
 
     def ask(self, path: str) -> Mapping[str, Any]:
-        """The JSON answer to GET `path`, which may lead to a Service by its proxy. It is not asked again."""
+        """Return the JSON response to GET `path`, which may be a Service's proxy path. No retries."""
         ...
 
 
 class Api(ApiView, Protocol):
-    """Adds the writes."""
+    """Read and write access to the Kubernetes API."""
 
     def apply(self, obj: Object) -> Object:
         """Server-side apply, field manager `kubeboot`, conflicts forced."""
@@ -130,7 +130,7 @@ class Api(ApiView, Protocol):
         now: bool = False,
         uid: str = "",
     ) -> bool:
-        """False when it did not exist. `now`: no grace period for pods. `uid`: as for `evict`."""
+        """Return False when it did not exist. `now`: no grace period for pods. `uid`: as for `evict`."""
         ...
 
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
@@ -147,7 +147,7 @@ class ForwardingApi(abc.ABC):
 
     @abc.abstractmethod
     def resolve(self) -> Api:
-        """The Api; raises ApiUnavailable if there is none."""
+        """Return the Api; raises ApiUnavailable if there is none."""
 
     def readiness_problem(self) -> str | None:
         try:
@@ -211,7 +211,7 @@ class NoApi(ForwardingApi):
 
 
 class LazyApi(ForwardingApi):
-    """The Api that `find` returns, looked for at each use until there is one; NoApi before that."""
+    """An Api that calls `find` at each use until it returns a client, and acts as NoApi until then."""
 
     def __init__(self, find: Callable[[], Api | None]) -> None:
         self._find = find
@@ -219,7 +219,7 @@ class LazyApi(ForwardingApi):
         self._api: Api | None = None
 
     def resolve(self) -> Api:
-        """The Api, or NoApi when there is none yet."""
+        """Return the Api, or NoApi when there is none yet."""
         with self._lock:
             self._api = self._api or self._find()
             return self._api or NoApi()

@@ -61,5 +61,5 @@ ALWAYS_SERVED = (
 
 
 def is_custom(api_version: str) -> bool:
-    """Whether objects of this API version need a CustomResourceDefinition or an APIService."""
+    """Return whether objects of this API version need a CustomResourceDefinition or an APIService."""
     return group_of(api_version) not in GROUPS

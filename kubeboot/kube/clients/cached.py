@@ -1,4 +1,4 @@
-"""Reads of the API and of etcd in background threads, each of them once: for many checks at the same time."""
+"""Cached background reads of the API and of etcd, shared by checks that run concurrently."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kubeboot.kube.etcd.etcd_api import EtcdView, Member, MemberStatus
 T = TypeVar("T")
 
 CONCURRENT_READS = 8
-"""A client has as many connections."""
+"""Equal to the number of connections of a client."""
 
 
 class ReadCache:
@@ -36,7 +36,7 @@ class ReadCache:
         self._pool.shutdown(cancel_futures=True)
 
     def submit(self, server: object, name: Hashable, read: Callable[[], T]) -> Future[T]:
-        """The result of this read, which starts unless another caller has started it."""
+        """Return the result of this read, which starts unless another caller has started it."""
         key = (id(server), name)  # the server is referenced below, so that its id stays unique
         with self._lock:
             if key not in self._futures:
@@ -45,7 +45,7 @@ class ReadCache:
 
 
 class BackgroundReads:
-    """One caller's reads from one server. A missing result raises Unread, which ends the check for now."""
+    """One caller's reads from one server. A pending result raises NotFetchedYet, which defers the check."""
 
     def __init__(self, server: object, answers: ReadCache) -> None:
         self._server = server
@@ -53,7 +53,7 @@ class BackgroundReads:
         self._pending: list[Future[Any]] = []
 
     def read(self, name: Hashable, read: Callable[[], T]) -> T:
-        """The result, or its error."""
+        """Return the result, or its error."""
         future = self._answers.submit(self._server, name, read)
         if not future.done():
             self._pending.append(future)
@@ -61,7 +61,7 @@ class BackgroundReads:
         return future.result()
 
     def wait(self) -> None:
-        """Wait for the reads that raised Unread."""
+        """Wait for the reads that raised NotFetchedYet."""
         pending, self._pending = self._pending, []
         wait(pending)
 
@@ -94,7 +94,7 @@ class CachedApi:
         *,
         keep: Callable[[Object], Any] = whole,
     ) -> Sequence[Any]:
-        """One whole list for all checks, whatever each of them keeps."""
+        """Read the whole list once for all checks, and apply `keep` to the cached result."""
         api, query = self._resolved(), (api_version, kind, namespace, labels, fields)
         return list(map(keep, self.reads.read(("list", *query), lambda: api.list(*query))))
 

@@ -38,11 +38,11 @@ READYZ_TIMEOUT = 2.0
 MAX_READYZ = 64 << 10
 """Bytes; it lists some dozens of checks."""
 FORWARD_TIMEOUT = 60.0
-"""Seconds for an answer to begin. Queries of VictoriaMetrics and VictoriaLogs may take 30 s."""
+"""Seconds until a response must begin. Queries of VictoriaMetrics and VictoriaLogs may take 30 s."""
 ADMISSION = 40.0
-"""Seconds for a dry run: a server waits up to 30 for a webhook, and then says which did not answer."""
+"""Seconds for a dry run: a server waits up to 30 for a webhook, and then reports which one timed out."""
 PAGE = 500
-"""Objects in one answer to a list, as kubectl asks for them; fewer where they are large."""
+"""Objects per page of a list, as in kubectl. The page size is reduced if the objects are large."""
 
 
 class Client:
@@ -104,7 +104,7 @@ class Client:
     def _read_pages(
         self, path: str, query: Mapping[str, str], read: Callable[[dict[str, Any]], Any]
     ) -> Sequence[Any]:
-        """What `read` returns for each item of a list.
+        """Return what `read` returns for each item of a list.
 
         The server remembers the state of a list for some minutes. Later it answers 410, with a token for the
         rest of the list as it has become; without one, the list has to be read from its beginning.
@@ -154,11 +154,11 @@ class Client:
         headers: Mapping[str, str],
         reader: socket.socket | None = None,
     ) -> AbstractContextManager[http.Stream]:
-        """Send somebody else's request as it is, and pass on what comes, for as long as `reader` is there."""
+        """Forward another client's request unchanged, and stream the response while `reader` is connected."""
         return self._session.stream(method, path, body, headers, FORWARD_TIMEOUT, reader)
 
     def forward_port(self, port: PodPort, client: socket.socket) -> None:
-        """Connect somebody to a pod's port until one of them ends the connection."""
+        """Connect a client to a pod's port until either side closes the connection."""
         port_forward.forward(self._session, port, client)
 
     def apply(self, obj: Object) -> Object:
@@ -228,21 +228,21 @@ class Client:
         return None
 
     def version(self) -> str:
-        """The server's version, such as `v1.37.3`."""
+        """Return the server's version, such as `v1.37.3`."""
         return str(self._decode(self._request("GET", "/version"))["gitVersion"])
 
     def service_account_key_ids(self) -> frozenset[str]:
-        """The ids (RFC 7517) of the keys with which the server verifies ServiceAccount tokens."""
+        """Return the ids (RFC 7517) of the keys with which the server verifies ServiceAccount tokens."""
         answer = self._request("GET", "/openid/v1/jwks", accept="application/jwk-set+json")
         keys = self._decode(answer).get("keys", ())
         return frozenset(str(key.get("kid")) for key in keys)
 
     def clock(self) -> float | None:
-        """The server's time, in whole seconds since the epoch."""
+        """Return the server's time, in whole seconds since the epoch."""
         return self._request("GET", "/version").date
 
     def _creation_path(self, api_version: str, kind: str, meta: Mapping[str, Any]) -> str:
-        """The path to POST an object to: its collection, or its parent's for a subresource."""
+        """Return the path to POST an object to: its collection, or its parent's for a subresource."""
         subresource = kinds.SUBRESOURCES.get((api_version, kind))
         if subresource is None:
             return self._resource(api_version, kind).path(meta.get("namespace"))
@@ -296,7 +296,7 @@ class Client:
     def _resource(self, api_version: str, kind: str) -> kinds.Resource:
         resource = self._kinds.find(api_version, kind)
         if resource is None:
-            raise ApiError(f"the API server has no {kind} in {api_version}", status=404)
+            raise ApiError(f"the API server does not serve the kind {kind} in {api_version}", status=404)
         return resource
 
     def _api_resources(self, path: str) -> Sequence[Mapping[str, Any]]:
@@ -306,17 +306,17 @@ class Client:
 
 
 def _next_page(body: Mapping[str, Any] | None) -> str:
-    """The token for the rest of a list; empty at its end."""
+    """Return the token for the rest of a list; empty at its end."""
     return str(((body or {}).get("metadata") or {}).get("continue") or "")
 
 
 def _precondition(uid: str) -> dict[str, Any]:
-    """The part of DeleteOptions that protects a newer object of the same name."""
+    """Return the part of DeleteOptions that protects a newer object of the same name."""
     return {"preconditions": {"uid": uid}} if uid else {}
 
 
 def _contains(existing: Any, sent: Any) -> bool:  # noqa: ANN401 - JSON
-    """Whether an object has all fields that were sent."""
+    """Return whether an object has all fields that were sent."""
     if isinstance(sent, Mapping):
         return isinstance(existing, Mapping) and all(
             key in existing and _contains(existing[key], value) for key, value in sent.items()
@@ -340,7 +340,7 @@ def connect(
 def readiness_problem(
     endpoint: Endpoint, dialler: http.Dialler = http.dial_directly, path: str = "/readyz"
 ) -> str | None:
-    """Why GET /readyz of a server, or another `path`, fails; None when it succeeds. Never raises."""
+    """Return why GET /readyz of a server, or another `path`, fails; None when it succeeds. Never raises."""
     with contextlib.closing(connect(endpoint, dialler)) as api:
         return api.readiness_problem(path)
 
@@ -354,7 +354,7 @@ def from_kubeconfig(
     *,
     retry_connection: bool = False,
 ) -> Client:
-    """A client for a kubeconfig's current context, or for another `server` with the same credentials.
+    """Return a client for a kubeconfig's current context, or for another `server` with the same credentials.
 
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
     """

@@ -29,7 +29,7 @@ def query_dns(
 
 
 def encode_question(name: str, number: int, *, ipv6: bool = False) -> bytes:
-    """A query for a name's A records, or for its AAAA records."""
+    """Return a query for a name's A records, or for its AAAA records."""
     labels = [label.encode("ascii") for label in name.rstrip(".").split(".")]
     encoded = b"".join(struct.pack("!B", len(label)) + label for label in labels) + b"\0"
     header = struct.pack("!6H", number, _RECURSION_DESIRED, 1, 0, 0, 0)
@@ -42,7 +42,7 @@ def is_answer(message: bytes) -> bool:
 
 
 def decode_addresses(message: bytes, number: int) -> tuple[str, ...]:
-    """The addresses in the response to query `number`."""
+    """Return the addresses in the response to query `number`."""
     try:
         return _addresses(message, number)
     except (struct.error, IndexError) as error:
@@ -52,7 +52,7 @@ def decode_addresses(message: bytes, number: int) -> tuple[str, ...]:
 def _addresses(message: bytes, number: int) -> tuple[str, ...]:
     response_number, flags, questions, answers = struct.unpack_from("!4H", message)
     if response_number != number or not flags & _RESPONSE:
-        raise BadAnswer("the response is to another query")
+        raise BadAnswer("the response belongs to a different query")
     if code := flags & 0xF:
         raise BadAnswer(_CODES.get(code, f"error {code}"))
     offset, records = _HEADER, []
@@ -69,7 +69,7 @@ def _addresses(message: bytes, number: int) -> tuple[str, ...]:
 
 
 def _skip_name(message: bytes, offset: int) -> int:
-    """The offset after a name, which ends with a zero byte or with a pointer to an earlier name."""
+    """Return the offset after a name, which ends with a zero byte or with a pointer to an earlier name."""
     while length := message[offset]:
         if length & 0xC0:
             return offset + 2

@@ -61,7 +61,7 @@ def via_proxy(proxy: str, dialler: Dialler) -> Dialler:
             head = _read_head(sock, AnswerLimits(timeout, _MAX_HEAD))
             status = b"".join(head.split(None, 2)[1:2]).decode(errors="replace")
             if not status.startswith("2"):
-                raise OSError(errno.ECONNREFUSED, f"the proxy {url.hostname} answers {status or 'nothing'}")
+                raise OSError(errno.ECONNREFUSED, f"the proxy {url.hostname} returned {status or 'nothing'}")
         except BaseException:
             sock.close()
             raise
@@ -96,7 +96,7 @@ CONNECTIONS = 8
 
 @dataclasses.dataclass(frozen=True)
 class Response:
-    """A status and the whole body."""
+    """A response with its whole body."""
 
     status: int
     body: bytes
@@ -108,7 +108,7 @@ class Response:
 
 @dataclasses.dataclass(frozen=True)
 class Stream:
-    """An answer while it arrives. `chunks` raises ApiUnavailable when the connection breaks."""
+    """A streamed response. `chunks` raises ApiUnavailable when the connection breaks."""
 
     status: int
     headers: tuple[tuple[bytes, bytes], ...]
@@ -116,7 +116,7 @@ class Stream:
 
 
 class Session:
-    """Requests to one endpoint; connects with the first one."""
+    """Sends requests to one endpoint. The first request opens the connection."""
 
     def __init__(
         self, endpoint: Endpoint, dialler: Dialler = dial_directly, timeout_scale: float = 1.0
@@ -136,7 +136,7 @@ class Session:
         timeout: float = ANSWER,
         max_size: int = MAX_ANSWER,
     ) -> Response:
-        """Send a request and read the whole answer; ApiUnavailable when there is none, or no end of it."""
+        """Send a request and read the whole response. Raise ApiUnavailable if it is missing or incomplete."""
 
         def send() -> Response:
             limits = AnswerLimits(timeout * self._scale, max_size)
@@ -156,9 +156,9 @@ class Session:
         timeout: float,
         reader: socket.socket | None = None,
     ) -> Iterator[Stream]:
-        """Send a request and pass the answer on, of any length; ApiUnavailable when there is none.
+        """Send a request and stream a response of any length. Raise ApiUnavailable if there is none.
 
-        `reader`: who gets it in the end. The server may then pause for as long as the reader is connected.
+        `reader`: the final recipient. The server may pause for as long as the reader is connected.
         """
         limits = AnswerLimits(timeout * self._scale, MAX_ANSWER)
         with contextlib.ExitStack() as stack:
@@ -209,9 +209,9 @@ class Session:
         limits: AnswerLimits,
         connections: int | None,
     ) -> AbstractContextManager[httpcore2.Response]:
-        """Send a request on one of so many connections.
+        """Send a request through a pool of at most `connections` connections.
 
-        httpcore2 waits for one of them without a timeout: it is this session that uses them, not the server.
+        There is no timeout for a free connection: that wait is caused by this session, not by the server.
         """
         server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
         token = {"Authorization": f"Bearer {self.endpoint.token}"} if self.endpoint.token else {}
@@ -268,7 +268,7 @@ def _response(answer: httpcore2.Response) -> Response:
 
 
 def json_object(body: bytes) -> dict[str, Any] | None:
-    """The JSON object in a body; None if there is none, which may be anything of a server that is unknown."""
+    """Return the JSON object in a body, or None. An unverified server may send anything."""
     try:
         value = json.loads(body)
     except (ValueError, RecursionError):
@@ -277,7 +277,7 @@ def json_object(body: bytes) -> dict[str, Any] | None:
 
 
 def _parse_date(headers: list[tuple[bytes, bytes]]) -> float | None:
-    """The time in the Date header."""
+    """Return the time in the Date header."""
     text = next((value for name, value in headers if name.lower() == b"date"), b"").decode(errors="replace")
     try:
         return email.utils.parsedate_to_datetime(text).timestamp()
@@ -286,7 +286,7 @@ def _parse_date(headers: list[tuple[bytes, bytes]]) -> float | None:
 
 
 def _parse_retry_after(headers: list[tuple[bytes, bytes]]) -> float | None:
-    """The seconds in the Retry-After header."""
+    """Return the seconds in the Retry-After header."""
     text = next((value for name, value in headers if name.lower() == b"retry-after"), b"")
     return float(text) if text.isdigit() else None
 
@@ -296,9 +296,9 @@ def _parse_retry_after(headers: list[tuple[bytes, bytes]]) -> float | None:
 
 @dataclasses.dataclass(frozen=True)
 class Endpoint:
-    """A server, the authority that verifies it, and the client's credentials: certificate and key, or token.
+    """A server, the CA that verifies it, and the client's credentials: certificate and key, or token.
 
-    Without an authority (PEM), the system's are trusted.
+    Without `authority` (PEM), the system's CA certificates are trusted.
     `insecure`: the server is not verified; only for the first request of a join. `proxy`: the URL of an HTTP
     proxy. `headers` are sent with each request.
     """
@@ -315,11 +315,11 @@ class Endpoint:
 
 
 def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
-    """Trust the endpoint's authority alone; ConfigInvalid when a certificate or key cannot be read."""
+    """Return a context that trusts only the endpoint's CA. Raise ConfigInvalid for unreadable credentials."""
     context = tls.client_context()
     if endpoint.insecure:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    unreadable = "the certificate authority"
+    unreadable = "the CA certificate"
     try:
         if endpoint.authority:
             context.load_verify_locations(cadata=endpoint.authority.decode())
@@ -332,7 +332,8 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     except (ssl.SSLError, ValueError):
         raise errors.ConfigInvalid(
             f"{unreadable} for {endpoint.server} cannot be read",
-            hint="`sudo kubeboot init`, or `join`, on the machine whose kubeconfig this is makes them again",
+            hint="run `sudo kubeboot init` or `join` on the machine that this kubeconfig came from to "
+            "recreate the credentials",
             reason="KB_CREDENTIALS",
         ) from None
     return context
@@ -356,11 +357,11 @@ def _memory_file(data: bytes) -> Iterator[str]:
 # Connection errors.
 
 UNTRUSTED_CERTIFICATE = "KB_CERTIFICATE"
-"""The reason id when the server's certificate is from another authority or for another name."""
+"""The reason id when the server's certificate is from another CA or for another name."""
 CERTIFICATE_DATES = "KB_CERTIFICATE_DATES"
 """The reason id when the server's certificate is not valid now, by this machine's clock."""
 TLS_FAILED = "KB_TLS"
-"""The reason id when the server does not speak TLS as expected."""
+"""The reason id when the TLS connection fails for another reason."""
 REQUIRES_CLIENT_CERTIFICATE = "it requires a client certificate, as etcd does"
 """The meaning of a TLS alert about certificates."""
 
@@ -368,19 +369,19 @@ _CHECK_ADDRESS = (
     "check that this address is the cluster's API server or load balancer, and that the CA is the cluster's"
 )
 _CHECK_CLOCK = (
-    "compare `date -u` on both machines; where it is wrong: timedatectl set-ntp true; if both are right: "
-    "sudo kubeboot certs renew on the server"
+    "compare `date -u` on both machines; if a clock is wrong, run `timedatectl set-ntp true` there; if both "
+    "are right, run `sudo kubeboot certs renew` on the server"
 )
 _DATE_ERRORS = frozenset({9, 10})
 """OpenSSL's codes for a certificate that is not valid yet, and for an expired one."""
-_CHECK_ROUTE = "check that the API server runs, and that its address and port can be reached from here"
-_CHECK_NETWORK = "check the network between this machine and that address, and what answers there"
+_CHECK_ROUTE = "check that the API server is running, and that this machine can reach its address and port"
+_CHECK_NETWORK = "check the network between this machine and that address, and which server listens there"
 _CLOSED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)
 """OpenSSL's errors for a closed connection; haproxy closes them while it has no backend."""
 
 
 def request_error(server: str, error: Exception) -> Exception:
-    """The error to raise for a failed request; `error` itself when it is a bug."""
+    """Return the error to raise for a failed request; `error` itself when it is a bug."""
     import httpcore2
 
     causes = list(errors.causes(error))
@@ -388,7 +389,7 @@ def request_error(server: str, error: Exception) -> Exception:
         if isinstance(cause, ssl.SSLCertVerificationError):
             return _certificate_error(server, cause)
         if isinstance(cause, TooLarge):
-            return AnswerTooLarge(f"{server} sends {cause} as one answer", hint=_CHECK_ADDRESS)
+            return AnswerTooLarge(f"{server} sent {cause} in one response", hint=_CHECK_ADDRESS)
         if isinstance(cause, TooSlow):
             return ApiUnavailable(_no_answer(server, f"it is too slow, {cause}"), hint=_CHECK_NETWORK)
         if isinstance(cause, ssl.SSLError) and not isinstance(cause, _CLOSED):
@@ -396,7 +397,7 @@ def request_error(server: str, error: Exception) -> Exception:
             why = (
                 REQUIRES_CLIENT_CERTIFICATE
                 if wants_certificate
-                else f"it does not speak TLS as expected: {cause.reason or cause}"
+                else f"the TLS connection failed: {cause.reason or cause}"
             )
             return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=TLS_FAILED)
     if any(isinstance(c, TimeoutError | httpcore2.TimeoutException) for c in causes):
@@ -407,7 +408,7 @@ def request_error(server: str, error: Exception) -> Exception:
 
 
 def is_broken_connection(error: BaseException) -> bool:
-    """Whether an established connection broke."""
+    """Return whether an established connection broke."""
     import httpcore2
 
     return isinstance(error, (ConnectionError, httpcore2.RemoteProtocolError, *_CLOSED))
@@ -427,10 +428,10 @@ def _network_error(server: str, error: Exception, causes: list[BaseException]) -
 
 
 def _certificate_error(server: str, cause: ssl.SSLCertVerificationError) -> ApiUnavailable:
-    """The dates, or a wrong clock; else the authority or the names."""
+    """Distinguish invalid dates (or a wrong clock) from an untrusted CA or a wrong name."""
     if cause.verify_code in _DATE_ERRORS:
         now = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M} UTC"
-        why = f"{cause.verify_message}, by this machine's clock: {now}"
+        why = f"{cause.verify_message} according to this machine's clock, which shows {now}"
         return ApiUnavailable(_no_answer(server, why), hint=_CHECK_CLOCK, reason=CERTIFICATE_DATES)
     why = f"its certificate is not trusted: {cause.verify_message}"
     return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=UNTRUSTED_CERTIFICATE)

@@ -24,13 +24,13 @@ class Resource:
         return api_path(self.api_version)
 
     def path(self, namespace: str | None = None, name: str | None = None) -> str:
-        """The path of a collection or an object; without a namespace, that of all namespaces."""
+        """Return the path of a collection or an object; without a namespace, that of all namespaces."""
         where = f"/namespaces/{quote(namespace, safe='')}" if self.namespaced and namespace else ""
         return f"{self.root}{where}/{self.plural}" + (f"/{quote(name, safe='')}" if name else "")
 
 
 def api_path(api_version: str) -> str:
-    """The path that lists the resources of an API version."""
+    """Return the path that lists the resources of an API version."""
     return f"/apis/{api_version}" if "/" in api_version else f"/api/{api_version}"
 
 
@@ -88,7 +88,7 @@ class Kinds:
         self._lock = threading.Lock()
 
     def find(self, api_version: str, kind: str) -> Resource | None:
-        """The resource of a kind, or with this plural name; None while the server has none."""
+        """Return the resource of a kind, or with this plural name; None while the server has none."""
         with self._lock:
             known = self._resources.get((api_version, kind))
         if known is not None:

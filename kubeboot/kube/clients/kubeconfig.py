@@ -16,12 +16,12 @@ ReadFile = Callable[[str], bytes | None]
 
 _HEADER_CHARACTERS = "!#$&'*+-.^_`|~"
 """Characters of header names besides letters and digits (RFC 9110, 5.6.2)."""
-_CHECK_KUBECONFIG = "`kubectl config view` shows its content; --kubeconfig names another one"
+_CHECK_KUBECONFIG = "inspect the kubeconfig with `kubectl config view`, or select another with --kubeconfig"
 _RECREATE = "`sudo kubeboot init` or `join` creates kubeboot's own kubeconfigs in /etc/kubernetes again"
 
 
 def relative_to(path: str, read: ReadFile) -> ReadFile:
-    """Read files that a kubeconfig names: their paths are relative to its directory."""
+    """Return a reader for the files that a kubeconfig refers to, relative to its directory."""
     return lambda name: read(posixpath.join(posixpath.dirname(path), name))
 
 
@@ -35,7 +35,7 @@ def errors_with_path(path: str) -> Iterator[None]:
 
 
 def to_endpoint(data: bytes, read: ReadFile, server: str | None = None) -> Endpoint:
-    """The current context's server and credentials, or another `server` with the same credentials.
+    """Return the current context's server and credentials, or another `server` with the same credentials.
 
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
     """
@@ -63,7 +63,7 @@ def to_endpoint(data: bytes, read: ReadFile, server: str | None = None) -> Endpo
 
 
 def _read_authority(path: str, read_file: Callable[[str], bytes]) -> bytes:
-    """ConfigInvalid for an empty file: without an authority, the system's would be trusted."""
+    """Raise ConfigInvalid for an empty file, because the system's CAs would otherwise be trusted."""
     try:
         authorities = read_file(path)
     except errors.ConfigInvalid:
@@ -75,7 +75,7 @@ def _read_authority(path: str, read_file: Callable[[str], bytes]) -> bytes:
 
 
 def _read_token(config: kubeconfig.Kubeconfig, read_file: Callable[[str], bytes]) -> str:
-    """The token from the file, which is renewed, else the one in the kubeconfig."""
+    """Return the token from the file, which is renewed, else the one in the kubeconfig."""
     try:
         token = read_file(config.token_file).decode(errors="replace").strip()
     except errors.ConfigInvalid:
@@ -90,7 +90,7 @@ def _http_proxy(url: str) -> str:
     if url and not url.startswith("http://"):
         raise errors.ConfigInvalid(
             "the kubeconfig's proxy-url does not begin with http://, and kubeboot supports no other proxies",
-            hint="run this where the API can be reached directly, such as on a control plane",
+            hint="run this command where the API server can be reached directly, such as on a control plane",
             reason="KB_KUBECONFIG",
         )
     return url

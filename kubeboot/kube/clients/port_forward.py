@@ -64,10 +64,10 @@ def find_pod(api: ApiView, namespace: str, service: str, port: str) -> PodPort:
 
 
 def forward(session: Session, place: PodPort, client: socket.socket) -> None:
-    """Pass everything on between a client and the pod, until one of them ends the connection.
+    """Relay data between a client and the pod until either side closes the connection.
 
-    Unreachable if it fails before the pod has sent anything. After that the connection only ends: the client
-    would take an error for a part of what the pod sends.
+    Raise Unreachable for a failure before the pod has sent anything. A later failure only closes the
+    connection, because the client would mistake an error message for data from the pod.
     """
     headers = {
         "Accept": "*/*",
@@ -123,7 +123,7 @@ def _relay(
 
 
 def message(kind: int, content: bytes) -> bytes:
-    """A client's message in one frame. Clients mask theirs, so that no proxy takes them for HTTP."""
+    """Return a client's message in one frame. Clients mask theirs, so that no proxy takes them for HTTP."""
     size = len(content)
     if size < 126:
         head = struct.pack("!BB", 0x80 | kind, 0x80 | size)
@@ -144,7 +144,7 @@ class Messages:
         self._begun: tuple[int, bytes] = (0, b"")
 
     def feed(self, data: bytes) -> Iterator[tuple[int, bytes]]:
-        """Each message that is complete now: its kind, and its content."""
+        """Return each message that is complete now: its kind, and its content."""
         self._received += data
         while len(self._received) >= 2:
             first, size = self._received[0], self._received[1] & 0x7F
@@ -152,7 +152,7 @@ class Messages:
             if start > 2 and len(self._received) >= start:
                 size = int.from_bytes(self._received[2:start], "big")
             if size > _MAX_MESSAGE:
-                raise errors.Unreachable("the API server sends a message that is too large")
+                raise errors.Unreachable("the API server sent a message that is too large")
             if len(self._received) < start + size:
                 return
             content, self._received = self._received[start : start + size], self._received[start + size :]

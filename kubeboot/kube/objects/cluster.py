@@ -1,4 +1,4 @@
-"""A cluster as its API server shows it: settings and Nodes."""
+"""A cluster's settings and Nodes, as read from its API server."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
 
 NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
-"""The reason of every command that meets a cluster that kubeboot did not make."""
+"""The reason id when a command finds a cluster that kubeboot did not create."""
 _TYPE_FIELDS = ("apiVersion", "kind")
 
 
@@ -45,13 +45,13 @@ class ClusterFacts:
     """The version of the API server."""
     unavailable: frozenset[str] = frozenset()
     upgrade: Upgrade | None = None
-    """The last one; it may have ended."""
+    """The latest upgrade, which may have finished."""
     rotation: Rotation | None = None
-    """The last change of an authority or a key; it may have ended."""
+    """The latest CA or key rotation, which may have finished."""
     adoption: Adoption | None = None
-    """How kubeboot got the cluster from kubeadm; it may have ended."""
+    """The adoption of the cluster from kubeadm, which may have finished."""
     ipv6: Ipv6Addition | None = None
-    """How IPv6 is added to an IPv4 cluster; that may have ended."""
+    """The addition of IPv6 to an IPv4 cluster, which may have finished."""
 
     @property
     def changes(self) -> tuple[ChangeRecord, ...]:
@@ -66,21 +66,21 @@ class ApiWithVersion(ApiView, Protocol):
 
 
 class MadeByKubeadm(errors.Unreachable):
-    """The cluster is one that kubeboot did not make."""
+    """The cluster was created by kubeadm and has not been adopted."""
 
     reason = NOT_KUBEBOOT
 
     def __init__(self) -> None:
         super().__init__(
-            "kubeadm made this cluster, not kubeboot: nothing was changed",
-            hint="`kubeboot adopt` takes it over, under running pods; or go on with kubeadm: `kubeadm token "
-            "create --print-join-command` lets machines join it, and "
+            "this cluster was created by kubeadm, not by kubeboot: nothing was changed",
+            hint="run `kubeboot adopt` to take it over while its pods keep running; or keep using kubeadm: "
+            "`kubeadm token create --print-join-command` lets machines join it, and "
             "`kubeadm upgrade plan` shows newer versions",
         )
 
 
 def require_own(api: ApiView) -> None:
-    """MadeByKubeadm if this is a cluster of kubeadm's."""
+    """Raise MadeByKubeadm if kubeadm manages this cluster."""
     _read_settings(api)
 
 
@@ -110,7 +110,7 @@ def control_planes(api: ApiView) -> tuple[tuple[str, int], ...]:
 
 
 def cluster_spec(api: ApiView) -> ClusterSpec:
-    """The spec in ConfigMap kubeboot-config."""
+    """Return the spec in ConfigMap kubeboot-config."""
     return _stored_spec(_read_settings(api), api)
 
 
@@ -183,7 +183,7 @@ def require_free_name(api: ApiView, name: str, own_id: str) -> None:
     conditions = node.get("status", {}).get("conditions") or ()
     if any(c.get("type") == "Ready" and c.get("status") == "True" for c in conditions):
         raise errors.Occupied(
-            f"another machine's Node has the name {name}, and it is Ready",
+            f"the Node name {name} is already used by another machine, and that Node is Ready",
             hint="choose another name with --node-name, or remove that Node first",
             reason="KB_NODE_NAME_TAKEN",
         )
@@ -203,7 +203,7 @@ class ApiWithClock(ApiView, Protocol):
 
 @dataclasses.dataclass(frozen=True)
 class NodeInfo:
-    """What a Node says about its machine."""
+    """The facts that a Node reports about its machine."""
 
     name: str
     machine_id: str = ""
@@ -211,7 +211,7 @@ class NodeInfo:
     addresses: tuple[str, ...] = ()
     control_plane: bool = False
     taints: tuple[tuple[str, str, str], ...] = ()
-    """Key, value and effect of those that its owner has given it, and no controller."""
+    """Key, value and effect of the taints that users have set, without those of controllers."""
 
 
 def list_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
@@ -230,24 +230,24 @@ def with_unavailable(cluster: ClusterFacts, peers: Iterable[NodeInfo]) -> Cluste
 
 
 def node_addresses(node: Object) -> tuple[str, ...]:
-    """A Node's internal addresses."""
+    """Return a Node's internal addresses."""
     listed = (node.get("status") or {}).get("addresses") or ()
     return tuple(str(entry["address"]) for entry in listed if entry.get("type") == "InternalIP")
 
 
 def machine_id(node: Object) -> str:
-    """The /etc/machine-id of a Node's machine; empty if its kubelet has not reported."""
+    """Return the /etc/machine-id of a Node's machine; empty if its kubelet has not reported."""
     return str(((node.get("status") or {}).get("nodeInfo") or {}).get("machineID", ""))
 
 
 def without_images(node: Object) -> Object:
-    """A Node without the list of its images, which is most of it."""
+    """Return a Node without the list of its images, which is most of it."""
     status = {name: value for name, value in (node.get("status") or {}).items() if name != "images"}
     return {**node, "status": status}
 
 
 def kubelet_version(node: Object) -> str:
-    """The version that a Node's kubelet reports; empty if it has not reported."""
+    """Return the version that a Node's kubelet reports; empty if it has not reported."""
     return str(node.get("status", {}).get("nodeInfo", {}).get("kubeletVersion", ""))
 
 
@@ -269,7 +269,7 @@ def _node_info(node: Object) -> NodeInfo:
 
 
 def clock_skew(api: ApiWithClock) -> float | None:
-    """Seconds by which this machine's clock is ahead of the server's, to about one second."""
+    """Return seconds by which this machine's clock is ahead of the server's, to about one second."""
     started = time.time()
     server_time = api.clock()
     if server_time is None:

@@ -1,4 +1,4 @@
-"""Fields of API objects that somebody has changed after kubeboot, whose next run would change them back."""
+"""Detection of fields of API objects that others have edited, and that the next run would revert."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ _CONTROLLERS = "kube-controller-manager"
 
 
 def entries_of_others(obj: Object) -> list[Mapping[str, Any]]:
-    """What installers and people own of an object, as `metadata.managedFields` has it."""
+    """Return the `metadata.managedFields` entries of other installers and of users."""
     entries = obj["metadata"].get("managedFields") or ()
     return [entry for entry in entries if entry.get("manager") not in (FIELD_MANAGER, _CONTROLLERS)]
 
 
 def find(live: Object, wanted: Object) -> Mapping[str, str]:
-    """The dotted names of fields that both have with different values, and who has set them.
+    """Return the dotted names of the fields whose values differ, each with its field manager.
 
     Whoever changes a value owns it (`metadata.managedFields`); kubeboot owns what it has applied.
     """
@@ -31,13 +31,13 @@ def find(live: Object, wanted: Object) -> Mapping[str, str]:
 
 
 def describe(live: Object, wanted: Object) -> str:
-    """The fields that somebody has set, and that applying the object changes back; empty if none."""
+    """Describe the edited fields that applying the object would revert; empty if there are none."""
     edits = find(live, wanted)
     return f"{', '.join(edits)}, set by {', '.join(sorted({*edits.values()}))}" if edits else ""
 
 
 def find_missing(live: object, wanted: object, path: str = "") -> list[str]:
-    """The dotted names of wanted fields and named list items that the live object lacks.
+    """Return the dotted names of wanted fields and named list items that the live object lacks.
 
     Empty values do not count: the API server leaves them out.
     """
@@ -90,6 +90,6 @@ def split_fields(owned: Mapping[str, Any], wanted: object) -> tuple[dict[str, An
 
 
 def _item(items: object, identity: Mapping[str, Any]) -> Mapping[str, Any] | None:
-    """The item of a list with these values."""
+    """Return the item of a list with these values."""
     found = (item for item in items if isinstance(item, Mapping)) if isinstance(items, list) else ()
     return next((item for item in found if identity.items() <= item.items()), None)

@@ -6,6 +6,6 @@ from kubeboot.kube.clients.api import Object
 
 
 def ready_endpoints(endpoint_slice: Object) -> tuple[Object, ...]:
-    """Those of an EndpointSlice that are ready; one that does not say counts as ready."""
+    """Return the ready endpoints of an EndpointSlice. An endpoint without the condition counts as ready."""
     endpoints = endpoint_slice.get("endpoints") or ()
     return tuple(each for each in endpoints if (each.get("conditions") or {}).get("ready", True))

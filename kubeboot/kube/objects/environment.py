@@ -19,12 +19,12 @@ ValueOf = Callable[[str, Variable], str]
 
 
 def without_values(spec: ClusterSpec) -> ClusterSpec:
-    """The spec with empty values for all variables."""
+    """Return the spec with empty values for all variables."""
     return _map_values(spec, lambda key, variable: "")
 
 
 def objects(spec: ClusterSpec) -> tuple[Object, ...]:
-    """The Secret with the values; none when there are no variables."""
+    """Return the Secret with the values; none when there are no variables."""
     data: dict[str, str] = {}
 
     def collect(key: str, variable: Variable) -> str:
@@ -38,7 +38,7 @@ def objects(spec: ClusterSpec) -> tuple[Object, ...]:
 
 
 def with_values(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
-    """A cluster's stored spec with the values, if these credentials may read them.
+    """Return a cluster's stored spec with the values, if these credentials may read them.
 
     ConfigMaps of earlier versions contain the values themselves.
     """
@@ -53,7 +53,7 @@ def with_values(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
 
 
 def with_values_of(spec: ClusterSpec, other: ClusterSpec) -> ClusterSpec:
-    """A stored spec with the values that another copy of it has."""
+    """Return a stored spec with the values that another copy of it has."""
     values = {
         f"{section}.{v.name}": v.value for section in _SECTIONS for v in getattr(other, section).extra_envs
     }

@@ -1,6 +1,6 @@
-"""Which etcd member and which Node a machine is.
+"""Matching of a machine to its etcd member and its Node.
 
-An address only says where a machine is, and may be another one's by now.
+An address does not identify a machine, because it may have been reassigned to another one.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from kubeboot.kube.etcd.etcd_api import EtcdView, Member
 
 @dataclasses.dataclass(frozen=True)
 class MachineIdentity:
-    """What is known of a machine; an empty field is not known."""
+    """The known identifiers of a machine. An empty field is unknown."""
 
     name: str = ""
-    """Of its etcd member, which is its Node's as well."""
+    """The name of its etcd member, which is also the name of its Node."""
     member_id: str = ""
-    """etcd's. No other member ever gets it."""
+    """The etcd member ID, which is never reused."""
     machine_id: str = ""
     """/etc/machine-id, which its Node shows."""
     addresses: tuple[str, ...] = ()
-    """Where it is. Only a member that has never started is known by that, because it has no name yet."""
+    """Used only to match a member that has never started, because such a member has no name yet."""
 
     def find_member(self, members: Iterable[Member]) -> Member | None:
-        """The machine's member. With an ID the name does not count: it may be a successor's."""
+        """Return the machine's member. A known ID overrides the name, which a replacement may have taken."""
         known = tuple(members)
         if self.member_id:
             return next((member for member in known if member.id == self.member_id), None)
@@ -34,20 +34,20 @@ class MachineIdentity:
         return named or next((member for member in known if not member.name and self.is_at(member)), None)
 
     def is_at(self, member: Member) -> bool:
-        """Whether etcd looks for the member at an address of this machine."""
+        """Return whether the member's peer URL has an address of this machine."""
         return any(member.has_peer(address) for address in self.addresses)
 
     def runs_elsewhere(self, etcd: EtcdView, member: Member) -> bool:
-        """Whether the member answers at another machine's address: this one is a copy, or has its name.
+        """Return whether the member runs at another address, so that this machine is a clone or a namesake.
 
-        Where it serves clients is newer than where the others look for it, which a moved one cannot change.
+        Client URLs are checked too: a member that has moved updates them, but cannot update its peer URLs.
         """
         serves_here = any(member.serves_at(address) for address in self.addresses)
         return not (self.is_at(member) or serves_here) and etcd.health_problem(member) is None
 
 
 def find_meant(text: str, members: Iterable[Member]) -> Member | None:
-    """The member that a user names: by its name, by its ID as etcdctl prints it, or by its address.
+    """Return the member that a user specified by name, by ID (as etcdctl prints it) or by address.
 
     UsageProblem if several members have the name.
     """
@@ -56,8 +56,8 @@ def find_meant(text: str, members: Iterable[Member]) -> Member | None:
     if len(named) > 1:
         ids = " and ".join(hex_id(member) for member in named)
         raise errors.UsageProblem(
-            f"etcd has {len(named)} members {text}: {ids}",
-            hint="give the ID instead of the name; `kubeboot etcd status` shows which one answers",
+            f"etcd has {len(named)} members named {text}: {ids}",
+            hint="specify the member ID instead of the name; `kubeboot etcd status` shows which one responds",
             reason="KB_WHICH_NODE",
         )
     others = (member for member in known if text == hex_id(member) or member.has_peer(text))
@@ -65,5 +65,5 @@ def find_meant(text: str, members: Iterable[Member]) -> Member | None:
 
 
 def hex_id(member: Member) -> str:
-    """A member's ID as etcdctl prints it."""
+    """Return a member's ID as etcdctl prints it."""
     return f"{int(member.id):x}"

@@ -1,4 +1,4 @@
-"""How messages name objects."""
+"""Formatting of object names for messages."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ def full_name(obj: Object) -> str:
 
 
 def shortened(names: Iterable[str], shown: int = 5) -> str:
-    """The first few, and how many more."""
+    """Return the first few names, and the number of remaining ones."""
     listed = list(names)
     more = len(listed) - shown
     return ", ".join(listed[:shown]) + (f" and {more} more" if more > 0 else "")
 
 
 def list_names(objects: Iterable[Object]) -> str:
-    """The full names of the first few, and how many more."""
+    """Return the full names of the first few objects, and the number of remaining ones."""
     return shortened(map(full_name, objects))

@@ -1,4 +1,4 @@
-"""What is in a namespace, of whatever kind."""
+"""Listing of all objects in a namespace, of every kind."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from kubeboot.kube.clients.kinds import api_path
 _NOT_FOUND = 404
 _VERBS = {"delete", "list"}
 _TRANSIENT = ("Endpoints", "Event", "Lease")
-"""What the running programs of a namespace and its Services leave there, and make again."""
+"""Kinds that a namespace's workloads and Services create, and recreate, automatically."""
 
 
 def contents(api: ApiView, namespace: str, ending: Collection[str] = ()) -> tuple[Object, ...]:
-    """The objects that would be lost with a namespace, with their metadata alone.
+    """Return the objects that would be lost with a namespace, with their metadata alone.
 
-    `ending`: API versions that are about to go, and need not answer.
+    `ending`: API versions that are being removed, and so need not respond.
     """
     return tuple(
         obj
@@ -43,15 +43,16 @@ def _kinds(api: ApiView, ending: Collection[str]) -> Iterator[tuple[str, str]]:
 
 
 def _resources(api: ApiView, version: str, ending: Collection[str]) -> tuple[Object, ...]:
-    """The resources of an API version, without subresources; none if it has just been removed."""
+    """Return the resources of an API version, without subresources; none if it has just been removed."""
     try:
         rows = api.ask(api_path(version)).get("resources") or ()
     except errors.KubebootError as error:
         if version in ending or (isinstance(error, ApiError) and error.status == _NOT_FOUND):
             return ()
         raise errors.Unreachable(
-            f"the API {version} does not answer, and may have objects in namespaces: {error.message}",
-            hint="`kubectl get apiservices` shows whose server it is; without it no namespace can be deleted",
+            f"the API {version} does not respond, so its objects cannot be listed: {error.message}",
+            hint="`kubectl get apiservices` shows which Service provides this API; no namespace can be "
+            "deleted while it is unavailable",
             reason=error.reason,
         ) from None
     return tuple(row for row in rows if "/" not in row["name"])
@@ -62,7 +63,7 @@ def _identity(obj: Object) -> Object:
 
 
 def _is_in_every_namespace(obj: Object) -> bool:
-    """Whether Kubernetes itself makes it for each namespace."""
+    """Return whether Kubernetes creates this object in every namespace."""
     return (obj["kind"], obj["metadata"]["name"]) in (
         ("ConfigMap", "kube-root-ca.crt"),
         ("ServiceAccount", "default"),

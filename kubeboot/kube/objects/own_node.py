@@ -1,4 +1,4 @@
-"""Which Node a machine is. Machines that were cloned from one template share their machine ID."""
+"""Matching of a machine to its Node. Machines that were cloned from one template share their machine ID."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def find(nodes: Iterable[NodeInfo], machine: Facts) -> NodeInfo | None:
 
 
 def others(nodes: Iterable[NodeInfo], machine: Facts) -> list[NodeInfo]:
-    """The Nodes that are known to be other machines."""
+    """Return the Nodes that are known to be other machines."""
     known = tuple(nodes)
     own = find(known, machine)
     return [node for node in known if (node != own if own else node.machine_id != machine.machine_id)]

@@ -1,4 +1,4 @@
-"""Label selectors, as workloads and PodDisruptionBudgets have them."""
+"""Evaluation of the label selectors of workloads and PodDisruptionBudgets."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from kubeboot.kube.clients.api import Object
 
 
 def label_selector(workload: Object) -> str:
-    """The labels of a workload's pods, as lists of the API take them."""
+    """Return the labels of a workload's pods, as lists of the API take them."""
     return ",".join(f"{name}={value}" for name, value in workload["spec"]["selector"]["matchLabels"].items())
 
 
 def selects(selector: Mapping[str, Any] | None, obj: Object) -> bool:
-    """Whether a selector matches an object's labels; an expression that is not understood matches."""
+    """Return whether a selector matches an object's labels; an expression that is not understood matches."""
     return selects_labels(selector, obj["metadata"].get("labels") or {})
 
 
 def selects_labels(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bool:
-    """The same for the labels alone."""
+    """Return whether a selector matches these labels."""
     if selector is None:
         return False
     if any(labels.get(name) != value for name, value in (selector.get("matchLabels") or {}).items()):
@@ -28,7 +28,7 @@ def selects_labels(selector: Mapping[str, Any] | None, labels: Mapping[str, str]
 
 
 def selects_node(terms: Iterable[Mapping[str, Any]], node: Object) -> bool:
-    """Whether one of a node affinity's terms holds, with all that it says."""
+    """Return whether the Node satisfies all requirements of at least one node affinity term."""
     meta = node["metadata"]
     fields = {"metadata.name": meta["name"]}
     return any(
@@ -53,7 +53,7 @@ def _matches(expression: Mapping[str, Any], labels: Mapping[str, str]) -> bool:
 
 
 def budgets_of(pod: Object, budgets: Iterable[Object]) -> list[Object]:
-    """The PodDisruptionBudgets of a pod. Kubernetes evicts no pod that has more than one."""
+    """Return the PodDisruptionBudgets of a pod. Kubernetes evicts no pod that has more than one."""
     namespace = pod["metadata"]["namespace"]
     return [
         budget

@@ -1,4 +1,4 @@
-"""Where clients outside the cluster reach a Service."""
+"""The addresses at which clients outside the cluster reach a Service."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _SCHEMES = ("http", "https")
 
 
 def outside_addresses(api: ApiView, namespace: str, name: str) -> tuple[str, ...]:
-    """The addresses of its load balancer; without one, those of the Nodes with its pods, and their ports."""
+    """Return the Service's load balancer addresses, or else the node ports on the Nodes with its pods."""
     service = api.get("v1", "Service", name, namespace)
     if service is None:
         return ()
@@ -28,7 +28,7 @@ def outside_addresses(api: ApiView, namespace: str, name: str) -> tuple[str, ...
 
 
 def _hosts(api: ApiView, service: Object) -> Iterator[str]:
-    """The addresses of the Nodes on which a pod of the Service is ready."""
+    """Return the addresses of the Nodes on which a pod of the Service is ready."""
     meta = service["metadata"]
     label = f"kubernetes.io/service-name={meta['name']}"
     slices = api.list("discovery.k8s.io/v1", "EndpointSlice", meta["namespace"], label)

@@ -1,4 +1,4 @@
-"""Kubelets' requests for serving certificates that have not led to one: they wait, or were refused."""
+"""Pending and refused CertificateSigningRequests for kubelet serving certificates."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _LONGEST = 300
 
 @dataclasses.dataclass(frozen=True)
 class ServingRequest:
-    """The newest request of a kubelet. `refusal`: why it gets no certificate; empty: it waits for one."""
+    """The newest request of a kubelet. `refusal` says why it was refused, and is empty if it is pending."""
 
     node: str
     name: str
@@ -26,7 +26,7 @@ class ServingRequest:
 
 
 def read(api: ApiView, nodes: Collection[str]) -> tuple[ServingRequest, ...]:
-    """The newest request of each of these Nodes, unless its certificate is there."""
+    """Return the newest request of each of these Nodes, unless its certificate is there."""
     requests = api.list("certificates.k8s.io/v1", "CertificateSigningRequest")
     newest: dict[str, Object] = {}
     for request in sorted(requests, key=_created):

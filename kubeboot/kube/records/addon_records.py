@@ -1,6 +1,6 @@
-"""A ConfigMap for each addon in the cluster: its options, its own files, and the objects that it has.
+"""The record of each installed addon: a ConfigMap with its options, its custom files and its objects.
 
-What a new version of an addon no longer has, and all that remains to be removed, is found by this list.
+The object list shows what a new version of the addon has dropped, and what remains to be removed.
 If an addon has Secrets, its options and files are in a Secret of the same name: more people may read
 ConfigMaps.
 """
@@ -42,7 +42,7 @@ class ObjectKey(NamedTuple):
 
     @classmethod
     def of(cls, obj: Object) -> ObjectKey:
-        """The key of an object."""
+        """Return the key of an object."""
         meta = obj["metadata"]
         return cls(obj["apiVersion"], obj["kind"], meta["name"], meta.get("namespace"))
 
@@ -52,7 +52,7 @@ class ObjectKey(NamedTuple):
 
 @dataclasses.dataclass(frozen=True)
 class Record:
-    """What the cluster knows of an addon."""
+    """The stored state of an addon."""
 
     name: str
     options: Mapping[str, Any]
@@ -62,7 +62,7 @@ class Record:
 
     @property
     def enabled(self) -> bool:
-        """False if only what a disabled addon has left is recorded."""
+        """False if the record only lists the objects that a disabled addon has left behind."""
         return self.options.get(ENABLED, True) is not False
 
     @functools.cached_property
@@ -77,14 +77,14 @@ class Record:
         return {name: _pack(text) if len(text) > _MAX_TEXT else text for name, text in texts.items()}
 
     def size_problem(self) -> str | None:
-        """Why the cluster cannot store this record."""
+        """Return why the cluster cannot store this record."""
         size = sum(map(len, self._content.values())) if self.own else 0
         if size <= _MAX_BYTES:
             return None
-        return f"its files have {size >> 10} KiB when compressed, and a cluster stores 1 MiB of an addon"
+        return f"its files take {size >> 10} KiB when compressed, but the limit for an addon is 1 MiB"
 
     def to_object(self) -> Object:
-        """The ConfigMap."""
+        """Return the ConfigMap."""
         content = {**self._content, _CONTINUED_IN: ""} if self.own else self._content
         if self.has_secrets:
             options = render.dump({} if self.enabled else {ENABLED: False})
@@ -94,7 +94,7 @@ class Record:
         return {**self._head("ConfigMap"), "data": data, **({"binaryData": packed} if packed else {})}
 
     def to_secret(self) -> Object:
-        """The Secret with the options and files, both packed."""
+        """Return the Secret with the options and files, both packed."""
         content = {name: value for name, value in self._content.items() if name != _OBJECTS}
         data = {
             name: _base64(_pack(each) if isinstance(each, str) else each) for name, each in content.items()
@@ -107,7 +107,7 @@ class Record:
 
     @classmethod
     def from_object(cls, config_map: Object, secret: Object | None = None) -> Record:
-        """The inverse of `to_object` and `to_secret`."""
+        """Return the inverse of `to_object` and `to_secret`."""
         packed = {**(config_map.get("binaryData") or {}), **((secret or {}).get("data") or {})}
         data = dict(config_map.get("data") or {})
         data |= {name: _unpack(base64.b64decode(text)) for name, text in packed.items()}
@@ -147,7 +147,7 @@ def _base64(data: bytes) -> str:
 
 
 def has_secret_content(obj: Object) -> bool:
-    """Whether this is a Secret that is not empty."""
+    """Return whether this is a Secret that is not empty."""
     return obj["kind"] == "Secret" and bool(obj.get("data") or obj.get("stringData"))
 
 
@@ -161,7 +161,7 @@ def _key(line: str) -> ObjectKey:
 
 
 def record_of(addon: Addon, options: Mapping[str, Any], objects: Collection[Object]) -> Record:
-    """What is recorded of an addon with these options and objects."""
+    """Return what is recorded of an addon with these options and objects."""
     has_secrets = addon.own is not None and (
         _SECRET_KIND.search(addon.template) is not None  # also one that these options leave out
         or any(map(has_secret_content, objects))
@@ -182,13 +182,13 @@ def write(api: Api, record: Record) -> None:
 
 
 def delete(api: Api, name: str) -> None:
-    """Delete a record, its ConfigMap last: by this an interrupted removal is continued."""
+    """Delete a record. The ConfigMap goes last, because an interrupted removal resumes from it."""
     for kind in ("Secret", "ConfigMap"):
         api.delete("v1", kind, f"{_PREFIX}{name}", KUBE_SYSTEM)
 
 
 def _with_secret(api: ApiView, config_map: Object) -> Record:
-    """The record; without options and files if these credentials may not read its Secret."""
+    """Return the record; without options and files if these credentials may not read its Secret."""
     name = (config_map.get("data") or {}).get(_CONTINUED_IN)
     try:
         secret = api.get("v1", "Secret", name, KUBE_SYSTEM) if name else None
@@ -198,13 +198,13 @@ def _with_secret(api: ApiView, config_map: Object) -> Record:
 
 
 def read(api: ApiView, name: str) -> Record | None:
-    """The record of one addon; None if the cluster does not have it."""
+    """Return the record of one addon; None if the cluster does not have it."""
     found = api.get("v1", "ConfigMap", f"{_PREFIX}{name}", KUBE_SYSTEM)
     return None if found is None else _with_secret(api, found)
 
 
 def read_all(api: ApiView) -> tuple[Record, ...]:
-    """The records of all addons in the cluster; none if these credentials may not read them."""
+    """Return the records of all addons in the cluster; none if these credentials may not read them."""
     try:
         found = api.list("v1", "ConfigMap", KUBE_SYSTEM, LABEL)
     except ApiAccessDenied:
@@ -214,7 +214,7 @@ def read_all(api: ApiView) -> tuple[Record, ...]:
 
 
 def with_enabled(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
-    """A cluster's stored spec with its addons."""
+    """Return a cluster's stored spec with its addons."""
     records = tuple(record for record in read_all(api) if record.enabled)
     if not records:
         return spec

@@ -10,7 +10,7 @@ from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, descri
 
 @dataclasses.dataclass(frozen=True)
 class Adoption(ChangeRecord):
-    """kubeboot takes over a cluster that kubeadm made, or gives it back if `undone`.
+    """kubeboot takes over a cluster that kubeadm created, or returns it to kubeadm if `undone`.
 
     Without `started_at` nothing has been changed yet: the cluster has no such record.
     """
@@ -24,7 +24,7 @@ class Adoption(ChangeRecord):
 
     @property
     def is_under_way(self) -> bool:
-        """Whether it has begun, and not ended."""
+        """Whether the adoption has started and is still in progress."""
         return bool(self.started_at) and not self.finished
 
     @property

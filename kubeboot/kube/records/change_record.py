@@ -58,24 +58,25 @@ class ChangeRecord:
     def hint(self) -> str:
         """How to end the change."""
         rollback = f"; `{self.rollback_command}` rolls it back" if self.rollback_command else ""
-        return f"`{self.resume_command}` with the same inventory continues it, from any workstation{rollback}"
+        resume = f"resume it from any workstation with `{self.resume_command}` and the same inventory"
+        return resume + rollback
 
     def refusal(self) -> errors.Occupied:
-        """The error of a command that has to wait for the end of the change."""
+        """Return the error of a command that has to wait for the end of the change."""
         return errors.Occupied(f"{self.progress}: nothing was changed", hint=self.hint, reason=self.REASON)
 
     def encode(self) -> str:
-        """The annotation's value."""
+        """Return the annotation's value."""
         return json.dumps(dataclasses.asdict(self), sort_keys=True)
 
     @classmethod
     def read(cls, api: ApiView) -> Self | None:
-        """The last change; None if there was none, or if another program wrote the annotation."""
+        """Return the last change; None if there was none, or if another program wrote the annotation."""
         return cls.decode(api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM))
 
     @classmethod
     def decode(cls, config_map: Object | None) -> Self | None:
-        """The record in ConfigMap kubeboot-config."""
+        """Return the record in ConfigMap kubeboot-config."""
         text = ((config_map or {}).get("metadata", {}).get("annotations") or {}).get(cls.ANNOTATION)
         try:
             data: Any = json.loads(text or "null")
@@ -93,6 +94,6 @@ def describe_start(started_by: str, started_at: str) -> str:
 
 
 def started_now() -> tuple[str, str]:
-    """Who starts a change, as user@host, and when."""
+    """Return who starts a change, as user@host, and when."""
     now = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     return f"{getpass.getuser()}@{platform.node()}", now

@@ -10,8 +10,7 @@ from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, descri
 
 @dataclasses.dataclass(frozen=True)
 class Ipv6Addition(ChangeRecord):
-    """The cluster gets these ranges, of both IP families. The record stays after the end, when it is
-    `finished`."""
+    """The addition of IPv6, with the new dual-stack ranges. The record is kept when it is `finished`."""
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/ipv6"
     REASON: ClassVar[str] = "KB_IPV6"
@@ -35,5 +34,5 @@ class Ipv6Addition(ChangeRecord):
         return "kubeboot up"
 
     def ended(self) -> Ipv6Addition:
-        """The same, at its end."""
+        """Return this record, marked as finished."""
         return dataclasses.replace(self, finished=True)

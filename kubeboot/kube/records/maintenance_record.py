@@ -15,7 +15,7 @@ REBOOT_REQUIRED = "kubeboot.io/reboot-required"
 
 @dataclasses.dataclass(frozen=True)
 class Maintenance(ChangeRecord):
-    """What a later run cannot read from the machines. It blocks no command: one may be the repair."""
+    """The state that a later run cannot read from the machines. It blocks no command, to allow repairs."""
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/os-maintenance"
 
@@ -23,11 +23,11 @@ class Maintenance(ChangeRecord):
     started_by: str = ""
     started_at: str = ""
     machines: list[str] = dataclasses.field(default_factory=list)
-    """Those of all runs that have not ended."""
+    """The machines of all unfinished runs."""
     requested: list[str] = dataclasses.field(default_factory=list)
-    """Those that were told to reboot in any case. One that no longer has the request has rebooted."""
+    """The machines that must reboot in any case. A machine that no longer has the request has rebooted."""
     current: list[str] = dataclasses.field(default_factory=list)
-    """Those whose turn has begun, and which must be seen to work before any other one changes."""
+    """The machines in progress. They must be healthy before any other machine is changed."""
 
     @property
     def sentence(self) -> str:
@@ -38,7 +38,7 @@ class Maintenance(ChangeRecord):
         return self.command
 
     def only(self, names: set[str]) -> Maintenance:
-        """The record for these of its machines; it is finished if none remains."""
+        """Return the record for these of its machines; it is finished if none remains."""
         return dataclasses.replace(
             self,
             machines=sorted(names.intersection(self.machines)),
@@ -49,6 +49,6 @@ class Maintenance(ChangeRecord):
 
 
 def reboot_reasons(node: Object) -> tuple[str, ...]:
-    """Why the Node's machine needs a reboot, according to its last report."""
+    """Return why the Node's machine needs a reboot, according to its last report."""
     text = str((node["metadata"].get("annotations") or {}).get(REBOOT_REQUIRED, ""))
     return tuple(filter(None, text.split(";")))

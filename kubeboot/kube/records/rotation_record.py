@@ -1,4 +1,4 @@
-"""The record of a change of an authority or a key: an annotation that workstations and machines read."""
+"""The record of a CA or key rotation: an annotation that workstations and machines read."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, descri
 
 StageName = Literal["create", "trust", "sign", "distrust", "clean"]
 STAGES: tuple[StageName, ...] = ("create", "trust", "sign", "distrust", "clean")
-"""In the last one nothing is left to do but to remove the copies of both pairs."""
+"""The last stage only removes the copies of both key pairs."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Rotation(ChangeRecord):
-    """A change of `subject`, such as `sa`. `stage`: the last one that has begun; before it all are complete.
+    """A rotation of `subject`, such as `sa`. `stage` has started, and all earlier stages are complete.
 
-    `old` and `new` are fingerprints. `undone`: on its way back to the old one. `signed_at`: since when every
-    control plane uses the new one. The record stays after the end, when it is `finished`.
+    `old` and `new` are fingerprints. `undone`: the rotation is being rolled back. `signed_at`: since when
+    every control plane uses the new key. The record is kept when it is `finished`.
     """
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/rotation"
@@ -34,12 +34,12 @@ class Rotation(ChangeRecord):
 
     def __post_init__(self) -> None:
         if self.stage not in STAGES:
-            raise ValueError(f"{self.stage} is no stage")
+            raise ValueError(f"{self.stage} is not a valid stage")
 
     @property
     def sentence(self) -> str:
-        """`the change of sa, which alice@ws1 started at …, stage trust`."""
-        what = "the way back from the change" if self.undone else "the change"
+        """`the rotation of sa, which alice@ws1 started at …, stage trust`."""
+        what = "the rollback of the rotation" if self.undone else "the rotation"
         started = describe_start(self.started_by, self.started_at)
         return f"{what} of {self.subject}{started}, stage {self.stage}"
 
@@ -56,5 +56,5 @@ class Rotation(ChangeRecord):
         return None if self.undone or self.has_begun("distrust") else f"{self.resume_command} --undo"
 
     def has_begun(self, stage: StageName) -> bool:
-        """Whether this stage has begun, and so all before it are complete."""
+        """Return whether this stage has begun, and so all before it are complete."""
         return STAGES.index(self.stage) >= STAGES.index(stage)

@@ -69,11 +69,11 @@ def require_allowed(command: str, records: Iterable[ChangeRecord]) -> None:
 
 
 def read(api: ApiView) -> tuple[ChangeRecord, ...]:
-    """The cluster's changes that are in progress."""
+    """Return the cluster's changes that are in progress."""
     return decode(api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM))
 
 
 def decode(config_map: Object | None) -> tuple[ChangeRecord, ...]:
-    """The changes that are in progress according to ConfigMap kubeboot-config."""
+    """Return the changes that are in progress according to ConfigMap kubeboot-config."""
     records = (kind.decode(config_map) for kind in (Adoption, Upgrade, Rotation, Ipv6Addition))
     return tuple(record for record in records if record is not None and not record.finished)

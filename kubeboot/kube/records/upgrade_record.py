@@ -13,7 +13,7 @@ from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord, descri
 
 @dataclasses.dataclass(frozen=True)
 class Upgrade(ChangeRecord):
-    """From `source` to `target`, or back if `aborted`. It stays after its end, when it is `finished`."""
+    """An upgrade from `source` to `target`, or its rollback if `aborted`. It is kept when `finished`."""
 
     ANNOTATION: ClassVar[str] = "kubeboot.io/upgrade"
     REASON: ClassVar[str] = "KB_UPGRADE"
@@ -40,7 +40,7 @@ class Upgrade(ChangeRecord):
         return json.dumps(used, sort_keys=True)
 
     def followed_by(self, version: str) -> Upgrade:
-        """The record of the next minor, after one that has deferred the kubelets."""
+        """Return the record of the next minor, after one that has deferred the kubelets."""
         return dataclasses.replace(
             self,
             source=self.target,
@@ -60,7 +60,7 @@ class Upgrade(ChangeRecord):
     def sentence(self) -> str:
         """`the upgrade from v1.36.8 to v1.37.3, which alice@ws1 started at …`."""
         way = f"from {self.source} to {self.target}"
-        what = f"the way back from the upgrade {way}" if self.aborted else f"the upgrade {way}"
+        what = f"the rollback of the upgrade {way}" if self.aborted else f"the upgrade {way}"
         return what + describe_start(self.started_by, self.started_at)
 
     @property
@@ -82,6 +82,6 @@ CORDONED = "kubeboot.io/cordoned-by-upgrade"
 
 
 def held_until(node: Object) -> str:
-    """The version without which the Node takes no pods: its machine was off. Empty for any other Node."""
+    """Return the version that a Node needs before it is uncordoned, if its machine was off; else empty."""
     mark = (node["metadata"].get("annotations") or {}).get(CORDONED, "")
     return "" if mark == "true" else str(mark)

@@ -1,1 +1,1 @@
-"""A user's own terminal and file transfers: fabric does them, over the verified connection."""
+"""Interactive terminals and file transfers, run by fabric over kubeboot's verified connection."""

@@ -1,4 +1,4 @@
-"""A connection of fabric that uses one of kubeboot's sessions, and never logs in by itself."""
+"""A fabric connection that uses one of kubeboot's sessions instead of logging in."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class SessionAdapter(fabric.Connection):  # type: ignore[misc]
         return self._session
 
     def sftp(self) -> paramiko.SFTPClient:
-        """The client of the SFTP server that runs on the session."""
+        """Return the client of the SFTP server that runs on the session."""
         client: paramiko.SFTPClient = self._sftp or paramiko.SFTPClient(self._session)  # type: ignore[has-type, arg-type]
         self._sftp = client
         return client

@@ -1,4 +1,4 @@
-"""Files and directories to and from a machine, over SFTP."""
+"""Copying of files and directories to and from a machine, over SFTP."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ def _sftp_session(connection: Connection, *, root: bool) -> Iterator[paramiko.Ch
     connection.stream(_FIND_SERVER, None, found, io.BytesIO())
     server = os.fsdecode(found.getvalue().strip())
     missing = errors.KubebootError(
-        f"{connection.name} has no program sftp-server",
-        hint="install OpenSSH's SFTP server there; on Debian it is the package openssh-sftp-server",
+        f"sftp-server is not installed on {connection.name}",
+        hint="install OpenSSH's SFTP server on the machine; on Debian the package is openssh-sftp-server",
         reason=REASON,
     )
     if not server and root and connection.user != exec.ROOT:
@@ -76,7 +76,7 @@ class _Side:
     """One of the two computers."""
 
     prefix: str
-    """What messages write before its paths."""
+    """The prefix of its paths in messages."""
     files: Any
     """The module `os` or an SFTP client, which has the same functions."""
     resolve: Callable[[str], str]
@@ -112,10 +112,10 @@ class _Copier:
             mode = self._from.mode(source)
             if not mode:
                 raise _error(
-                    f"{shown} does not exist", "check the path; patterns are not expanded on a machine"
+                    f"{shown} does not exist", "check the path; wildcards are not expanded in remote paths"
                 )
             if stat.S_ISDIR(mode) and not self._request.recursive:
-                raise _error(f"{shown} is a directory", "give --recursive to copy it with its content")
+                raise _error(f"{shown} is a directory", "add --recursive to copy it with its content")
             if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
                 raise _error(f"{shown} is not a regular file", "use a pipe with `kubeboot ssh` instead")
             if stat.S_ISDIR(self._to.mode(destination)):
@@ -124,7 +124,7 @@ class _Copier:
             is_single = len(self._request.sources) == 1 and (stat.S_ISDIR(mode) or destination[-1] != "/")
             directory = (posixpath.dirname(destination.rstrip("/")) or ".") if is_single else destination
             if not stat.S_ISDIR(self._to.mode(directory)):
-                raise _error(f"there is no directory {self._to.prefix}{directory}", "create it first")
+                raise _error(f"the directory {self._to.prefix}{directory} does not exist", "create it first")
             return destination
 
     def _copy(self, source: str, target: str) -> int:
@@ -134,7 +134,7 @@ class _Copier:
                 source in self._request.sources or stat.S_ISDIR(self._from.files.lstat(source).st_mode)
             )
             if not (is_directory or stat.S_ISREG(mode)):
-                self._warn(f"{self._from.prefix}{source} is left out: it is neither a file nor a directory")
+                self._warn(f"{self._from.prefix}{source} was skipped: it is neither a file nor a directory")
                 return 0
             if existing and stat.S_IFMT(existing) != stat.S_IFMT(mode):
                 kind = "directory" if is_directory else "regular file"
@@ -190,7 +190,7 @@ class _Copier:
             is_remote = error.filename is None
             hint = "check the paths, their permissions and the free space"
             if isinstance(error, PermissionError) and is_remote and not self._request.root:
-                hint = "give --sudo to read and write as root on the machine"
+                hint = "add --sudo to read and write as root on the machine"
             raise _error(f"{what}: {error.strerror or error}", hint) from error
 
 

@@ -79,7 +79,7 @@ class _Input:
         self._open = [file.fileno()]
 
     def read(self) -> bytes:
-        """What has been typed; Ctrl-D once at the end of the input."""
+        """Return what has been typed; Ctrl-D once at the end of the input."""
         if not select.select(self._open, [], [], _POLL_SECONDS)[0]:
             return b""
         with contextlib.suppress(OSError):
