@@ -22,7 +22,7 @@ class EnsureActive(Step):
 
     unit: str
     triggers: str = ""
-    """The unit that a timer starts: systemd must have read its current file too."""
+    """The unit that a timer starts. systemd must also have loaded that unit's current file."""
 
     def check(self, view: View, values: Values) -> Check:
         unit = view.host.unit(self.unit)
@@ -62,7 +62,7 @@ class EnsureEnabled(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRunning(Step):
-    """An active unit whose files are somebody else's: it is never restarted."""
+    """An active unit whose files are not managed by kubeboot. It is never restarted."""
 
     unit: str
 
@@ -75,7 +75,7 @@ class EnsureRunning(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDisabled(Step):
-    """A unit that neither runs nor starts at boot; its files stay."""
+    """A unit that is stopped and disabled. Its files are kept."""
 
     unit: str
 
@@ -95,7 +95,7 @@ class EnsureDisabled(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartUnit(Step):
-    """The unit runs what its files say now."""
+    """Reloads systemd and restarts the unit with its current files."""
 
     unit: str
     converges: ClassVar[bool] = False
@@ -116,7 +116,7 @@ class FileReader(Protocol):
         ...
 
     def undo_prepare_restart(self, view: View) -> Sequence[Undo]:
-        """How to restore what that changes."""
+        """Return the records that undo `prepare_restart`."""
         ...
 
 
@@ -124,8 +124,9 @@ class FileReader(Protocol):
 class UnitReader:
     """A systemd unit that reads files only when it starts.
 
-    If a file was edited by hand, the process may run with that, although its digest is the expected one:
-    EnsureUnit would not restart it. So it is stopped before the file is corrected, and EnsureUnit starts it.
+    If a file was edited manually, the process may be using the edited content while still having the expected
+    digest, so EnsureUnit would not restart it. The unit is therefore stopped before the file is corrected,
+    and EnsureUnit starts it again.
     """
 
     unit: str
@@ -150,7 +151,7 @@ class EnsureUnit(Step):
 
     unit: str
     digest: str
-    """Of all inputs of the unit: it is restarted if its process was started with others."""
+    """The digest of all inputs of the unit. It is restarted if its process was started with another."""
     enable: bool = True
     """Enable the unit, because no other step does."""
     impact: Impact = Impact.RESTART
@@ -167,7 +168,7 @@ class EnsureUnit(Step):
         return Ok()
 
     def compare_process(self, host: api.HostView, unit: Unit) -> Drift | None:
-        """Why the process of the active unit must be restarted; None if it need not be."""
+        """Return why the active unit's process must be restarted, or None if it need not be."""
         if unit.environment.get(INPUTS_VARIABLE) != self.digest:
             return Drift(f"restart {self.unit}: its inputs have changed", "change")
         return None
@@ -193,6 +194,6 @@ class EnsureUnit(Step):
 
 
 def undo_unit(view: View, unit: str) -> Sequence[Undo]:
-    """How to restore the current state of a unit: running or stopped, enabled or disabled."""
+    """Return the records that restore a unit's current state: running or stopped, enabled or disabled."""
     state = view.host.unit(unit)
     return (RestoreUnit(unit, state.active == "active", state.enabled),)

@@ -1,4 +1,4 @@
-"""The cluster's addons: one table, from which plans, images and --skip-phases take what they need.
+"""The table of built-in addons, from which plans, image lists and --skip-phases are derived.
 
 A new addon is a row here, its template, and its image in artifacts/lock.yaml.
 """
@@ -25,7 +25,7 @@ from kubeboot.steps import waits
 from kubeboot.steps.objects import EnsureObject, load_template, object_steps
 
 IN_KUBE_SYSTEM = (READY, "cluster/namespace-kube-system")
-"""An API server says that it is ready before it has made its namespaces."""
+"""An API server reports that it is ready before it has created its namespaces."""
 WORKLOADS = ("DaemonSet", "Deployment")
 _MOUNTED = ("ConfigMap", "ServiceAccount")
 
@@ -34,12 +34,12 @@ _MOUNTED = ("ConfigMap", "ServiceAccount")
 class Addon:
     """API objects from a template, and the pods that they run on the cluster's nodes.
 
-    `phase`: its name for --skip-phases, with which the ids of its steps begin. `image`: its name in the lock.
-    `values`: the template's, besides `image`. `is_used`: whether a cluster has it.
-    `requires`: what its pods need besides the template's own ConfigMaps and ServiceAccounts.
-    `waits`: a step waits until its pods are Ready, which takes about `seconds`. `steps`: what else it needs.
-    `after`: what its pods must not delay. `workload`: the class of its workload's step.
-    `unused`: the steps of a cluster that does not have it.
+    `phase`: the name for --skip-phases and the prefix of the step ids. `image`: the image's name in the lock.
+    `values`: the template's variables other than `image`. `is_used`: whether a cluster uses the addon.
+    `requires`: what the pods need in addition to the template's own ConfigMaps and ServiceAccounts.
+    `waits`: whether a step waits until the pods are Ready, which takes about `seconds`.
+    `steps`: additional steps. `after`: steps that the pods must not delay.
+    `workload`: the class of the workload's step. `unused`: the steps for a cluster without the addon.
     """
 
     name: str
@@ -57,7 +57,7 @@ class Addon:
     unused: Callable[[ClusterSpec, NodeSettings], tuple[Step, ...]] = lambda spec, node: ()
 
     def objects(self, spec: ClusterSpec, image: str) -> tuple[Object, ...]:
-        """Its objects, with the user's patches."""
+        """Return the addon's objects with the user's patches applied."""
         return tuple(
             user_patches.apply(obj, user_patches.for_target(spec, f"{self.image}{obj['kind'].lower()}"))
             for obj in load_template(self.template, image=image, **self.values(spec))
@@ -127,7 +127,7 @@ PHASES = tuple(addon.phase for addon in ADDONS)
 
 @functools.cache
 def daemon_sets() -> frozenset[tuple[str, str]]:
-    """Namespace and name of each DaemonSet of theirs: others may have some in the same namespaces."""
+    """Return the namespace and name of each built-in DaemonSet. These namespaces may also hold others."""
     spec = ClusterSpec()
     objects = (obj for addon in ADDONS for obj in addon.objects(spec, image=""))
     return frozenset(
@@ -138,12 +138,12 @@ def daemon_sets() -> frozenset[tuple[str, str]]:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """The steps of all addons, for the first control plane."""
+    """Return the steps of all addons, for the first control plane."""
     return tuple(step for addon in ADDONS for step in addon_steps(addon, spec, node, catalog))
 
 
 def addon_steps(addon: Addon, spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """Apply its objects, the workload not before its pods can start at once, and wait for the pods."""
+    """Apply the addon's objects and wait for its pods. The workload is applied once its pods can start."""
     if not addon.is_used(spec):
         return addon.unused(spec, node)
     if addon.image in LATER_IMAGES and not catalog.has_image(addon.image):
@@ -185,7 +185,7 @@ def _object_steps(
 def _replace_held_pods(addon: Addon, workload: StepRef, obj: Object) -> Step:
     return ReplaceHeldPods(
         id=f"{addon.phase}/held-pods",
-        title=f"Replace pods of {addon.name} that the update has not reached",
+        title=f"Replace outdated {addon.name} pods that the rolling update has not reached",
         on=CLUSTER,
         requires=frozenset({workload}),
         daemon_sets=frozenset({(obj["metadata"]["namespace"], obj["metadata"]["name"])}),
@@ -193,7 +193,7 @@ def _replace_held_pods(addon: Addon, workload: StepRef, obj: Object) -> Step:
 
 
 def _wait_for_pods(addon: Addon, node: NodeSettings, workload: StepRef, obj: Object) -> Step:
-    """The pod on this node for a DaemonSet, any pod for a Deployment."""
+    """Wait for the pod on this node (DaemonSet) or for any pod (Deployment)."""
     on = node.name if obj["kind"] == "DaemonSet" else ""
     return waits.Await(
         id=f"{addon.phase}/ready",

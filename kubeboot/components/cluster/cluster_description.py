@@ -1,4 +1,4 @@
-"""The cluster's configuration as a file on each control plane, for when no API server answers."""
+"""A copy of the cluster's configuration on each control plane, for use when no API server responds."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ STEP_ID = "control-plane/description"
 
 
 def step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
-    """The step that writes the file; `control_plane` is the cluster's endpoint as "host:port"."""
+    """Return the step that writes the file. `control_plane` is the cluster's endpoint as "host:port"."""
     return files.EnsureFile(
         id=STEP_ID,
         title="Record the cluster's configuration",
@@ -30,6 +30,6 @@ def step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
 
 
 def read_description(view: HostView) -> ClusterSpec | None:
-    """The configuration in the file; None on a machine without one."""
+    """Return the configuration in the file, or None if the machine has no such file."""
     data = view.read(PATH)
     return None if data is None else cluster.parse_spec(data.decode(), PATH)

@@ -57,7 +57,7 @@ DEFAULTS: Mapping[str, tuple[str, ...]] = {
 
 
 def find_missing(api: ApiView) -> tuple[str, ...]:
-    """The defaults that were deleted. A cluster that has none at all does not use the RBAC authorizer."""
+    """Return the deleted defaults. A cluster that has none at all does not use the RBAC authorizer."""
     labelled = {kind: api.list(rbac.API_VERSION, kind, labels=LABEL, keep=_full_name) for kind in DEFAULTS}
     if not any(labelled.values()):
         return ()
@@ -80,7 +80,7 @@ def _exists(api: ApiView, kind: str, full_name: str) -> bool:
 
 
 def _missing_if_ready(view: View) -> tuple[str, ...]:
-    """An API server that is still starting creates the defaults by itself."""
+    """Return the missing defaults, unless the API server is still starting and about to create them."""
     if not _api_server_pids(view) or view.api.readiness_problem() is not None:
         return ()
     try:
@@ -97,7 +97,7 @@ class RestoreDefaults(Step):
         missing = _missing_if_ready(view)
         if not missing:
             return Ok()
-        return Drift(f"restart the API server, which creates {shortened(missing)} again", "change")
+        return Drift(f"restart the API server so that it recreates {shortened(missing)}", "change")
 
     def apply(self, target: Target, values: Values) -> None:
         for pid in _api_server_pids(target.view):
@@ -122,14 +122,14 @@ class Restarting:
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         missing = _missing_if_ready(view)
-        return f"the cluster still lacks {shortened(missing)}" if missing else None
+        return f"the cluster is still missing {shortened(missing)}" if missing else None
 
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, (_API_SERVER,))
 
 
 def step(node: str, requires: frozenset[StepRef]) -> Step:
-    """The step for one control plane."""
+    """Return the step for one control plane."""
     return RestoreDefaults(
         id=STEP,
         title="Check Kubernetes' default RBAC objects",

@@ -1,4 +1,4 @@
-"""A cluster on this machine that kubeboot did not set up. Every command leaves it as it is."""
+"""Detection of a cluster that kubeboot did not set up on this machine. Commands leave it unchanged."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from kubeboot.pki import inspect, profiles
 from kubeboot.steps.restarts import API_SERVER
 
 SETUP_RUNS = frozenset({"init", "join", "etcd-init", "etcd-join"})
-"""The runs in a journal that make a machine kubeboot's. Others, such as `certs-renew`, do not."""
+"""The journal runs that mark a machine as managed by kubeboot. Others, such as `certs-renew`, do not."""
 _OWN_MARK = b"kubeboot.io/"
-"""In each manifest and in the kubelet's flags of every kubeboot so far."""
+"""Every version of kubeboot writes this marker into each manifest and into the kubelet's flags."""
 _KUBEADM_MARK = b"kubeadm.kubernetes.io/"
-OTHER_MACHINES = "go on with the tools that made it; kubeboot needs machines that are in no cluster"
-ADOPT = "`kubeboot adopt` takes the whole cluster over, under running pods; `--dry-run` shows how"
+OTHER_MACHINES = "manage it with the tools that created it; kubeboot needs machines that are not in a cluster"
+ADOPT = "`kubeboot adopt` takes over the whole cluster while pods keep running; preview it with `--dry-run`"
 
 
 @dataclasses.dataclass(frozen=True)
 class ForeignCluster:
-    """A cluster of another installer, as the machine knows it."""
+    """A cluster that another installer created, as seen from this machine."""
 
     is_control_plane: bool
     node: str = ""
     version: str = ""
-    """Of its API server."""
+    """The version of the API server."""
     by_kubeadm: bool = True
     is_running: bool = True
     """A kubelet or pods run on the machine."""
@@ -39,21 +39,21 @@ class ForeignCluster:
         role = "control plane" if self.is_control_plane else "worker"
         known = ", ".join(filter(None, (f"Node {self.node}" if self.node else "", self.version)))
         maker = "kubeadm" if self.by_kubeadm else "another installer"
-        return f"a {role} of a cluster that {maker} made{f' ({known})' if known else ''}"
+        return f"a {role} of a cluster created by {maker}{f' ({known})' if known else ''}"
 
     def refusal(self, machine: str = "this machine", hint: str = "") -> errors.Occupied:
-        """The error of a command that would change it. `hint`: what is possible instead."""
+        """Return the error for a command that would change this cluster. `hint` suggests an alternative."""
         hint = hint or (ADOPT if self.by_kubeadm else OTHER_MACHINES)
         if not self.is_running:
             files = profiles.KUBECONFIG_DIRECTORY
-            hint += f"; if that cluster no longer exists: mv {files} {files}.old, then the same command again"
+            hint += f"; if that cluster no longer exists, run `mv {files} {files}.old` and repeat the command"
         return errors.Occupied(
-            f"{machine} is {self}, not kubeboot: nothing was changed", hint=hint, reason=NOT_KUBEBOOT
+            f"{machine} is {self}, not by kubeboot; nothing was changed", hint=hint, reason=NOT_KUBEBOOT
         )
 
 
 def find(view: HostView) -> ForeignCluster | None:
-    """The cluster that another installer made this machine a part of; None if there is none."""
+    """Return the cluster that another installer added this machine to, or None."""
     return batch_reads.fetch_and_read(view, lambda: _find(view))
 
 
@@ -85,16 +85,16 @@ def _find(view: HostView) -> ForeignCluster | None:
 
 
 def is_own(data: bytes) -> bool:
-    """Whether a manifest, or the kubelet's flags, are kubeboot's."""
+    """Return whether kubeboot wrote this manifest or kubelet flags file."""
     return _OWN_MARK in data
 
 
 def was_set_up(view: HostView) -> bool:
-    """Whether a command of kubeboot has begun to make this machine part of a cluster, by its journal."""
+    """Return whether the journal shows that kubeboot has started to add this machine to a cluster."""
     return any(entry.get("run") in SETUP_RUNS for entry in journal.read_entries(view))
 
 
 def require_none(view: HostView, machine: str = "this machine", hint: str = "") -> None:
-    """Occupied (KB_NOT_KUBEBOOT) on a machine of a cluster that kubeboot did not set up."""
+    """Raise Occupied (KB_NOT_KUBEBOOT) if the machine is in a cluster that kubeboot did not set up."""
     if (found := find(view)) is not None:
         raise found.refusal(machine, hint)

@@ -1,6 +1,7 @@
-"""A short absence of one API server: it ends its requests before anything below it is replaced.
+"""A short pause of one API server, which finishes its requests before anything it depends on is replaced.
 
-haproxy sends new connections to the others at once. The manifest waits beside the journal meanwhile.
+haproxy immediately sends new connections to the other API servers. During the pause, the manifest is stored
+next to the journal.
 """
 
 from __future__ import annotations
@@ -26,32 +27,32 @@ PARKED = f"{journal.STATE_DIR}/kube-apiserver.yaml"
 NAME = "kube-apiserver"
 ETCD = frozenset({"etcd"})
 OTHERS = ETCD | {"kube-controller-manager", "kube-scheduler"}
-"""Programs of the other static pods. Two haproxies can listen on one port."""
+"""The programs of the other static pods. haproxy is omitted: two instances can listen on one port."""
 _REQUESTS = 3.0
-"""Seconds for the requests that it still answers when it no longer listens."""
+"""Seconds allowed for in-flight requests after the API server has stopped listening."""
 _INTERVAL = 0.2
 _LONGEST = 40.0
-"""Seconds after which the kubelet has killed it in any case."""
+"""Seconds after which the kubelet has certainly killed the process."""
 _STATIC_POD = re.compile(r"pod[0-9a-f]{32}\b")
-"""In the path of a control group. Other pods' ids have hyphens, or underscores in systemd's names."""
+"""Matches a static pod's cgroup path. Other pods' UIDs have hyphens, or underscores in systemd's names."""
 _COMM_LENGTH = 15
-"""Linux cuts the names of processes."""
+"""Linux truncates process names to this length."""
 _PODS = "/var/lib/kubelet/pods"
 _FORGOTTEN = 1.0
 """Seconds from the removal of a pod's directory until the kubelet has forgotten the pod."""
 
 
 class Replaced(Protocol):
-    """The step that replaces something meanwhile: a static pod's manifest, or an executable."""
+    """A step that replaces a static pod manifest or an executable during the pause."""
 
     def is_current(self, host: HostView) -> bool:
-        """Whether the new one is there already, so that no pause is needed."""
+        """Return whether the new version is already in place, so that no pause is needed."""
         ...
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StopApiServer(Step):
-    """This machine's API server stops before the replacements."""
+    """Stops this machine's API server before anything is replaced."""
 
     replaced: tuple[Replaced, ...]
     impact: Impact = Impact.API_GAP
@@ -73,7 +74,7 @@ class StopApiServer(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ResumeApiServer(Step):
-    """The API server has its manifest again: the old one, unless there is a new one by now."""
+    """Restores the API server's old manifest, unless a new one was written during the pause."""
 
     configures: ConfiguredUnit | None = RUNS
 
@@ -92,23 +93,23 @@ class ResumeApiServer(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EndApiServer(Step):
-    """The stopped API server has ended.
+    """Ensures that the stopped API server has exited.
 
-    One without `shutdown-watch-termination-grace-period` would wait for clients that watch, until the kubelet
-    kills it after half a minute. A second SIGTERM ends it at once.
+    Without `shutdown-watch-termination-grace-period`, an API server waits for open watches until the kubelet
+    kills it after 30 seconds. A second SIGTERM terminates it immediately.
     """
 
     port: int
     address: str
     kubelet_stays: bool = True
-    """The same kubelet starts the next one. It delays that for 10 to 15 s if it still knows the old pod."""
+    """The same kubelet starts the next API server, 10 to 15 s late if it still tracks the old pod."""
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(MANIFEST) is not None or not static_pod_pids(view.host, {NAME}):
             return Ok()
-        return Drift("end the API server's watches", "change")
+        return Drift("close the API server's open watches", "change")
 
     def apply(self, target: Target, values: Values) -> None:
         started, silent_since = self.clock(), 0.0
@@ -127,7 +128,7 @@ class EndApiServer(Step):
             self.pause(_FORGOTTEN)
 
     def _is_silent(self, host: HostView) -> bool:
-        """Whether it accepts no connection any more."""
+        """Return whether the API server has stopped accepting connections."""
         try:
             host.dial(self.address, self.port, 1.0).close()
         except OSError:
@@ -137,11 +138,11 @@ class EndApiServer(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EndStaticPods(Step):
-    """The kubelet is stopped, and static pods that it would start a second time have ended.
+    """Stops the kubelet and terminates the static pods that it would otherwise start a second time.
 
-    A kubelet of another minor knows all static pods by other ids, and any kubelet those whose manifests have
-    changed: it starts them beside the old ones. Those hold their ports until the kubelet has heard from an
-    API server, and it waits longer after each start that fails.
+    A static pod gets a new UID when its manifest or the kubelet's minor version changes, and the kubelet
+    starts it alongside the old pod. The old pod holds its ports until the kubelet has reached an API server,
+    and the kubelet backs off longer after each failed start.
     """
 
     replaced: Replaced
@@ -153,7 +154,7 @@ class EndStaticPods(Step):
     def check(self, view: View, values: Values) -> Check:
         if self.replaced.is_current(view.host) or not static_pod_pids(view.host, self.names):
             return Ok()
-        return Drift(f"end {', '.join(sorted(self.names))}", "change")
+        return Drift(f"stop {', '.join(sorted(self.names))}", "change")
 
     def undo(self, view: View) -> Sequence[Undo]:
         return units.undo_unit(view, restarts.KUBELET_UNIT)
@@ -162,7 +163,7 @@ class EndStaticPods(Step):
         self._end(target.host, self.names)
 
     def before_restore(self, target: Target) -> None:
-        """The earlier kubelet, too, would start all of them a second time; by now the API server is back."""
+        """Stop the pods, now including the API server: the previous kubelet would also start them twice."""
         self._end(target.host, self.names | {NAME})
 
     def _end(self, host: HostTarget, names: frozenset[str]) -> None:
@@ -177,7 +178,7 @@ class EndStaticPods(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StartKubelet(Step):
-    """The kubelet runs, whatever its version."""
+    """Ensures that the kubelet is running, regardless of its version."""
 
     def check(self, view: View, values: Values) -> Check:
         is_active = view.host.unit(restarts.KUBELET_UNIT).active == "active"
@@ -191,7 +192,7 @@ class StartKubelet(Step):
 
 
 def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
-    """Processes of these programs in static pods: other pods may have API servers and etcds of their own."""
+    """Return these programs' PIDs in static pods. Other pods may run their own API servers or etcd."""
     names = {program[:_COMM_LENGTH] for program in programs}
     return tuple(
         process.pid
@@ -201,6 +202,6 @@ def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
 
 
 def _has_directory(host: HostView) -> bool:
-    """Whether the kubelet still has files of the pod. Only static pods' ids have no hyphen."""
+    """Return whether the kubelet still has the pod's files. Only static pod UIDs have no hyphen."""
     static = (uid for uid in host.listdir(_PODS) if "-" not in uid)
     return any(host.stat(f"{_PODS}/{uid}/containers/{NAME}") for uid in static)

@@ -47,7 +47,7 @@ _CA_DIRECTORIES = (
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """The API server's manifest comes before the kubelet. The others wait for it: none crash-loops."""
+    """Return the control plane's steps. The API server starts first, so that the others do not crash-loop."""
     pods = (
         api_server_pod(spec, node, catalog.image("kube-apiserver").name),
         controller_manager_pod(spec, catalog.image("kube-controller-manager").name),
@@ -69,7 +69,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
 def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: StepRef) -> Step:
     return EnsureStaticPod(
         id=f"control-plane/{pod.name}",
-        title=f"Write {pod.name}'s static pod",
+        title=f"Write the {pod.name} static pod manifest",
         on=node.name,
         requires=frozenset(requires),
         triggered_by=frozenset(r for r in requires if r.startswith("kubeconfig/") or r in CONFIG_STEPS),
@@ -126,7 +126,7 @@ def _wait_for_component(node: NodeSettings, component: str) -> Step:
 
 
 def api_server_pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
-    """kube-apiserver, with the etcd on this machine or on other machines."""
+    """Return the kube-apiserver pod, configured for stacked or external etcd."""
     port, name = spec.api_server.bind_port, "kube-apiserver"
     component = derived.api_server(spec)
     pod = StaticPod(
@@ -152,7 +152,7 @@ def api_server_pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticP
 
 
 def controller_manager_pod(spec: ClusterSpec, image: str) -> StaticPod:
-    """kube-controller-manager, which signs certificates and tokens."""
+    """Return the kube-controller-manager pod, which signs certificates and tokens."""
     name, component = "kube-controller-manager", derived.controller_manager(spec)
     pod = StaticPod(
         name,
@@ -169,7 +169,7 @@ def controller_manager_pod(spec: ClusterSpec, image: str) -> StaticPod:
 
 
 def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
-    """kube-scheduler."""
+    """Return the kube-scheduler pod."""
     name, component = "kube-scheduler", derived.scheduler(spec)
     pod = StaticPod(
         name,
@@ -187,7 +187,7 @@ def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
 
 _PKI_VOLUME = Volume("k8s-certs", PKI, PKI)
 _SCHEDULER_CERTIFICATE = Volume("client-certificate", f"{PKI}/scheduler", f"{PKI}/scheduler")
-"""A directory: a renewed file would not be seen in a mount of the file itself."""
+"""A directory is mounted, because a mount of a single file would not show the renewed file."""
 
 
 def _kubeconfig_volume(name: str) -> Volume:
@@ -207,7 +207,7 @@ Flags = tuple[tuple[str, str], ...]
 
 
 def api_server_flags(spec: ClusterSpec, node: NodeSettings) -> Flags:
-    """kubeadm's flags; without authorization-mode where the user gives authorization-config."""
+    """Return kubeadm's flags, without authorization-mode if the user sets authorization-config."""
     user_flags = {argument.name for argument in spec.api_server.extra_args}
     authorization = () if "authorization-config" in user_flags else (("authorization-mode", "Node,RBAC"),)
     return (
@@ -239,7 +239,7 @@ def api_server_flags(spec: ClusterSpec, node: NodeSettings) -> Flags:
 
 
 def controller_manager_flags(spec: ClusterSpec) -> Flags:
-    """kubeadm's flags, and higher client limits. Nodes get pod ranges if there is a pod subnet."""
+    """Return kubeadm's flags with higher client limits. Nodes get pod CIDRs if there is a pod subnet."""
     pods = spec.networking.pod_subnet
     return (
         *_client_flags("controller-manager"),
@@ -260,7 +260,7 @@ def controller_manager_flags(spec: ClusterSpec) -> Flags:
 
 
 def scheduler_flags() -> Flags:
-    """kubeadm's flags."""
+    """Return kubeadm's flags for the scheduler."""
     return _client_flags("scheduler")
 
 
@@ -283,7 +283,7 @@ CONFIG_STEPS = frozenset(
 
 
 def api_server_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Audit policy and log directory, admission and authentication: the user's, or the security profile's."""
+    """Return the steps for the audit, admission and authentication files from the user or the profile."""
     files = (
         ("audit-policy", "Write the audit policy", derived.AUDIT_POLICY,
          security.audit_policy(spec)),
@@ -323,12 +323,12 @@ def _audit_log_dir(node: NodeSettings, directory: str) -> Step:
     )
 
 
-# Waits for this machine's API server.
+# Wait conditions for this machine's API server.
 
 
 _API_SERVER = "kube-apiserver"
 _POD_HASH = "kubernetes.io/config.hash"
-"""The annotation of a mirror pod with the ID by which the kubelet runs its containers."""
+"""The mirror pod annotation that holds the UID under which the kubelet runs the pod's containers."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -339,7 +339,7 @@ class ApiServerReady:
     deadline: float = 240.0
     sentence: str = "the API server to be ready"
     was_stopped: bool = False
-    """No process of an old manifest can answer. Its mirror pod stays until the kubelet reaches the API."""
+    """No old process can respond. Its mirror pod remains until the kubelet reaches the API server."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         problem = self.lacks(view, values)
@@ -352,7 +352,7 @@ class ApiServerReady:
         return None if self._is_current(view.host, pod) else "the API server still runs with its old manifest"
 
     def lacks(self, view: View, values: Values) -> str | None:
-        """Why it is not ready; None when it is."""
+        """Return why the API server is not ready, or None if it is ready."""
         return view.api.readiness_problem()
 
     def give_up(self, view: View) -> errors.KubebootError | None:
@@ -362,16 +362,16 @@ class ApiServerReady:
         return pod_logs.last_log_lines(view.host, self.node, ("kube-apiserver", "etcd"))
 
     def _mirror_pod(self, view: View) -> Object | None:
-        """None where it does not exist yet or cannot be read yet."""
+        """Return the mirror pod, or None if it does not exist or cannot be read yet."""
         try:
             return view.api.get("v1", "Pod", f"{_API_SERVER}-{self.node}", "kube-system")
         except ApiAccessDenied:
             return None
 
     def _is_current(self, host: HostView, mirror_pod: Object | None) -> bool:
-        """Whether the process is that of the manifest.
+        """Return whether the running process was started from the current manifest.
 
-        The kubelet replaces the mirror pod while the old process still answers.
+        The kubelet replaces the mirror pod while the old process is still responding.
         """
         manifest = host.read(restarts.API_SERVER)
         annotations: Mapping[str, str] = mirror_pod["metadata"].get("annotations", {}) if mirror_pod else {}
@@ -387,7 +387,7 @@ class ApiServerReady:
 
 @dataclasses.dataclass(frozen=True)
 class ApiServerServes(ApiServerReady):
-    """The API server has made its namespaces, which a new one does two seconds before it is ready."""
+    """The API server has created its namespaces. A new one does that two seconds before it is ready."""
 
     def lacks(self, view: View, values: Values) -> str | None:
         problem = super().lacks(view, values)

@@ -60,7 +60,7 @@ class StaticPod:
     """One container on the host's network. `inputs` are files that the process reads only when it starts.
 
     `port` is the probes' port (0: neither port nor probes). `serves` are the other addresses and ports on
-    which it listens: they are declared for the scheduler.
+    which the process listens; they are declared so that the scheduler knows them.
     """
 
     name: str
@@ -84,11 +84,11 @@ class StaticPod:
 
     @property
     def path(self) -> str:
-        """The path of its manifest."""
+        """The path of the pod's manifest."""
         return f"{MANIFEST_DIR}/{self.name}.yaml"
 
     def enduring(self, seconds: int) -> StaticPod:
-        """The pod with at least this time to start."""
+        """Return a copy of the pod whose startup probe allows at least `seconds`."""
         return dataclasses.replace(
             self,
             probes=tuple(
@@ -100,7 +100,7 @@ class StaticPod:
         )
 
     def render(self, inputs: str, present: Iterable[str] = ()) -> str:
-        """The manifest. `present`: the paths of optional volumes that exist."""
+        """Return the manifest. `present` lists the paths of the optional volumes that exist."""
         existing_paths = frozenset(present)
         volumes = tuple(v for v in self.volumes if not v.optional or v.path in existing_paths)
         text = render.template(
@@ -114,14 +114,14 @@ class StaticPod:
         return render.dump(user_patches.apply(render.load(text), self.patches)) if self.patches else text
 
     def patched_command(self) -> tuple[str, ...]:
-        """The container's command, with the user's patches."""
+        """Return the container's command with the user's patches applied."""
         manifest = render.load(self.render("", tuple(volume.path for volume in self.volumes)))
         return tuple(str(word) for word in manifest["spec"]["containers"][0]["command"])
 
 
 @functools.lru_cache(maxsize=16)
 def read_container(manifest: bytes | None) -> Mapping[str, Any]:
-    """The container in a manifest; empty if there is no manifest, or a damaged one."""
+    """Return the container in a manifest, or an empty mapping if the manifest is missing or damaged."""
     try:
         pod = render.load_untrusted(manifest or b"")
         container = pod["spec"]["containers"][0]
@@ -131,17 +131,17 @@ def read_container(manifest: bytes | None) -> Mapping[str, Any]:
 
 
 FIRST_START = ("--initial-cluster=", "--initial-cluster-state=")
-"""etcd's flags that differ between its members, and stay as they are."""
+"""The etcd flags that differ between members and are never changed."""
 
 
 def read_flags(container: Mapping[str, Any]) -> list[str]:
-    """The flags in a container's command, without those of etcd's first start."""
+    """Return the flags in a container's command, except for etcd's initial cluster flags."""
     words = (str(word) for word in container["command"][1:])
     return [unescape(word) for word in words if not word.startswith(FIRST_START)]
 
 
 def with_patches(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
-    """The pod with the user's patches; raises ConfigInvalid for one that cannot be applied."""
+    """Return the pod with the user's patches. Raises ConfigInvalid if a patch cannot be applied."""
     patched_pod = dataclasses.replace(pod, patches=user_patches.for_target(spec, pod.name))
     patched_pod.render("", tuple(volume.path for volume in pod.volumes))
     return patched_pod
@@ -150,7 +150,7 @@ def with_patches(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
 def build_command(
     name: str, defaults: Iterable[tuple[str, str]], extra: Sequence[Argument]
 ) -> tuple[str, ...]:
-    """The command as kubeadm writes it: the sorted defaults that are not in `extra`, then `extra`."""
+    """Build the command as kubeadm does: the sorted defaults that are not in `extra`, then `extra`."""
     user_flags = {argument.name for argument in extra}
     defaults_left = sorted((flag, value) for flag, value in defaults if flag not in user_flags)
     user_values = [(argument.name, argument.value) for argument in extra]
@@ -158,7 +158,7 @@ def build_command(
 
 
 def with_user_settings(pod: StaticPod, component: Component) -> StaticPod:
-    """The pod with the user's volumes and variables, which replace those of the same name.
+    """Return the pod with the user's volumes and variables, which replace defaults of the same name.
 
     Volumes that are files count as inputs.
     """
@@ -179,7 +179,7 @@ def _volume(mount: HostPathMount) -> Volume:
 
 
 def build_probes(live: str, ready: str | None, start: str) -> tuple[Probe, ...]:
-    """kubeadm's liveness and readiness probes, and a startup probe every second instead of every ten.
+    """Return kubeadm's liveness and readiness probes, and a startup probe that runs every second.
 
     As with kubeadm, a process has four minutes to start, times --timeout-scale.
     """
@@ -192,7 +192,7 @@ def build_probes(live: str, ready: str | None, start: str) -> tuple[Probe, ...]:
 UNKNOWN = "known once the files that it reads are there"
 _MODE = 0o600
 _INPUTS = re.compile(rf"""^( +{INPUTS_ANNOTATION}: )(["']?)([^"'\n]*?)(?:\+(\d+))?\2$""", re.MULTILINE)
-"""Quoted as the template or, in a manifest with patches, as YAML's writer quotes it."""
+"""The value is quoted by the template or, in a patched manifest, by the YAML writer."""
 _STARTUP = re.compile(rb"^ +startupProbe:\n +failureThreshold: (\d+)$", re.MULTILINE)
 
 
@@ -200,10 +200,10 @@ _STARTUP = re.compile(rb"^ +startupProbe:\n +failureThreshold: (\d+)$", re.MULTI
 class EnsureStaticPod(Step):
     """A static pod's manifest, with the digest of its input files in an annotation.
 
-    The kubelet restarts a static pod when its manifest changes. So the pod restarts after a new CA or
-    kubeconfig, also where a run was killed between the two files. The annotation also counts the repairs of
-    input files (PodReader). A longer start time from an earlier --timeout-scale stays: it is no reason for a
-    restart.
+    The kubelet restarts a static pod when its manifest changes. The pod therefore restarts after a new CA or
+    kubeconfig, even if a run was killed between writing the two files. The annotation also counts the repairs
+    of input files (PodReader). A longer startup time from an earlier --timeout-scale is kept, because
+    shortening it does not justify a restart.
     """
 
     pod: StaticPod
@@ -233,12 +233,12 @@ class EnsureStaticPod(Step):
         target.host.write(self.pod.path, self._manifest(target.host, target.host.read(self.pod.path)), _MODE)
 
     def is_current(self, host: HostView) -> bool:
-        """Whether the manifest is as it will be written."""
+        """Return whether the manifest already has the desired content."""
         current = host.read(self.pod.path)
         return current == self._manifest(host, current)
 
     def pod_on(self, host: HostView) -> StaticPod:
-        """The pod for this machine, as it is now."""
+        """Return the pod for the current state of this machine."""
         return self.pod
 
     def _manifest(self, host: HostView, current: bytes | None) -> bytes:
@@ -256,7 +256,7 @@ class EnsureStaticPod(Step):
 class PodReader:
     """A static pod whose process reads its input files only when it starts.
 
-    Where a file was changed by hand, the process may have read the wrong content. So the manifest is changed
+    If a file was edited manually, the process may have read the wrong content. So the manifest is changed
     before the file is repaired, and the kubelet restarts the pod.
     """
 
@@ -272,12 +272,12 @@ class PodReader:
             )
 
     def undo_prepare_restart(self, view: View) -> Sequence[Undo]:
-        """The manifest as it is now."""
+        """Return the records that restore the current manifest."""
         return files.undo_path(view, self.manifest) if view.host.stat(self.manifest) else ()
 
 
 def _diff(path: str, current: bytes, wanted: bytes) -> str | None:
-    """The diff without the values of variables, which may be secret."""
+    """Return the diff without the values of environment variables, which may be secret."""
     return files.unified_diff(path, *hide_values(current, wanted))
 
 
@@ -289,20 +289,20 @@ def _inputs(pod: StaticPod, digests: Sequence[str | None], present: Sequence[str
 
 
 def _digest(manifest: str, existing: Sequence[str]) -> str:
-    """For the annotation; `manifest` has an empty one."""
+    """Return the digest for the annotation, which must be empty in `manifest`."""
     return files.digest(manifest, *existing)[:32]
 
 
 def _repair_count(manifest: str) -> int:
-    """How often an input file was repaired."""
+    """Return how often an input file was repaired."""
     annotation = _INPUTS.search(manifest)
     return int(annotation[4] or 0) if annotation else 0
 
 
 def is_as_written(manifest: str, digests: Sequence[str | None]) -> bool:
-    """Whether nobody has changed the manifest since kubeboot wrote it, whichever version that was.
+    """Return whether the manifest is unchanged since some version of kubeboot wrote it.
 
-    `digests`: those of its input files. False too if one of these has changed.
+    `digests` are the digests of its input files. The result is also False if an input file has changed.
     """
     annotation = _INPUTS.search(manifest)
     existing = [digest for digest in digests if digest is not None]
@@ -311,9 +311,9 @@ def is_as_written(manifest: str, digests: Sequence[str | None]) -> bool:
 
 
 def with_new_inputs(manifest: str, changed: str, digests: Sequence[str]) -> str:
-    """The changed text of a manifest, with the annotation that it has where kubeboot writes it anew.
+    """Return the changed manifest with the annotation that kubeboot would write for it.
 
-    `digests`: those of its input files. The annotation stays if others have changed the manifest before.
+    `digests` are the digests of its input files. A manifest that was edited manually keeps its annotation.
     """
     annotation = _INPUTS.search(manifest)
     for quotes in ('""', "''") if annotation else ():
@@ -324,7 +324,7 @@ def with_new_inputs(manifest: str, changed: str, digests: Sequence[str]) -> str:
 
 
 def _startup_seconds(manifest: bytes) -> int:
-    """The start time in a manifest, in seconds: its startup probe runs every second."""
+    """Return the startup time that a manifest allows, in seconds. The startup probe runs every second."""
     probe = _STARTUP.search(manifest)
     return int(probe[1]) if probe else 0
 
@@ -336,7 +336,7 @@ CHANGED = "*** (changed)"
 
 
 def hide_values(before: bytes, after: bytes) -> tuple[bytes, bytes]:
-    """Both manifests without values; the first one marks those that differ."""
+    """Return both manifests with their values hidden. The first one marks the values that differ."""
     new_values = {name: node.value for name, node in _variables(after)}
     return _shown(before, new_values), _shown(after, {})
 
@@ -355,7 +355,7 @@ def _shown(manifest: bytes, new_values: Mapping[str, str]) -> bytes:
 
 
 def _variables(manifest: bytes) -> Iterator[tuple[str, yaml.ScalarNode]]:
-    """Each variable's name and the YAML node of its value, in the order of the text."""
+    """Yield each variable's name and the YAML node of its value, in the order of the text."""
     root = yaml.compose(manifest.decode(errors="replace"), Loader=yaml.CSafeLoader)
     for container in _items(_at(_at(root, "spec"), "containers")):
         for variable in _items(_at(container, "env")):
@@ -383,24 +383,24 @@ _SERVICE = re.compile(r"\$\([A-Z0-9_]+_(SERVICE|PORT)(_[A-Z0-9_]+)?\)")
 
 
 def escape(wanted: str, names: Iterable[str]) -> str:
-    """The text with which the container gets `wanted`. `names`: its variables."""
+    """Escape `wanted` so that the container receives it literally. `names` are the container's variables."""
     changed = "$$" in wanted or any(f"$({name})" in wanted for name in names) or _SERVICE.search(wanted)
     return wanted.replace("$", "$$") if changed else wanted
 
 
 def unescape(written: str) -> str:
-    """The original of an escaped text."""
+    """Return the original of an escaped text."""
     return written.replace("$$", "$")
 
 
 def literal_words(wanted: Iterable[str], names: Iterable[str]) -> tuple[str, ...]:
-    """An escaped command."""
+    """Escape each word of a command."""
     known = tuple(names)
     return tuple(escape(word, known) for word in wanted)
 
 
 def escape_variables(wanted: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
-    """Escaped variables. Kubernetes expands the names of earlier ones in their values."""
+    """Escape the values of variables, in which Kubernetes expands the names of earlier variables."""
     pairs = tuple(wanted)
     names = [name for name, _ in pairs]
     return tuple((name, escape(value, names[:n])) for n, (name, value) in enumerate(pairs))

@@ -1,6 +1,6 @@
-"""What somebody has changed by hand in a static pod's manifest: the next run that writes it would lose that.
+"""Detection of manual edits to a static pod manifest, which the next run would overwrite.
 
-A manifest is known as kubeboot's own by the digest in its annotation, whichever version has written it.
+The digest in its annotation identifies an unedited manifest, whichever version of kubeboot wrote it.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ _PRESENT: Mapping[str, Callable[[ClusterSpec], Component]] = {
 
 @dataclasses.dataclass(frozen=True)
 class Edits:
-    """The differences from what the configuration gives."""
+    """The differences between a manifest and what the configuration specifies."""
 
     pod: str
     path: str
     added: tuple[str, ...]
-    """Flags that the manifest has, or has with another value."""
+    """Flags that were added to the manifest, or have a different value."""
     removed: tuple[str, ...]
-    """Flags that it lacks."""
+    """Flags that are missing from the manifest."""
     fields: tuple[str, ...]
-    """Everything else that differs, by the names of the fields."""
+    """The names of all other fields that differ."""
 
     def __str__(self) -> str:
         parts = (
             f"has {' '.join(self.added)}" if self.added else "",
             f"lacks {' '.join(self.removed)}" if self.removed else "",
-            f"has another {', '.join(self.fields)}" if self.fields else "",
+            f"has a different {', '.join(self.fields)}" if self.fields else "",
         )
         differences = " and ".join(filter(None, parts))
-        return f"{self.path} was edited by hand: it {differences}, unlike the configuration"
+        return f"{self.path} was edited by hand: compared with the configuration, it {differences}"
 
     def configuration(self, spec: ClusterSpec) -> str:
-        """The line for the configuration that keeps added flags, beside those that it has; empty if none."""
+        """Return the configuration line that keeps the added and the configured flags, or "" if none."""
         section = SECTIONS.get(self.pod)
         if section is None or not self.added:
             return ""
@@ -73,7 +73,7 @@ class Edits:
 
 
 def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
-    """None if there is no manifest, or it differs in nothing, or kubeboot has written it like that."""
+    """Return the manual edits, or None if the manifest is missing, as configured, or unedited."""
     current = host.read(pod.path)
     if current is None:
         return None
@@ -92,7 +92,7 @@ def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
 
 
 def _present_flags(host: HostView, name: str) -> frozenset[str]:
-    """The flags of the configuration that the machine has now: this run may be the one that changes them."""
+    """Return the flags of the machine's current configuration, which this run may be about to change."""
     read = _PRESENT.get(name)
     spec = cluster_description.read_description(host) if read else None
     arguments = read(spec).extra_args if read and spec else ()
@@ -113,7 +113,7 @@ def _compare(
 
 
 def _others(manifest: Mapping[str, Any]) -> dict[str, Any]:
-    """The manifest without its flags, and without what a run changes by itself."""
+    """Return the manifest without its flags and without the fields that a run changes automatically."""
     container = dict(manifest["spec"]["containers"][0])
     for name in ("command", "image"):
         container.pop(name, None)

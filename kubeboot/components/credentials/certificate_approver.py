@@ -20,7 +20,7 @@ UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script and its service, which starts once the API server answers."""
+    """Return the steps for the script and its service, which starts once the API server responds."""
     ranges = " ".join(_ranges(spec))
     script = render.template("certificates/approve.sh.j2", ipv6=":" in ranges)
     settings = (
@@ -36,7 +36,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     return (
         files.EnsureUnitFile(
             id="approver/unit",
-            title="Write the service that approves kubelets' certificates",
+            title="Write the service that approves kubelet serving certificates",
             on=node.name,
             requires=frozenset({"trees/"}),
             path=UNIT_FILE,
@@ -46,7 +46,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         ),
         files.EnsureFile(
             id="approver/script",
-            title="Install the approval of kubelets' certificates",
+            title="Install the script that approves kubelet serving certificates",
             on=node.name,
             requires=frozenset({"approver/unit"}),
             path=SCRIPT,
@@ -56,7 +56,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         ),
         units.EnsureUnit(
             id=SERVICE_STEP,
-            title="Approve kubelets' certificates",
+            title="Start the service that approves kubelet serving certificates",
             on=node.name,
             requires=frozenset(
                 {"approver/unit", "approver/script", "kubeconfig/admin", control_plane_pods.READY}
@@ -69,13 +69,13 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def _reserved_names(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
-    """The names by which clients know API servers."""
+    """Return the names that clients use for the API servers."""
     row = next(row for row in profiles.CERTIFICATES if row.name == "apiserver")
     names = row.profile(certificates.site(spec, node)).names
     return tuple(dict.fromkeys(name.lower() for name in names))
 
 
 def _ranges(spec: ClusterSpec) -> tuple[str, ...]:
-    """The address ranges of Services and pods."""
+    """Return the Service and pod CIDRs."""
     ranges = (*spec.networking.service_ranges, *spec.networking.pod_ranges)
     return tuple(str(ipaddress.ip_network(text, strict=False)) for text in ranges)

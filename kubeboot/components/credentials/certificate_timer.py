@@ -1,4 +1,4 @@
-"""The timer that renews a machine's certificates with the authorities' keys on it."""
+"""The timer that renews a machine's certificates with the CA keys on that machine."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ SERVICE = "kubeboot-certificates.service"
 _UNITS = "/etc/systemd/system"
 _DAY = 86400
 OVERDUE = 0.27
-"""The part of its life that a certificate has left when its renewal has failed for days: the script renews
-it when a third is left, or up to a tenth of that later."""
+"""The fraction of a certificate's lifetime that remains when its renewal has been failing for days. The
+script renews a certificate when a third remains, or up to a tenth of that later."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureTimer(units.EnsureActive):
-    """The timer is active. `reset` also ends a renewal that is running."""
+    """The timer is active. `reset` also stops a renewal that is in progress."""
 
     def undo(self, view: View) -> Sequence[Undo]:
         return (*units.undo_unit(view, self.triggers), *super().undo(view))
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script and its units. The timer starts once the certificates exist."""
+    """Return the steps for the script and its units. The timer starts once the certificates exist."""
     days = spec.certificates.validity_days
     table = (
-        ("renewal/script", "Install the renewal of certificates", SCRIPT,
+        ("renewal/script", "Install the certificate renewal script", SCRIPT,
          render.template("certificates/renew.sh"), 0o755),
         ("renewal/service", "Write the service that renews certificates", f"{_UNITS}/{SERVICE}",
          render.template("systemd/kubeboot-certificates.service.j2", script=SCRIPT, validity=days * _DAY),

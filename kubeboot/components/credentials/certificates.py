@@ -1,7 +1,8 @@
-"""The PKI of a control plane: certificate authorities, certificates and keys, and the one file of a worker.
+"""The PKI of a control plane (CAs, certificates and keys), and the CA certificate of a worker.
 
-A key is written before its certificate, and a usable key is always kept: the run after a killed one signs for
-the key that it finds, and no process reads a certificate and a key that do not match. Authorities stay.
+A key is written before its certificate, and a usable key is always kept. After an interrupted run, the next
+run issues the certificate for the existing key, so no process reads a mismatched pair. CAs are never
+replaced.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ RENEW_DAYS = 30
 
 
 def renew_days(validity_days: int) -> int:
-    """How many days before its end a certificate is renewed: 30, or a third of a shorter life."""
+    """Return how many days before expiry a certificate is renewed: 30, or a third of a shorter lifetime."""
     return min(RENEW_DAYS, validity_days // 3)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCertificate(Step):
-    """A certificate and its key, signed by an authority on this machine."""
+    """A certificate and its key, signed by a CA on this machine."""
 
     row: profiles.Certificate
     profile: profiles.Profile
@@ -40,7 +41,7 @@ class EnsureCertificate(Step):
 
     @property
     def files(self) -> PairFiles:
-        """Where the certificate and its key are."""
+        """The paths of the certificate and its key."""
         return pair_files(self.row.file)
 
     def check(self, view: View, values: Values) -> Check:
@@ -49,7 +50,7 @@ class EnsureCertificate(Step):
             return Drift(f"create {self.files.certificate} and its key")
         signer = values.get(AUTHORITIES[self.row.signer])
         if signer is None:
-            return Later(f"the authority {self.row.signer}")
+            return Later(f"the CA {self.row.signer}")
         problems = self._problems(certificate, view.host.read(self.files.key), signer.reveal())
         if problems:
             return Drift(f"{self.files.name} {' and '.join(problems)}", "change")
@@ -84,7 +85,7 @@ class EnsureKeyPair(Step):
 
     @property
     def files(self) -> PairFiles:
-        """The public key is in the place of the certificate."""
+        """The paths of the key pair. The public key takes the place of the certificate."""
         return PairFiles(f"{profiles.PKI_DIRECTORY}/sa.pub", f"{profiles.PKI_DIRECTORY}/sa.key")
 
     def check(self, view: View, values: Values) -> Check:
@@ -118,7 +119,7 @@ class EnsureKeyPair(Step):
 
 
 def site(spec: ClusterSpec, node: NodeSettings) -> profiles.CertificateSettings:
-    """The values for the names in this machine's certificates."""
+    """Return the settings that determine the names in this machine's certificates."""
     return profiles.CertificateSettings(
         node=node.name,
         address=node.address,
@@ -138,7 +139,7 @@ def site(spec: ClusterSpec, node: NodeSettings) -> profiles.CertificateSettings:
 
 
 def init_steps(spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build.utc_now) -> tuple[Step, ...]:
-    """The whole PKI of the first control plane."""
+    """Return the steps for the complete PKI of the first control plane."""
     pair = EnsureKeyPair(
         id="pki/sa",
         title="Create the ServiceAccount signing key",
@@ -152,7 +153,7 @@ def init_steps(spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build
 def control_plane_steps(
     spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build.utc_now
 ) -> tuple[Step, ...]:
-    """The certificates that each control plane signs for itself."""
+    """Return the steps for the certificates that each control plane signs for itself."""
     signers = {row.name for row in control_plane_authorities(spec)}
     return certificate_steps(
         spec, node, (row for row in profiles.CERTIFICATES if row.signer in signers), clock
@@ -166,13 +167,13 @@ def certificate_steps(
     clock: build.Clock = build.utc_now,
     kind: Callable[..., Step] | None = None,
 ) -> tuple[Step, ...]:
-    """One step for each of these certificates. `kind`: what makes it, if not EnsureCertificate."""
+    """Return one step for each certificate. `kind` is the step class, by default EnsureCertificate."""
     site_values, step = site(spec, node), kind or EnsureCertificate
     return tuple(_certificate(row, site_values, spec, node, clock, step) for row in rows)
 
 
 def worker_steps(node: NodeSettings, authority: bytes) -> tuple[Step, ...]:
-    """All that a worker needs: the cluster's CA certificate (PEM), which discovery has verified."""
+    """Return the step that installs the cluster's CA certificate (PEM), which discovery has verified."""
     title = "Install the cluster's CA certificate"
     step = EnsureCaCertificate(id="pki/ca-certificate", title=title, on=node.name, data=authority)
     return (step,)
@@ -181,7 +182,7 @@ def worker_steps(node: NodeSettings, authority: bytes) -> tuple[Step, ...]:
 def authority_step(
     row: profiles.Authority, spec: ClusterSpec, node: NodeSettings, clock: build.Clock
 ) -> Step:
-    """The step that creates an authority."""
+    """Return the step that creates a CA."""
     signed = (leaf for leaf in profiles.CERTIFICATES if leaf.signer == row.name)
     return EnsureAuthority(
         id=f"pki/{row.name}",
@@ -236,37 +237,37 @@ class PairFiles:
         return self.certificate.removeprefix(f"{profiles.PKI_DIRECTORY}/")
 
     def check_modes(self, view: View) -> Check:
-        """Drift where others than root may write the certificate or read the key."""
+        """Report drift if users other than root can write the certificate or read the key."""
         problem = permission_problem(view, self.certificate, CERTIFICATE_MODE) or permission_problem(
             view, self.key, KEY_MODE
         )
         return Drift(problem, "change", no_impact=True) if problem else Ok()
 
     def fix_permissions(self, target: Target) -> None:
-        """Correct mode and owner; stricter permissions stay."""
+        """Correct the mode and owner. Stricter permissions are kept."""
         for path, mode in ((self.certificate, CERTIFICATE_MODE), (self.key, KEY_MODE)):
             if permission_problem(target.view, path, mode):
                 target.host.chmod(path, mode)
 
     def undo_modes(self, view: View) -> tuple[Undo, ...]:
-        """The undo of corrected permissions."""
+        """Return the undo records for corrected permissions."""
         modes = ((self.certificate, CERTIFICATE_MODE), (self.key, KEY_MODE))
         return tuple(undo for path, mode in modes for undo in undo_mode(view, path, mode))
 
     def undo_key(self, view: View) -> tuple[Undo, ...]:
-        """The undo of a new key and of corrected permissions. A usable key stays, and is not copied."""
+        """Return the undo records for a new key or corrected permissions. A usable key is never copied."""
         if load_key(view.host.read(self.key)) is None:
             return files.undo_path(view, self.key)
         return undo_mode(view, self.key, KEY_MODE)
 
 
 def pair_files(file: str, directory: str = profiles.PKI_DIRECTORY) -> PairFiles:
-    """The files of a row of pki.profiles."""
+    """Return the paths for a row of pki.profiles."""
     return PairFiles(f"{directory}/{file}.crt", f"{directory}/{file}.key")
 
 
 def _can_read(parse: Callable[[bytes], Sequence[object]], data: bytes | None) -> bool:
-    """Whether a file has what it should: a power loss can leave it empty."""
+    """Return whether a file has valid content. A power loss can leave it empty."""
     try:
         return bool(parse(data or b""))
     except ValueError:
@@ -274,7 +275,7 @@ def _can_read(parse: Callable[[bytes], Sequence[object]], data: bytes | None) ->
 
 
 def load_key(data: bytes | None) -> pem.PrivateKey | None:
-    """The private key in a file; None for anything else."""
+    """Return the private key in `data`, or None if it does not contain one."""
     try:
         return pem.private_key(data) if data else None
     except ValueError:
@@ -282,7 +283,7 @@ def load_key(data: bytes | None) -> pem.PrivateKey | None:
 
 
 def ensure_key(target: Target, path: str, algorithm: str) -> pem.PrivateKey:
-    """The key at `path`; a new one is written before anything is signed for it."""
+    """Return the key at `path`. A new key is written before any certificate is issued for it."""
     key = load_key(target.host.read(path))
     if key is not None:
         return key
@@ -292,7 +293,7 @@ def ensure_key(target: Target, path: str, algorithm: str) -> pem.PrivateKey:
 
 
 def permission_problem(view: View, path: str, mode: int) -> str | None:
-    """What is wrong with a file's mode or owner; None where it is `mode` or stricter."""
+    """Describe a wrong mode or owner. Return None if the file's mode is `mode` or stricter."""
     stat = view.host.stat(path)
     if stat is None or stat.kind != "file":
         return None
@@ -303,19 +304,19 @@ def permission_problem(view: View, path: str, mode: int) -> str | None:
 
 
 def check_permissions(view: View, path: str) -> Check:
-    """Drift where others than root may read the file."""
+    """Report drift if users other than root can read the file."""
     problem = permission_problem(view, path, KEY_MODE)
     return Drift(problem, "change", no_impact=True) if problem else Ok()
 
 
 def blocked_until_restored(message: str) -> Blocked:
-    """For a file that the cluster depends on, and that only a backup can bring back."""
-    hint = "restore it from a backup; for a new cluster, run `kubeboot reset` first"
+    """Return the result for a file that the cluster depends on and that only a backup can restore."""
+    hint = "restore the file from a backup; to create a new cluster instead, run `kubeboot reset` first"
     return Blocked(message, hint=hint, reason="KB_PKI")
 
 
 def undo_mode(view: View, path: str, mode: int) -> tuple[Undo, ...]:
-    """The undo of a corrected mode and owner; none where they are correct."""
+    """Return the undo records for a corrected mode and owner, or none if both are already correct."""
     stat = view.host.stat(path)
     if stat is None or not permission_problem(view, path, mode):
         return ()
@@ -325,21 +326,21 @@ def undo_mode(view: View, path: str, mode: int) -> tuple[Undo, ...]:
 AUTHORITIES: Mapping[str, Key[Secret[build.KeyPair]]] = MappingProxyType(
     {row.name: Key(f"authority/{row.name}") for row in profiles.AUTHORITIES}
 )
-"""By the name in pki.profiles: the authority's certificate and key, which step `pki/<name>` gives."""
+"""Each CA's certificate and key, by its name in pki.profiles. The step `pki/<name>` produces them."""
 
 CA = AUTHORITIES["ca"]
 ETCD_AUTHORITY = next(row for row in profiles.AUTHORITIES if row.name == "etcd-ca")
 
 
 def control_plane_authorities(spec: ClusterSpec) -> tuple[profiles.Authority, ...]:
-    """The authorities on a control plane: etcd's is not there where etcd runs on other machines."""
+    """Return the CAs on a control plane. The etcd CA is omitted if etcd runs on other machines."""
     external = spec.etcd.external is not None
     return tuple(row for row in profiles.AUTHORITIES if not (external and row == ETCD_AUTHORITY))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAuthority(Step):
-    """A certificate authority, self-signed unless an administrator has brought another one.
+    """A certificate authority, self-signed unless an administrator has provided one.
 
     `leaves` are the certificates that it signs.
     """
@@ -352,7 +353,7 @@ class EnsureAuthority(Step):
 
     @property
     def files(self) -> PairFiles:
-        """The authority's certificate and key."""
+        """The paths of the CA certificate and key."""
         return pair_files(self.row.file)
 
     def check(self, view: View, values: Values) -> Check:
@@ -361,7 +362,7 @@ class EnsureAuthority(Step):
             return self._orphans(view, key) or Drift(f"create {self.files.certificate} and its key")
         if key is None:
             return Blocked(
-                f"{self.files.certificate} exists without its key, so that nothing can be signed",
+                f"{self.files.certificate} exists without its key, so no certificates can be signed",
                 hint=f"put its key at {self.files.key}; external certificate authorities are not supported",
                 reason="KB_CA_KEY_MISSING",
             )
@@ -369,11 +370,11 @@ class EnsureAuthority(Step):
         if problems:
             return blocked_until_restored(f"{self.files.certificate} {' and '.join(problems)}")
         if authority_chain.label_issuers(certificate) != certificate:
-            return Drift(f"{self.files.name}: label the issuers of the authority", "change")
+            return Drift(f"{self.files.name}: label the issuer certificates in the CA chain", "change")
         return self.files.check_modes(view)
 
     def _orphans(self, view: View, key: bytes | None) -> Blocked | None:
-        """Blocked where a new authority would not be the signer of existing certificates."""
+        """Return Blocked if existing certificates would not be signed by the new CA."""
         usable_private_key = load_key(key)
         if key is not None and usable_private_key is None:
             return blocked_until_restored(f"{self.files.key} is not a private key")
@@ -387,7 +388,7 @@ class EnsureAuthority(Step):
         return None
 
     def _certificate(self, view: View) -> bytes | None:
-        """The authority's certificate; None where the file is missing or damaged."""
+        """Return the CA certificate, or None if the file is missing or damaged."""
         data = view.host.read(self.files.certificate)
         return data if _can_read(pem.certificates, data) else None
 
@@ -412,7 +413,7 @@ class EnsureAuthority(Step):
         return Secret(build.KeyPair(certificate, private)) if certificate and private else None
 
     def _make(self, view: View, key: pem.PrivateKey) -> bytes:
-        """A certificate for the key: the one that kubeconfigs here contain, which other machines have too."""
+        """Return a CA certificate for the key. Prefer a kubeconfig's copy, which other machines also have."""
         for name in ("admin", "super-admin", "kubelet") if self.row.name == "ca" else ():
             data = view.host.read(f"{profiles.KUBECONFIG_DIRECTORY}/{name}.conf")
             try:
@@ -444,7 +445,7 @@ class EnsureCaCertificate(Step):
             return _other_cluster(self.path)
         problem = permission_problem(view, self.path, CERTIFICATE_MODE)
         if problem or not expected <= present:
-            return Drift(problem or f"{name} lacks a CA certificate of the cluster", "change")
+            return Drift(problem or f"{name} is missing one of the cluster's CA certificates", "change")
         return Ok()
 
     def undo(self, view: View) -> Sequence[Undo]:

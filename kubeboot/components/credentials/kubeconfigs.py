@@ -25,13 +25,13 @@ _PODS_DIR = "/var/lib/kubelet/pods"
 def _check(
     path: str, view: View, values: Values, find_problems: Callable[[bytes, build.KeyPair], tuple[str, ...]]
 ) -> Check:
-    """Whether a kubeconfig exists without problems, and only root can read it."""
+    """Check that a kubeconfig exists, has no problems, and is readable only by root."""
     data = view.host.read(path)
     if data is None:
         return Drift(f"create {path}")
     signer = values.get(certificates.CA)
     if signer is None:
-        return Later("the authority ca")
+        return Later("the cluster CA")
     problems = find_problems(data, signer.reveal())
     if problems:
         return Drift(f"{posixpath.basename(path)} {' and '.join(problems)}", "change")
@@ -77,7 +77,7 @@ class EnsureKubeconfig(Step):
         except ValueError as problem:
             return (f"is {problem}",)
         if current.certificate_file:
-            return ("names the file of its certificate instead of containing it",)
+            return ("refers to a certificate file instead of embedding the certificate",)
         certificate_problems = self._pair_problems(build.KeyPair(current.certificate, current.key), signer)
         described = tuple(f"has a certificate that {problem}" for problem in certificate_problems)
         return (*kubeconfig.differences(current, self._wanted(signer)), *described)
@@ -90,7 +90,7 @@ class EnsureKubeconfig(Step):
         )
 
     def _valid_pair(self, view: View, signer: build.KeyPair) -> build.KeyPair | None:
-        """The certificate of the existing kubeconfig, if it is valid: it is kept, whatever else changes."""
+        """Return the existing kubeconfig's certificate if it is valid. It is kept whatever else changes."""
         try:
             current = kubeconfig.decode(view.host.read(self.identity.path) or b"")
         except ValueError:
@@ -107,7 +107,7 @@ class EnsureKubeconfig(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewKubeconfig(EnsureKubeconfig):
-    """The same on machines that have it already."""
+    """A kubeconfig that is kept up to date only on machines that already have it."""
 
     def check(self, view: View, values: Values) -> Check:
         return Ok() if view.host.stat(self.identity.path) is None else super().check(view, values)
@@ -115,7 +115,7 @@ class RenewKubeconfig(EnsureKubeconfig):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureSuperAdmin(EnsureKubeconfig):
-    """super-admin.conf of a new cluster. An administrator may move it away once the cluster has run."""
+    """super-admin.conf of a new cluster. An administrator may remove it once the cluster has started."""
 
     def check(self, view: View, values: Values) -> Check:
         host = view.host
@@ -135,7 +135,7 @@ class EnsureStandaloneKubeconfig(EnsureKubeconfig):
     pair: certificates.PairFiles
 
     def _new_pair(self, view: View, signer: build.KeyPair) -> build.KeyPair:
-        """A copy of the component's own, which does not need the CA's key."""
+        """Return a copy of the component's own pair, which does not require the CA key."""
         return build.KeyPair(
             view.host.read(self.pair.certificate) or b"", view.host.read(self.pair.key) or b""
         )
@@ -143,7 +143,7 @@ class EnsureStandaloneKubeconfig(EnsureKubeconfig):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureComponentKubeconfig(Step):
-    """The kubeconfig that a component mounts. It names files, so a renewed certificate needs no restart."""
+    """The kubeconfig that a component mounts. It refers to files, so a renewal needs no restart."""
 
     identity: profiles.Identity
     pair: certificates.PairFiles
@@ -183,9 +183,9 @@ class EnsureComponentKubeconfig(Step):
 def init_steps(
     spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock = build.utc_now
 ) -> tuple[Step, ...]:
-    """All kubeconfigs of the first control plane, and its kubelet's certificate.
+    """Return the steps for all kubeconfigs of the first control plane and for its kubelet's certificate.
 
-    `control_plane` is the controlPlaneEndpoint ("host:port"), which may lead to any API server.
+    `control_plane` is the controlPlaneEndpoint ("host:port"), which may point to any API server.
     """
     clients = _client_steps(spec, node, control_plane, clock)
     kubelet = kubelet_kubeconfig.step(spec, node, _kubelet_servers(spec, node))
@@ -195,7 +195,7 @@ def init_steps(
 def join_steps(
     spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock = build.utc_now
 ) -> tuple[Step, ...]:
-    """The same for another control plane, without super-admin.conf, which only the first one has.
+    """Return the kubeconfig steps for a joining control plane, which gets no super-admin.conf.
 
     The kubelet starts long before this machine's API server, so it connects through haproxy to the others.
     """
@@ -206,7 +206,7 @@ def join_steps(
 
 
 def super_admin_step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:
-    """super-admin.conf, where it exists: on the first control plane, unless somebody has put it away."""
+    """Return the step that updates super-admin.conf if it exists, as on the first control plane."""
     row = next(row for row in profiles.IDENTITIES if row.name == "super-admin")
     server = f"https://{control_plane}"
     return _administrator_step(row, server, spec, node, build.utc_now, kind=RenewKubeconfig)

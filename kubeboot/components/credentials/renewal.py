@@ -1,4 +1,4 @@
-"""The certificates on a machine, who renews them, and their renewal by kubeboot."""
+"""The certificates on a machine, the component that renews each one, and their renewal by kubeboot."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ _KUBELETS = {
     "kubelet": kubelet_certificate.CURRENT_LINK,
     "kubelet-server": kubelet_certificate.SERVER_LINK,
 }
-"""What a kubelet renews itself."""
+"""The certificates that the kubelet renews itself."""
 
 
 @dataclasses.dataclass(frozen=True)
 class MachineCertificate:
-    """A certificate on this machine, in a file of its own or in a kubeconfig.
+    """A certificate on this machine, in a separate file or embedded in a kubeconfig.
 
-    `data` is empty where the file is damaged. `signer` is the name of its authority, if that is on this
-    machine; `has_signer_key`: so is the authority's key.
+    `data` is empty if the file is damaged. `signer` is the name of the issuing CA, if that CA is on this
+    machine. `has_signer_key` is true if the CA's key is also on this machine.
     """
 
     name: str
@@ -46,7 +46,7 @@ class MachineCertificate:
 
     @property
     def is_authority(self) -> bool:
-        """Whether it is an authority's; a damaged one is recognized by its name."""
+        """Whether this is a CA certificate. A damaged one is recognized by its file name."""
         return (
             inspect.is_authority(pem.certificates(self.data)[0])
             if self.data
@@ -55,19 +55,19 @@ class MachineCertificate:
 
     @property
     def key_path(self) -> str:
-        """The file of its private key, which is the same for a kubeconfig."""
+        """The path of the private key. For a kubeconfig, this is the kubeconfig itself."""
         return f"{self.path.removesuffix('.crt')}.key" if self.path.endswith(".crt") else self.path
 
     @property
     def renewer(self) -> Renewer:
-        """Who renews it before it expires."""
+        """The component that renews the certificate before it expires."""
         if self.path in _KUBELETS.values():
             return "kubelet"
         return "timer" if self.has_signer_key and not self.is_authority else "nobody"
 
 
 def read_certificates(host: HostView) -> tuple[MachineCertificate, ...]:
-    """All certificates of the cluster on this machine: of the PKI, in kubeconfigs, and the kubelet's."""
+    """Return the cluster's certificates on this machine: in the PKI, in kubeconfigs, and the kubelet's."""
     found = tuple(_read_all(host))
     authorities = {row.name: host.read(f"{_PKI}/{row.file}.crt") or b"" for row in profiles.AUTHORITIES}
     keys = {row.name for row in profiles.AUTHORITIES if host.stat(f"{_PKI}/{row.file}.key")}
@@ -92,7 +92,7 @@ def _read_all(host: HostView) -> Iterator[MachineCertificate]:
 
 
 def _read_kubeconfig(identity: profiles.Identity, data: bytes | None) -> Iterator[MachineCertificate]:
-    """Nothing for one that names the file of its certificate."""
+    """Yield the embedded certificate, or nothing if the kubeconfig refers to a certificate file."""
     try:
         config = kubeconfig.decode(data) if data is not None else None
     except ValueError:
@@ -110,12 +110,12 @@ def _read(name: str, path: str, data: bytes | None) -> Iterator[MachineCertifica
         yield MachineCertificate(name, path, data)
 
 
-# How much time is left, and when that is too little.
+# Remaining validity, and the thresholds for warnings and errors.
 
 
 @dataclasses.dataclass(frozen=True)
 class Remaining:
-    """`days`: until it expires. With fewer than `warning` or `error` days somebody must act.
+    """Remaining validity. Action is needed when `days` falls below `warning` or `error`.
 
     `starts` may be in the future, if a clock was ahead when it was signed.
     """
@@ -128,7 +128,7 @@ class Remaining:
 
 
 def remaining(certificate: MachineCertificate, at: datetime.datetime) -> Remaining | None:
-    """None for a damaged certificate."""
+    """Return the remaining validity, or None for a damaged certificate."""
     if not certificate.data:
         return None
     parsed = pem.certificates(certificate.data)[0]
@@ -152,7 +152,7 @@ def _days(time: datetime.timedelta) -> float:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewCertificate(Step):
-    """A certificate that was signed after `since`, with the key, subject and names of the one before it."""
+    """A certificate signed after `since`, with the same key, subject and names as its predecessor."""
 
     certificate: MachineCertificate
     signer: Secret[build.KeyPair]
@@ -168,8 +168,8 @@ class RenewCertificate(Step):
             return certificates.blocked_until_restored(f"{path} is not a readable certificate")
         if not inspect.matches_key(leaf, pair.key):
             return Blocked(
-                f"{path} does not belong to its private key",
-                hint="repeat the command that set this machine up: it signs a new one",
+                f"{path} does not match its private key",
+                hint="repeat the command that set up this machine to issue a new certificate",
                 reason="KB_PKI",
             )
         is_new = leaf.not_valid_before_utc >= (self.since - build.CLOCK_TOLERANCE).replace(microsecond=0)
@@ -188,7 +188,7 @@ class RenewCertificate(Step):
             target.host.write(path, new, stat.mode, f"{stat.uid}:{stat.gid}")
 
     def _pair(self, host: HostView) -> build.KeyPair:
-        """The certificate and its key as they are now."""
+        """Return the current certificate and its key."""
         data = host.read(self.certificate.path) or b""
         if self.certificate.key_path != self.certificate.path:
             return build.KeyPair(data, host.read(self.certificate.key_path) or b"")

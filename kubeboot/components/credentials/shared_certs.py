@@ -25,7 +25,7 @@ SA = ("sa.pub", "sa.key")
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureSharedPair(Step):
-    """A certificate (or public key) and its private key are those of the other control planes."""
+    """A certificate (or public key) and its private key are the same as on the other control planes."""
 
     files: PairFiles
     pair: Secret[build.KeyPair]
@@ -70,7 +70,7 @@ class EnsureSharedPair(Step):
 
 
 def steps(node: str, given: Mapping[str, bytes]) -> tuple[Step, ...]:
-    """The CAs and the ServiceAccount key, with the same step ids as on the first control plane."""
+    """Return the steps for the CAs and the ServiceAccount key, with the first control plane's step ids."""
     roots = tuple(authority_step(node, row, given) for row in _rows(given))
     sa = EnsureSharedPair(
         id="pki/sa",
@@ -84,12 +84,12 @@ def steps(node: str, given: Mapping[str, bytes]) -> tuple[Step, ...]:
 
 
 def _rows(given: Mapping[str, bytes]) -> tuple[profiles.Authority, ...]:
-    """The CAs in `given`: external etcd's is not shared."""
+    """Return the CAs in `given`. The CA of an external etcd is not shared."""
     return tuple(row for row in profiles.AUTHORITIES if f"{row.file}.key" in given)
 
 
 def authority_step(node: str, row: profiles.Authority, given: Mapping[str, bytes]) -> Step:
-    """The step for a shared CA."""
+    """Return the step that installs a shared CA."""
     return EnsureSharedPair(
         id=f"pki/{row.name}",
         title=f"Install the certificate authority {row.common_name}",
@@ -102,7 +102,7 @@ def authority_step(node: str, row: profiles.Authority, given: Mapping[str, bytes
 
 
 def mismatched_pairs(given: Mapping[str, bytes]) -> tuple[str, ...]:
-    """The certificates that do not match their keys, after an incomplete copy or a manipulated upload."""
+    """Return the certificates that do not match their keys, after an incomplete copy or tampering."""
     pairs = [(f"{row.file}.crt", f"{row.file}.key") for row in _rows(given)]
     mismatches = tuple(crt for crt, key in pairs if not _matches(given[crt], given[key]))
     public, private = (given[name] for name in SA)
@@ -118,7 +118,7 @@ def _matches(certificate: bytes, key: bytes) -> bool:
 
 
 def unreadable_half(pair: build.KeyPair) -> str | None:
-    """The file extension of the damaged half of a pair, `crt` or `key`; None if both are readable."""
+    """Return the extension of the damaged file of a pair (`crt` or `key`), or None if both are readable."""
     if not _readable(pem.certificates, pair.certificate):
         return "crt"
     return None if _readable(pem.private_key, pair.key) else "key"
@@ -142,7 +142,7 @@ KEY = 32
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEncryption(Step):
-    """The API server's EncryptionConfiguration, never replaced. `given`: that of other control planes.
+    """The API server's EncryptionConfiguration, never replaced. `given` comes from other control planes.
 
     It is not created once an API server has run: Secrets that were encrypted with a lost key are lost, and
     other API servers could not read what this one encrypts.
@@ -168,7 +168,7 @@ class EnsureEncryption(Step):
             return Drift(f"install {ENCRYPTION_CONFIG}")
         if view.host.stat(API_SERVER) is not None:
             return Blocked(
-                f"{ENCRYPTION_CONFIG} does not exist, but the cluster does",
+                f"the cluster already exists, but {ENCRYPTION_CONFIG} is missing",
                 hint="copy it from another control plane or a backup; whether Secrets are encrypted "
                 "(apiServer.encryptSecrets) is decided when a cluster is created",
                 reason="KB_PKI",
@@ -189,7 +189,7 @@ class EnsureEncryption(Step):
 
 
 def new_encryption_config(name: str = "key1", resources: Sequence[str] = ("secrets",)) -> bytes:
-    """An EncryptionConfiguration with a new key. Unencrypted Secrets stay readable."""
+    """Return an EncryptionConfiguration with a new key. Unencrypted Secrets stay readable."""
     key = base64.b64encode(secrets.token_bytes(KEY)).decode()
     providers = [{"secretbox": {"keys": [{"name": name, "secret": key}]}}, {"identity": {}}]
     document = {
@@ -203,7 +203,7 @@ def new_encryption_config(name: str = "key1", resources: Sequence[str] = ("secre
 def encryption_steps(
     spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes] | None = None
 ) -> tuple[Step, ...]:
-    """The step, if the cluster encrypts Secrets. Without `given`, it creates a new key."""
+    """Return the step if the cluster encrypts Secrets. Without `given`, the step creates a new key."""
     if not spec.api_server.encrypt_secrets:
         return ()
     if given is None:
@@ -217,9 +217,9 @@ def encryption_steps(
 def _encryption_config(given: Mapping[str, bytes]) -> bytes:
     if sealed.ENCRYPTION_CONFIG not in given:
         raise errors.KubebootError(
-            f"this cluster encrypts Secrets, and {sealed.ENCRYPTION_CONFIG} is not among the shared "
+            f"this cluster encrypts Secrets, but {sealed.ENCRYPTION_CONFIG} is not among the shared "
             "certificates",
-            hint="`kubeboot certs upload` on a control plane that has it",
+            hint="run `kubeboot certs upload` on a control plane that has this file",
             reason="KB_NO_CERTIFICATES",
         )
     return given[sealed.ENCRYPTION_CONFIG]

@@ -1,1 +1,1 @@
-"""etcd on control planes and on machines of its own: members, snapshots and repair."""
+"""etcd on control planes and on dedicated etcd machines: members, snapshots and repair."""

@@ -1,10 +1,10 @@
-"""etcd starts only with the data that it had when it last ran: neither without data nor with an old copy.
+"""A guard that lets etcd start only with its latest data, never with an empty directory or an old copy.
 
-A link on the machine's own disk leads to a file beside the data, and etcd's pod mounts it. While the data's
-disk is missing, the kubelet does not start the pod, and tries again until the disk is there.
+A symlink on the machine's own disk points to a marker file in the data directory, and the etcd pod mounts it.
+While the data disk is missing, the kubelet cannot start the pod and retries until the disk is back.
 
-People move data to another disk without kubeboot. A script notices that and gives the file another name, so
-that the copy that stays behind, often below the new mount point, is not started any more.
+Administrators may move the data to another disk without kubeboot. A script detects this and renames the
+marker, so that etcd cannot start with the leftover copy, which is often hidden below the new mount point.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from kubeboot.steps import files, units
 
 DIRECTORY = "/etc/kubernetes/etcd-data"
 LINK = f"{DIRECTORY}/marker"
-"""Leads to the file beside the data."""
+"""The symlink to the marker file in the data directory."""
 MARKER = "kubeboot-marker"
-"""How the name of that file begins."""
+"""The prefix of the marker file's name."""
 MOUNT = f"{DIRECTORY}/mount"
-"""The source and the point of the mount that has the data."""
+"""Records the source and mount point of the file system that holds the data."""
 SCRIPT = "/usr/local/lib/kubeboot/etcd-data"
 SERVICE = "kubeboot-etcd-data.service"
 WATCH = "kubeboot-etcd-data.path"
@@ -36,24 +36,24 @@ MARKED, WATCHED = "etcd/data-marker", "etcd/data-watch"
 _UNITS = "/etc/systemd/system"
 _TEXT = b"kubeboot starts etcd only where this file lies beside its data.\n"
 _RESTORE = (
-    "if it is lost: `sudo kubeboot etcd snapshot restore latest`; where other members of etcd run, "
-    "`sudo kubeboot reset --force` and join again"
+    "if the data is lost, run `sudo kubeboot etcd snapshot restore latest` or, if other etcd members are "
+    "running, run `sudo kubeboot reset --force` and join again"
 )
 
 
 def waiting_manifest(host: HostView) -> str:
-    """The path of a manifest that the script puts into place before etcd's next start.
+    """Return the path of the pending manifest that the script installs before etcd's next start.
 
-    It is named after the one that it replaces.
+    The file is named after the digest of the manifest that it replaces.
     """
     return f"{DIRECTORY}/{host.sha256(local_member.manifest_path(local_member.ETCD))}.yaml"
 
 
 @dataclasses.dataclass(frozen=True)
 class MissingData:
-    """etcd's data is not in its directory. `marker` is the file that should be beside it.
+    """etcd's data is missing from its directory. `marker` is the marker file that should be there.
 
-    `source` and `point`: the mount that had the data and is gone. `has_mount`: another one is there.
+    `source` and `point` describe the lost mount that held the data. `has_mount`: something is mounted there.
     """
 
     path: str
@@ -63,7 +63,7 @@ class MissingData:
     has_mount: bool = True
     in_fstab: bool = False
     has_other_data: bool = False
-    """There is data of another member, or an old copy."""
+    """The directory holds another member's data or an old copy."""
 
     reason = "KB_ETCD_DATA_MISSING"
 
@@ -74,30 +74,30 @@ class MissingData:
 
     @property
     def message(self) -> str:
-        """What is missing."""
+        """A description of what is missing."""
         if self.point:
             return f"etcd's data is missing: {self.source} is not mounted at {self.point}"
         if self.has_other_data:
-            return f"the data in {self.path} is not what etcd had when it last ran"
+            return f"the data in {self.path} is not the data that etcd used when it last ran"
         return f"etcd's data is missing: {self.path} is empty"
 
     @property
     def hint(self) -> str:
-        """How etcd gets them back."""
+        """How to get the data back."""
         if self.point:
             mount = (
-                f"`sudo mount {self.point}`"
+                f"run `sudo mount {self.point}`"
                 if self.in_fstab
                 else "mount it there again, and add it to /etc/fstab"
             )
-            return f"{mount}: etcd then starts by itself within two minutes; {_RESTORE}"
+            return f"{mount}; etcd then starts automatically within two minutes; {_RESTORE}"
         if self.has_other_data:
-            return f"put the latest data there; only if this is the latest: `sudo touch {self.marker}`"
-        return f"put it back: etcd then starts by itself within two minutes; {_RESTORE}"
+            return f"put the latest data there; if this data really is the latest: `sudo touch {self.marker}`"
+        return f"put the data back; etcd then starts automatically within two minutes; {_RESTORE}"
 
 
 def find_missing(host: HostView) -> MissingData | None:
-    """What is missing on a machine whose member of etcd has lost its data; None if the data is there."""
+    """Describe the missing data of this machine's etcd member, or return None if the data is present."""
     link = host.stat(LINK)
     if link is None or not link.target:
         return _missing_without_link(host)
@@ -122,7 +122,7 @@ def find_missing(host: HostView) -> MissingData | None:
 
 
 def _missing_without_link(host: HostView) -> MissingData | None:
-    """A pod that wants the link has had data, even if somebody has removed the link."""
+    """Detect missing data when the symlink was removed: a pod that mounts it must have had data."""
     manifest = local_member.read_manifest(host, local_member.ETCD)
     if manifest is None or LINK.encode() not in manifest:
         return None
@@ -131,14 +131,14 @@ def _missing_without_link(host: HostView) -> MissingData | None:
 
 
 def _recorded_mount(host: HostView) -> tuple[str, str]:
-    """Source and point; a source with a directory in brackets is bound there."""
+    """Return the recorded source and mount point. A directory in brackets indicates a bind mount."""
     words = (host.read(MOUNT) or b"").decode(errors="replace").split()
     return (words[0], words[1]) if len(words) > 1 else ("", "")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class MarkData(Step):
-    """etcd may start with what is in its data directory: the link leads there."""
+    """Allows etcd to start with the contents of its data directory, by pointing the symlink there."""
 
     data_dir: str
 
@@ -188,10 +188,10 @@ class WatchData(units.EnsureActive):
 
 
 def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: str = MARKED) -> Step:
-    """The step after which etcd may start with what is in `data_dir`."""
+    """Return the step that allows etcd to start with the contents of `data_dir`."""
     return MarkData(
         id=step_id,
-        title="Let etcd start only with its data",
+        title="Guard etcd against starting without its data",
         on=host,
         requires=frozenset(requires),
         data_dir=data_dir,
@@ -199,9 +199,9 @@ def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: st
 
 
 def watch_steps(node: NodeSettings) -> tuple[Step, ...]:
-    """The script that notices moved data, and its units. Enabling the last one enables the service too."""
+    """Return the steps for the script that detects moved data. The path unit also enables the service."""
     table = (
-        ("etcd/data-script", "Install the check of etcd's data", SCRIPT, render.read("etcd/data.sh"), 0o755),
+        ("etcd/data-script", "Install the etcd data check", SCRIPT, render.read("etcd/data.sh"), 0o755),
         ("etcd/data-service", "Write the service that checks etcd's data", f"{_UNITS}/{SERVICE}",
          render.template("systemd/kubeboot-etcd-data.service.j2", script=SCRIPT), 0o644),
         ("etcd/data-path", "Write the unit that watches etcd's manifest", f"{_UNITS}/{WATCH}",
@@ -210,7 +210,7 @@ def watch_steps(node: NodeSettings) -> tuple[Step, ...]:
     written = files.file_steps(node.name, table)
     watch = WatchData(
         id=WATCHED,
-        title="Watch where etcd's data is",
+        title="Watch the location of etcd's data",
         on=node.name,
         requires=frozenset({MARKED, *(step.id for step in written)}),
         triggered_by=frozenset({"etcd/data-service", "etcd/data-path"}),

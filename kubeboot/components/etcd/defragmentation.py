@@ -24,7 +24,7 @@ _UNITS = "/etc/systemd/system"
 
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
-    """The script that the timer runs."""
+    """Return the script that the timer runs."""
     settings = spec.etcd.defragmentation
     return render.template(
         "etcd/defragment.sh.j2",
@@ -37,7 +37,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tuple[Step, ...]:
-    """The script and its units. The timer starts after the steps in `after`."""
+    """Return the steps for the script and its units. The timer starts after the steps in `after`."""
     settings = spec.etcd.defragmentation
     if spec.etcd.external is not None:
         return ()

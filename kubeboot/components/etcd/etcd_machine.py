@@ -24,13 +24,13 @@ from kubeboot.steps import files, pod_logs, waits
 from kubeboot.steps.restarts import MANIFEST_DIR
 
 DESCRIPTION = "/etc/kubernetes/etcd-machine.yaml"
-"""The settings that this machine last got. Only dedicated etcd machines have this file."""
+"""The settings last applied to this machine. Only dedicated etcd machines have this file."""
 READY = "etcd/ready"
 LEAVES = ("etcd-server", "etcd-peer", "etcd-healthcheck-client")
 
 
 def pki_steps(spec: ClusterSpec, node: NodeSettings, invited: EtcdInvitation | None) -> tuple[Step, ...]:
-    """etcd's CA, new or from the file of `etcd export`, and the certificates of this machine's member."""
+    """Return the steps for the etcd CA (new, or from `etcd export`) and for this member's certificates."""
     rows = tuple(row for row in profiles.CERTIFICATES if row.name in LEAVES)
     return (_authority(spec, node, invited), *certificates.certificate_steps(spec, node, rows))
 
@@ -44,7 +44,7 @@ def _authority(spec: ClusterSpec, node: NodeSettings, invited: EtcdInvitation | 
 
 
 def description_step(spec: ClusterSpec, node: NodeSettings) -> Step:
-    """The step that writes the shared settings."""
+    """Return the step that writes the shared settings."""
     return files.EnsureFile(
         id="etcd/description",
         title="Record the shared settings of etcd machines",
@@ -56,13 +56,13 @@ def description_step(spec: ClusterSpec, node: NodeSettings) -> Step:
 
 
 def read_description(view: HostView) -> ClusterSpec | None:
-    """The shared settings in the file; None on a machine that is no dedicated etcd machine."""
+    """Return the recorded shared settings, or None if this is not a dedicated etcd machine."""
     data = view.read(DESCRIPTION)
     return None if data is None else etcd_access.load_shared_settings(render.load(data), DESCRIPTION)
 
 
 def initial_peers(view: HostView) -> tuple[str, ...]:
-    """The addresses of all members at the first start of this machine's member."""
+    """Return the addresses of all members at the time this machine's member first started."""
     data = view.read(f"{MANIFEST_DIR}/etcd.yaml")
     command = static_pod.read_container(data).get("command", ())
     initial_cluster = next(
@@ -79,7 +79,7 @@ class MemberReady:
     node: str
     address: str
     deadline: float = 240.0
-    sentence: str = "etcd to answer"
+    sentence: str = "etcd to respond"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         metrics = f"http://{addresses.join(loopback(self.address), METRICS_PORT)}"
@@ -90,10 +90,10 @@ class MemberReady:
 
 
 def ready_step(node: NodeSettings) -> Step:
-    """The step that waits for etcd, once the kubelet runs."""
+    """Return the step that waits for etcd once the kubelet is running."""
     return waits.Await(
         id=READY,
-        title="Wait for etcd to answer",
+        title="Wait for etcd to respond",
         on=node.name,
         requires=frozenset({"etcd/manifest", "kubelet/service"}),
         condition=MemberReady(node.name, node.address),

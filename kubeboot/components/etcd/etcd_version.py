@@ -1,4 +1,4 @@
-"""Another version of etcd, one member at a time, and the way back to the minor before."""
+"""Upgrades of etcd, one member at a time, and the rollback to the previous minor version."""
 
 from __future__ import annotations
 
@@ -19,35 +19,35 @@ from kubeboot.steps import pod_logs
 
 
 def version_of_image(image: str) -> str:
-    """`3.7.3` of `registry.k8s.io/etcd:3.7.3-0`."""
+    """Return the version in an image name: `3.7.3` for `registry.k8s.io/etcd:3.7.3-0`."""
     return image.partition("@")[0].rpartition(":")[2].partition("-")[0].removeprefix("v")
 
 
 def minor(version: str) -> tuple[int, ...]:
-    """(3, 7) of `3.7.3`; empty for anything that is no version."""
+    """Return (3, 7) for `3.7.3`, or an empty tuple for an invalid version."""
     parts = version.removeprefix("v").split(".")[:2]
     return tuple(map(int, parts)) if len(parts) == 2 and all(part.isdigit() for part in parts) else ()
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class MoveLeader(Step):
-    """Another member leads etcd, so that the restart of this one causes no election."""
+    """Moves the leadership to another member, so that restarting this one causes no election."""
 
     replaced: tuple[Replaced, ...]
-    """What restarts this member. If all of it is done, the member may lead."""
+    """The changes that restart this member. Once they are all done, the member may be the leader."""
 
     def check(self, view: View, values: Values) -> Check:
         if all(each.is_current(view.host) for each in self.replaced):
             return Ok()
         successor = self._successor(view)
-        return Drift(f"let {successor.label} lead etcd", "change") if successor else Ok()
+        return Drift(f"move the etcd leadership to {successor.label}", "change") if successor else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         if successor := self._successor(target.view):
             target.etcd.move_leader(successor)
 
     def _successor(self, view: View) -> Member | None:
-        """A healthy voter, if this machine's member leads."""
+        """Return another healthy voting member if this machine's member is the leader."""
         etcd, members = view.etcd, view.etcd.members()
         own = local_member.identify(view.host, self.on).find_member(members)
         others = [member for member in members if member != own and not member.learner]
@@ -58,40 +58,40 @@ class MoveLeader(Step):
 
 @dataclasses.dataclass(frozen=True)
 class MemberRuns:
-    """This machine's member answers with the version of its manifest, and has a leader."""
+    """This machine's member reports the version in its manifest and has a leader."""
 
     node: str
     deadline: float = 240.0
-    sentence: str = "etcd to answer with the version of its manifest"
+    sentence: str = "etcd to report the version in its manifest"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         manifest = local_member.find_member(view.host)
         if manifest is None:
-            return "its manifest does not exist yet"
+            return "the etcd manifest does not exist yet"
         try:
             member = own_member(view, self.node)
             if member is None:
-                return "etcd has no member for this machine any more"
+                return "etcd no longer has a member for this machine"
             status = view.etcd.member_status(member)
         except errors.KubebootError as error:
             return error.message
         if status.version != version_of_image(manifest.image):
-            return f"it still runs {status.version}"
+            return f"etcd is still running version {status.version}"
         return view.etcd.health_problem(member)
 
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, ("etcd",))
 
 
-# Once all members run a new minor, etcd writes data that the old one refuses, until it is told to go back.
+# Once all members run a new minor version, etcd writes data that the old one rejects, until a downgrade.
 
 
 @dataclasses.dataclass(frozen=True)
 class DataFitEarlierEtcd:
     """Whether the etcd of an earlier manifest would start on this machine's data.
 
-    While one member has the earlier minor, it would. A moment after the last one has started with the new
-    minor all members agree on that, and an earlier etcd ends at once.
+    It would as long as one member runs the earlier minor version. Shortly after the last member has started
+    with the new minor version, all members agree on it, and an earlier etcd exits immediately.
     """
 
     def problem(self, view: View, earlier: bytes) -> str | None:
@@ -102,7 +102,7 @@ class DataFitEarlierEtcd:
         before = version_of_image(str(render.load(earlier)["spec"]["containers"][0]["image"]))
         if minor(running) <= minor(before) or not self._is_final(view, member, minor(running)):
             return None
-        return f"etcd stays at {running}: on its data {before} would not start any more"
+        return f"etcd stays at version {running}, because {before} can no longer start with its data"
 
     def _is_final(self, view: View, member: LocalMember, new: tuple[int, ...]) -> bool:
         answers = _answers(view.etcd)
@@ -120,12 +120,12 @@ class DataFitEarlierEtcd:
 
 
 def running_versions(etcd: EtcdView) -> frozenset[str]:
-    """The versions of the members that answer."""
+    """Return the versions of the members that respond."""
     return frozenset(status.version for status in _answers(etcd).values())
 
 
 def _answers(etcd: EtcdView) -> dict[Member, MemberStatus]:
-    """What those members say of themselves that answer."""
+    """Return the status of each member that responds."""
     answers = {}
     with contextlib.suppress(errors.KubebootError):
         for member in etcd.members():
@@ -136,7 +136,7 @@ def _answers(etcd: EtcdView) -> dict[Member, MemberStatus]:
 
 @dataclasses.dataclass(frozen=True)
 class StorageVersion:
-    """All members write data that this minor can read."""
+    """All members store their data in a format that this minor version can read."""
 
     version: str
     deadline: float = 120.0
@@ -147,10 +147,10 @@ class StorageVersion:
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         newer = [m.label for m, status in _statuses(view.etcd) if self.is_newer(status)]
-        return f"newer on {', '.join(newer)}" if newer else None
+        return f"the storage version is still newer on {', '.join(newer)}" if newer else None
 
     def is_newer(self, status: MemberStatus) -> bool:
-        """Whether a member's data is of a later minor."""
+        """Return whether a member's storage version is a later minor version."""
         return minor(status.storage_version) > minor(self.version)
 
     def explain(self, view: View) -> str:
@@ -159,13 +159,13 @@ class StorageVersion:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class DowngradeStorage(Step):
-    """etcd's data can be read by the minor before."""
+    """Downgrades etcd's storage so that the previous minor version can read it."""
 
     condition: StorageVersion
 
     def check(self, view: View, values: Values) -> Check:
         problem = self.condition.unmet_reason(view, values)
-        return Drift(f"write etcd's data as {self.condition.version} does", "change") if problem else Ok()
+        return Drift(f"downgrade etcd's storage to {self.condition.version}", "change") if problem else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         target.etcd.downgrade(".".join(map(str, minor(self.condition.version))))

@@ -31,17 +31,17 @@ _INPUTS = (
     "service-account-key-file",
     "encryption-provider-config",
 )
-"""Flags with the files that the API server reads only when it starts, as `control_plane` lists them."""
+"""The flags for files that the API server reads only at startup, in the order of `api_server_pod`."""
 
 
 def api_server_etcd(spec: ClusterSpec, node: NodeSettings) -> ExternalEtcd:
-    """The endpoints and certificate files that this machine's API server uses for etcd."""
+    """Return the endpoints and certificate files that this machine's API server uses for etcd."""
     stacked = ExternalEtcd(endpoints=(addresses.url(loopback(node.address), CLIENT_PORT),))
     return spec.etcd.external or stacked
 
 
 def flags(etcd: ExternalEtcd) -> tuple[tuple[str, str], ...]:
-    """kube-apiserver's flags for etcd, as kubeadm writes them."""
+    """Return kube-apiserver's flags for etcd, as kubeadm writes them."""
     return (
         ("etcd-cafile", etcd.ca_file),
         ("etcd-certfile", etcd.cert_file),
@@ -51,7 +51,7 @@ def flags(etcd: ExternalEtcd) -> tuple[tuple[str, str], ...]:
 
 
 def volumes(spec: ClusterSpec) -> tuple[Volume, ...]:
-    """Volumes for the certificate files in directories that the container does not mount anyway."""
+    """Return volumes for the certificate files in directories that the container does not already mount."""
     if spec.etcd.external is None:
         return ()
     directories = sorted({posixpath.dirname(path) for path in certificate_files(spec.etcd.external).values()})
@@ -68,7 +68,7 @@ def _is_below(path: str, directories: tuple[str, ...]) -> bool:
 
 
 def certificate_files(etcd: ExternalEtcd) -> Mapping[str, str]:
-    """Paths, by the names under which control planes share the files."""
+    """Return the files' paths, keyed by the names under which control planes share them."""
     return dict(zip(sealed.EXTERNAL_ETCD_FILES, (etcd.ca_file, etcd.cert_file, etcd.key_file), strict=True))
 
 
@@ -82,7 +82,7 @@ class EnsureClientFile(file_steps.EnsureFile):
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> tuple[Step, ...]:
-    """One step for each file in `given`; files that the user has installed are left alone."""
+    """Return one step for each file in `given`. Files that the user has installed are left alone."""
     paths = certificate_files(spec.etcd.external) if spec.etcd.external else {}
     return tuple(
         EnsureClientFile(
@@ -100,7 +100,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> 
 
 
 def read_manifest(view: HostView) -> ExternalEtcd | None:
-    """The external etcd of this machine's API server, by its manifest; None where its etcd is stacked."""
+    """Return the external etcd in this machine's API server manifest, or None if etcd is stacked."""
     flags = local_member.manifest_flags(view.read(API_SERVER))
     if not flags:
         return None
@@ -140,6 +140,6 @@ class EnsureEtcdServers(Step):
         target.host.write(self.path, static_pod.with_new_inputs(manifest, changed, digests).encode(), 0o600)
 
     def is_current(self, host: HostView) -> bool:
-        """Whether the manifest has these URLs."""
+        """Return whether the manifest already has these URLs."""
         flags = local_member.manifest_flags(host.read(self.path))
         return flags.get("etcd-servers", "") in ("", ",".join(self.urls))

@@ -1,8 +1,8 @@
-"""Joining etcd without a risk for its quorum: as a learner, which becomes a voter once it is in sync.
+"""Joining etcd without risking its quorum: as a learner that is promoted once it is in sync.
 
 The order is certificates → learner → etcd.yaml → a copy of the data → kubelet → promotion → the rest of the
-control plane, so that the quorum never depends on a member that cannot be reached. A run after a killed one
-continues from etcd's list of members.
+control plane, so that the quorum never depends on an unreachable member. After an interrupted run, the next
+run resumes from etcd's member list.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ _INITIAL_CLUSTER = "--initial-cluster="
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
-    """etcd's manifest on a further machine.
+    """The etcd manifest on a joining machine.
 
-    `initial-cluster` counts only while the data directory is empty. Later it stays as it is: a change of
-    members is no reason to restart etcd.
+    `initial-cluster` matters only while the data directory is empty. After that it is left unchanged, because
+    a membership change is no reason to restart etcd.
     """
 
     name: str
@@ -53,7 +53,7 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
 
     def check(self, view: View, values: Values) -> Check:
         pod = self._pod(view.host, values)
-        return Later("etcd's members") if pod is None else self._with(pod).check(view, values)
+        return Later("the etcd member list") if pod is None else self._with(pod).check(view, values)
 
     def apply(self, target: Target, values: Values) -> None:
         pod = self._pod(target.host, values)
@@ -90,14 +90,14 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
         return dataclasses.replace(self.pod, command=(*command[:place], *sorted({*initial_flags}), *rest))
 
     def _kept(self, host: HostView) -> tuple[str, ...] | None:
-        """The flags of etcd's first start, once it has data."""
+        """Return the existing initial cluster flags, once etcd has data."""
         command = static_pod.read_container(host.read(self.pod.path)).get("command")
         if not command or host.stat(f"{self.data_dir}/member") is None:
             return None
         return tuple(str(word) for word in command if str(word).startswith(FIRST_START))
 
     def _cluster(self, members: Iterable[Member]) -> str:
-        """The value of --initial-cluster. This member has no name in the list until it has started."""
+        """Return the value of --initial-cluster. This member is unnamed in the list until it has started."""
         named = (
             (member.name or (self.name if self.peer in member.peer_urls else ""), member.peer_urls)
             for member in members
@@ -106,16 +106,16 @@ class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
 
 
 def before_kubelet(spec: ClusterSpec) -> frozenset[StepRef]:
-    """The steps before the kubelet that runs etcd; none where etcd runs on other machines."""
+    """Return the steps that must precede the kubelet's start, or none if etcd runs on other machines."""
     return frozenset({stacked_etcd.MANIFEST, COPY, COPIED} if spec.etcd.external is None else ())
 
 
 def steps(
     spec: ClusterSpec, node: NodeSettings, catalog: Catalog, before: Iterable[StepRef] = ()
 ) -> tuple[Step, ...]:
-    """The steps from learner to voter; none where etcd runs on other machines.
+    """Return the steps from learner to voting member, or none if etcd runs on other machines.
 
-    `before`: the steps before the member is added, so that little can fail between that and its start.
+    The steps in `before` run before the member is added, so that little can fail between that and its start.
     """
     if spec.etcd.external is not None:
         return ()
@@ -158,7 +158,7 @@ def _add_learner(spec: ClusterSpec, node: NodeSettings) -> Step:
 def _manifest(spec: ClusterSpec, node: NodeSettings, pod: StaticPod) -> Step:
     return EnsureJoiningEtcd(
         id="etcd/manifest",
-        title="Write etcd's static pod",
+        title="Write the etcd static pod manifest",
         on=node.name,
         requires=frozenset({LEARNER, data.MARKED}),
         consumes=frozenset({MEMBERS}),
@@ -186,7 +186,7 @@ def _copy_data(spec: ClusterSpec, node: NodeSettings, manifest: str) -> tuple[St
     )
     copied = containers.RemoveContainer(
         id=COPIED,
-        title="Stop the etcd that copied the data",
+        title="Stop the temporary etcd container that copied the data",
         on=node.name,
         after=frozenset({COPY}),
         triggered_by=frozenset({COPY}),
@@ -199,7 +199,7 @@ def _copy_data(spec: ClusterSpec, node: NodeSettings, manifest: str) -> tuple[St
 def _promote(node: NodeSettings) -> tuple[Step, ...]:
     started = waits.Await(
         id=STARTED,
-        title="Wait for etcd's learner",
+        title="Wait for the etcd learner to start",
         on=node.name,
         requires=frozenset({"etcd/manifest", "kubelet/service"}),
         condition=LearnerStarted(node.name, node.address),
@@ -207,7 +207,7 @@ def _promote(node: NodeSettings) -> tuple[Step, ...]:
     )
     promote = PromoteLearner(
         id=PROMOTED,
-        title="Promote etcd's learner to a voter",
+        title="Promote the etcd learner to a voting member",
         on=node.name,
         requires=frozenset({started.id}),
         address=node.address,

@@ -29,12 +29,12 @@ TURN_SECONDS = 240.0
 
 
 def own_member(view: View, name: str, *addresses: str) -> Member | None:
-    """This machine's member of etcd."""
+    """Return this machine's etcd member."""
     return local_member.identify(view.host, name, addresses).find_member(view.etcd.members())
 
 
 def correct_address(etcd: Etcd, member: Member, peer_url: str) -> None:
-    """Let the other members look for this one at its current address."""
+    """Update the member's peer URL, so that the other members reach it at its current address."""
     retry_until_applied(
         lambda: etcd.set_peer_url(member, peer_url),
         lambda: any(peer_url in m.peer_urls for m in etcd.members() if m.id == member.id),
@@ -46,9 +46,9 @@ def _correction(member: Member, peer_url: str) -> Drift:
 
 
 def removal_command(member: Member | None) -> str:
-    """The command that removes the member of a machine that no longer exists.
+    """Return the command that removes the member of a machine that no longer exists.
 
-    The address stands for the name of a member that has never started.
+    A member that has never started has no name, so its address is used instead.
     """
     name = (member.name or local_member.host_of(member.peer_urls[0])) if member else "NAME"
     return (
@@ -58,22 +58,22 @@ def removal_command(member: Member | None) -> str:
 
 
 def _taken_address(members: Iterable[Member], address: str, own: Member | None = None) -> Blocked | None:
-    """Blocked where etcd looks for another member at this address: that one may only be switched off."""
+    """Return Blocked if another member is registered at this address. It may only be switched off."""
     other = next((member for member in members if member != own and member.has_peer(address)), None)
     if other is None:
         return None
-    where = f", and this machine, {own.label}, at {', '.join(own.peer_urls)}" if own else ""
+    where = f"; this machine, {own.label}, is registered at {', '.join(own.peer_urls)}" if own else ""
     return Blocked(
-        f"etcd has the member {other.label} at this machine's address {address}{where}",
-        hint=f"if the machine of {other.label} no longer exists: {removal_command(other)}; then the same "
-        "command again. If it does, each of the two needs an address of its own, as etcd has it",
+        f"the etcd member {other.label} is registered at this machine's address {address}{where}",
+        hint=f"if the machine of {other.label} no longer exists, run {removal_command(other)}, then repeat "
+        "this command; otherwise, give each of the two machines the address that etcd has registered for it",
         reason="KB_ETCD_ADDRESS",
     )
 
 
 @dataclasses.dataclass(frozen=True)
 class NoOtherLearner:
-    """etcd accepts one learner at a time: another machine's must be a voter first."""
+    """No other learner exists. etcd accepts only one, so another machine's must be promoted first."""
 
     address: str
     deadline: float = 240.0
@@ -108,7 +108,7 @@ class NoOtherLearner:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class AwaitTurn(Step):
-    """No other machine is etcd's learner."""
+    """Waits until no other machine is an etcd learner."""
 
     address: str
 
@@ -122,7 +122,7 @@ class AwaitTurn(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class AddLearner(Step):
-    """etcd has a member for this machine: a new learner, or the member that it already is, at its address."""
+    """etcd has a member for this machine at its current address: a new learner or the existing member."""
 
     address: str
     data_dir: str
@@ -141,7 +141,7 @@ class AddLearner(Step):
             return blocked
         if not has_data:
             old = f", which was at {', '.join(member.peer_urls)}" if has_moved else ""
-            return Drift(f"replace etcd's member {self.on}{old}: its data is missing", "change")
+            return Drift(f"replace the etcd member {self.on}{old}: its data is missing", "change")
         return _correction(member, self._peer_url) if has_moved else Ok()
 
     def _check_new(self, host: HostView, members: Iterable[Member]) -> Check:
@@ -154,7 +154,7 @@ class AddLearner(Step):
         return _taken_address(members, self.address) or Drift("add this machine to etcd as a learner")
 
     def _check_moved(self, view: View, members: Iterable[Member], member: Member) -> Blocked | None:
-        """Blocked where the member is another machine's, or its new address another member's."""
+        """Return Blocked if the member belongs to another machine, or another member has its new address."""
         own = (self.address, *machine_addresses(view.host.facts()))
         identity = dataclasses.replace(self._identify(view.host), addresses=own)
         if identity.runs_elsewhere(view.etcd, member):
@@ -169,7 +169,7 @@ class AddLearner(Step):
         return host.stat(f"{self.data_dir}/member") is not None
 
     def _copied(self, original: Member) -> Blocked:
-        """Two machines have the data of one member."""
+        """Return the result for two machines that have the same member's data."""
         return Blocked(
             f"{self.data_dir} is a copy of the data of {original.label}, which runs at "
             f"{', '.join(original.peer_urls)}",
@@ -179,9 +179,9 @@ class AddLearner(Step):
 
     def _name_taken(self, namesake: Member) -> Blocked:
         return Blocked(
-            f"etcd has another member {self.on}, at {', '.join(namesake.peer_urls)}, and it is healthy",
-            hint="give this machine another name with --node-name; if the other one is to go, "
-            f"`kubeboot node remove {self.on}` on a control plane first",
+            f"etcd already has a healthy member named {self.on}, at {', '.join(namesake.peer_urls)}",
+            hint="give this machine another name with --node-name; to replace the other machine, first run "
+            f"`kubeboot node remove {self.on}` on a control plane",
             reason="KB_NODE_NAME_TAKEN",
         )
 
@@ -190,7 +190,7 @@ class AddLearner(Step):
         return addresses.url(self.address, etcd_api.PEER_PORT)
 
     def apply(self, target: Target, values: Values) -> None:
-        """The lock is held for one attempt at a time: the other learner needs it to become a voter."""
+        """Add the learner. The lock is held per attempt, because another learner needs it for promotion."""
         end = time.monotonic() + TURN_SECONDS
         while not self._add(target):
             if time.monotonic() > end:
@@ -226,7 +226,7 @@ class AddLearner(Step):
             return True
 
     def _explain_refusal(self, etcd: EtcdView, error: errors.KubebootError) -> errors.KubebootError:
-        """etcd accepts no member while one of its voters is down, and does not name that voter."""
+        """Name the voting member that is down. etcd rejects new members then, but does not say why."""
         down = [
             member
             for member in etcd.members()
@@ -236,8 +236,8 @@ class AddLearner(Step):
             return error
         names = ", ".join(member.label for member in down)
         return errors.KubebootError(
-            f"etcd accepts no new member while {names} does not answer",
-            hint=f"start it again, or remove it from etcd: {removal_command(down[0])}; then join again",
+            f"etcd does not accept new members while {names} is not responding",
+            hint=f"start that member again, or remove it with {removal_command(down[0])}; then join again",
             reason="KB_ETCD_UNHEALTHY",
         )
 
@@ -246,7 +246,7 @@ class AddLearner(Step):
         if problem is not None:
             raise errors.KubebootError(
                 f"this machine's old etcd member cannot be replaced: {problem}",
-                hint="start those first, or remove them with `kubeboot node remove`",
+                hint="first start the members that are down, or remove them with `kubeboot node remove`",
                 reason="KB_ETCD_QUORUM",
             )
         etcd_api.retry_until_applied(
@@ -260,12 +260,12 @@ class AddLearner(Step):
 # The learner's start and its promotion.
 
 _QUORUM_READ = "/readyz?exclude=non_learner"
-"""On the metrics port, which answers before the client port: 7 s earlier where etcd started without data (see
+"""Served on the metrics port, which opens 7 s before the client port if etcd started without data (see
 `prefill`)."""
 
 
 def quorum_read_problem(view: View, address: str) -> str | None:
-    """Why this machine's etcd cannot read with a quorum; None when it can."""
+    """Return why this machine's etcd cannot read with a quorum, or None if it can."""
     metrics = f"http://{addresses.join(loopback(address), METRICS_PORT)}"
     return client.readiness_problem(Endpoint(metrics), view.host.dial, _QUORUM_READ)
 
@@ -298,7 +298,7 @@ class LearnerStarted:
 class MemberServes(LearnerStarted):
     """The member serves clients."""
 
-    sentence: str = "etcd to answer"
+    sentence: str = "etcd to respond"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         member = _own_member_or_problem(view, self.node, self.address)
@@ -310,7 +310,7 @@ def _own_member_or_problem(view: View, node: str, address: str) -> Member | str:
         member = own_member(view, node, address)
     except errors.Unreachable as error:
         return error.message
-    return member or "etcd has no member for this machine any more"
+    return member or "etcd no longer has a member for this machine"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -323,7 +323,7 @@ class PromoteLearner(Step):
         member = own_member(view, self.on, self.address)
         if member is None:
             return Later("this machine's etcd member")
-        return Drift("promote the learner to a voter") if member.learner else Ok()
+        return Drift("promote the learner to a voting member") if member.learner else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         with target.etcd.exclusively():
@@ -338,9 +338,9 @@ class PromoteLearner(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class CorrectAddress(Step):
-    """etcd's list of members has this machine's address, also after the machine got another one.
+    """etcd's member list has this machine's current address, even after the address has changed.
 
-    A single member works without that, but no other one can join it.
+    A single member works with an outdated address, but no other member can join it.
     """
 
     peer_url: str

@@ -1,4 +1,4 @@
-"""This machine's etcd member by its static pod's manifest, which a repair moves aside for a while."""
+"""This machine's etcd member, read from its static pod manifest, which a repair temporarily moves aside."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ class LocalMember:
 
     @property
     def address(self) -> str:
-        """The address of its peer URL."""
+        """The address in the member's peer URL."""
         return host_of(self.peer_url)
 
     def at(self, address: str) -> LocalMember:
-        """The member on a machine that has this address now."""
+        """Return a copy of the member with this address."""
         client_url, peer_url = (addresses.url(address, port) for port in (CLIENT_PORT, PEER_PORT))
         return dataclasses.replace(self, client_url=client_url, peer_url=peer_url)
 
@@ -56,7 +56,7 @@ class LocalMember:
 
 @dataclasses.dataclass(frozen=True)
 class Note:
-    """An unfinished repair: its command, its snapshot, the path of the old data, and if there was any."""
+    """An unfinished repair: its command, its snapshot, the path of the old data, and whether data existed."""
 
     verb: str
     source: str
@@ -65,31 +65,31 @@ class Note:
 
     @property
     def kept_database(self) -> str:
-        """The file with all keys and values among the old data."""
+        """The database file of the old data."""
         return f"{self.kept}/snap/db"
 
     def encode(self) -> bytes:
-        """The content of the file."""
+        """Return the content of the note file."""
         return json.dumps(dataclasses.asdict(self)).encode() + b"\n"
 
 
 def host_of(url: str) -> str:
-    """The host of a URL with a port."""
+    """Return the host of a URL with a port."""
     return addresses.host_of(url.partition("://")[2])
 
 
 def manifest_path(name: str) -> str:
-    """The path of a static pod's manifest."""
+    """Return the path of a static pod's manifest."""
     return f"{MANIFEST_DIR}/{name}.yaml"
 
 
 def parked_path(name: str) -> str:
-    """The manifest's path during a repair."""
+    """Return the manifest's path during a repair."""
     return f"{PARKED_MANIFESTS}/{name}.yaml"
 
 
 def read_manifest(view: HostView, name: str) -> bytes | None:
-    """The manifest as it was before a repair."""
+    """Return the manifest as it was before any unfinished repair."""
     original = view.read(parked_path(name))
     return view.read(manifest_path(name)) if original is None else original
 
@@ -98,7 +98,7 @@ _MEMBER_FLAGS = {"name", "data-dir", "advertise-client-urls", "initial-advertise
 
 
 def find_member(view: HostView) -> LocalMember | None:
-    """The member; None on a machine without etcd, or with a damaged manifest."""
+    """Return the local member, or None if the etcd manifest is missing or damaged."""
     data = read_manifest(view, ETCD)
     flags = manifest_flags(data) if data else {}
     if data is None or _MEMBER_FLAGS - flags.keys():
@@ -114,7 +114,7 @@ def find_member(view: HostView) -> LocalMember | None:
 
 
 def read_member_id(view: HostView, data_dir: str) -> str:
-    """The ID of the member whose data this machine has; empty without data."""
+    """Return the ID of the member whose data is on this machine, or "" if there is no data."""
     directory = f"{data_dir}/member/wal"
     names = [name for name in view.listdir(directory) if name.endswith(".wal")]
     head = view.read_part(f"{directory}/{names[-1]}", 0, etcd_log.HEAD) if names else None
@@ -122,33 +122,33 @@ def read_member_id(view: HostView, data_dir: str) -> str:
 
 
 def identify(view: HostView, name: str, addresses: tuple[str, ...] = ()) -> MachineIdentity:
-    """This machine as etcd knows it: by the ID in its data, if it has any, and else by its name."""
+    """Return this machine's identity in etcd: the member ID in its data, or else its name."""
     member = find_member(view)
     member_id = read_member_id(view, member.data_dir) if member else ""
     return MachineIdentity(name, member_id, addresses=addresses)
 
 
 def replace_address(manifest: bytes, former: str, current: str) -> bytes:
-    """The manifest of a static pod for the machine's current address."""
+    """Return a static pod manifest with the machine's former address replaced by the current one."""
     end = rb"(?![\w.:])" if ":" in former else rb"(?![\w.])"
     return re.sub(rb"(?<![\w.:])" + re.escape(former.encode()) + end, current.encode(), manifest)
 
 
 def manifest_flags(data: bytes | None) -> dict[str, str]:
-    """A static pod's flags by name; none without a manifest, or in a damaged one."""
+    """Return a static pod's flags by name. The result is empty if the manifest is missing or damaged."""
     command = static_pod.read_container(data).get("command", ())
     words = (str(word).removeprefix("--").partition("=") for word in command[1:])
     return {name: value for name, _, value in words}
 
 
 def with_force_flag(data: bytes) -> bytes:
-    """etcd's manifest with --force-new-cluster, which removes all other members."""
+    """Return etcd's manifest with --force-new-cluster, which removes all other members."""
     pod = render.load(data)
     pod["spec"]["containers"][0]["command"].append(FORCE_FLAG)
     return render.dump(pod).encode()
 
 
 def read_note(view: HostView) -> Note | None:
-    """The unfinished repair on this machine, if there is one."""
+    """Return the unfinished repair on this machine, if there is one."""
     data = view.read(NOTE_FILE)
     return Note(**json.loads(data)) if data is not None else None

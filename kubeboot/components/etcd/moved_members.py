@@ -1,9 +1,9 @@
-"""etcd's members after most of them have got other addresses: they must find each other before anything else.
+"""Reconnecting the etcd members after most of their addresses have changed.
 
-Where a member is, only the members' own data say, and only a quorum can change that. Until there is one,
-nftables on each machine translates the addresses in the data to the current ones. So the members go on with
-all their data. Each is then recorded at its current address; while that is still recorded for another member,
-first at a port on which nobody listens, and which is translated too.
+Member addresses are stored in etcd's own data, and only a quorum can change them. Until there is a quorum,
+nftables on each machine translates the stored addresses to the current ones, so the members resume with all
+their data. Each member is then registered at its current address. If that address is still registered for
+another member, an interim port is used first. Nothing listens on that port; it is translated too.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Translation:
 
 
 def find_translations(members: Iterable[Member], places: Places) -> tuple[Translation, ...]:
-    """What is translated so that every member is found where its machine is now."""
+    """Return the translations that make every member reachable at its machine's current address."""
     recorded = (
         Translation(*addresses.split(url.split("://")[-1], PEER_PORT), places[member.id])
         for member in members
@@ -58,9 +58,9 @@ def find_translations(members: Iterable[Member], places: Places) -> tuple[Transl
 
 
 def next_urls(members: Sequence[Member], places: Places) -> dict[str, str]:
-    """By ID, the peer URL that each member gets now, of those that do not have it yet.
+    """Return the next peer URL, by member ID, for each member whose URL must change.
 
-    It is the interim one while the final one is recorded for another member, or is still translated.
+    This is the interim URL while the final one is registered for another member or is still translated.
     """
     urls = {}
     for member in members:
@@ -80,7 +80,7 @@ def next_urls(members: Sequence[Member], places: Places) -> dict[str, str]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAddresses(Step):
-    """A certificate of etcd has these addresses beside its other names: members verify both sides."""
+    """An etcd certificate includes these addresses among its SANs, because members verify each other."""
 
     pair: certificates.PairFiles
     signer: certificates.PairFiles
@@ -92,11 +92,11 @@ class EnsureAddresses(Step):
             missing = self._missing(view.host)
         except ValueError:
             return Blocked(
-                f"{self.pair.certificate} cannot be read, so that etcd cannot start",
-                hint="give this machine its former address back, and run the same command again",
+                f"{self.pair.certificate} cannot be read, so etcd cannot start",
+                hint="restore this machine's former address, and run the same command again",
                 reason="KB_PKI",
             )
-        return Drift(f"{self.pair.name} lacks {', '.join(missing)}", "change") if missing else Ok()
+        return Drift(f"{self.pair.name} is missing {', '.join(missing)}", "change") if missing else Ok()
 
     def undo(self, view: View) -> Sequence[Undo]:
         return files.undo_path(view, self.pair.certificate)
@@ -144,7 +144,7 @@ class EnsureManifestAddress(Step):
         target.host.write(self.path, text.encode(), 0o600)
 
     def is_current(self, host: HostView) -> bool:
-        """Whether the manifest has the current address."""
+        """Return whether the manifest has the current address."""
         member = local_member.find_member(host)
         return member is None or member.address == self.current
 
@@ -153,7 +153,7 @@ class EnsureManifestAddress(Step):
 class StopStaticPod(EndStaticPods):
     """The kubelet is stopped while a static pod's manifest changes.
 
-    Without an API server it would neither end the old pod nor start the new one.
+    Without an API server, the kubelet would neither stop the old pod nor start the new one.
     """
 
     def check(self, view: View, values: Values) -> Check:
@@ -165,7 +165,7 @@ class StopStaticPod(EndStaticPods):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureTranslation(units.EnsureActive):
-    """The rules are in force, also after a reboot."""
+    """The translation rules are active, including after a reboot."""
 
     family: str
 
@@ -177,7 +177,7 @@ class EnsureTranslation(units.EnsureActive):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveTranslation(Step):
-    """No address is translated any more: etcd's data have the current ones."""
+    """Removes the address translation once etcd has stored the current addresses."""
 
     def check(self, view: View, values: Values) -> Check:
         return (
@@ -187,7 +187,7 @@ class RemoveTranslation(Step):
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        """The unit's file comes last: by it the next run finds what this one has not finished."""
+        """Remove the unit file last, because the next run uses it to detect an unfinished removal."""
         if target.host.unit(UNIT).active == "active":
             target.host.stop(UNIT)
         for family, name in target.host.nft_tables():
@@ -206,10 +206,10 @@ class RemoveTranslation(Step):
 def translation_steps(
     host: str, own: str, translations: Iterable[Translation], link: str = ""
 ) -> tuple[Step, ...]:
-    """The rules and the unit that sets them. `own`: the machine's address.
+    """Return the steps for the rules and the unit that loads them. `own` is the machine's address.
 
-    `link`: its interface, where it has no default route: the kernel refuses connections to addresses without
-    a route before any rule can translate them.
+    `link` is the machine's interface if it has no default route: the kernel refuses connections to addresses
+    without a route before any rule can translate them.
     """
     rows, family = tuple(translations), "ip6" if ":" in own else "ip"
     text = render.template(
@@ -261,7 +261,7 @@ class SetPeerUrls(Step):
     """etcd has recorded these members at these URLs."""
 
     urls: tuple[tuple[str, str], ...]
-    """ID and URL."""
+    """Pairs of member ID and peer URL."""
 
     def check(self, view: View, values: Values) -> Check:
         wrong = self._wrong(view.etcd.members())

@@ -1,7 +1,7 @@
-"""Nodes that a restored snapshot lacks, or has with another pod range.
+"""Nodes that are missing from a restored snapshot, or have a different pod CIDR in it.
 
-A kubelet registers its Node only when it starts, and the machine's pods have addresses of the Node's range.
-So machines that joined after the snapshot keep the Nodes that they have.
+A kubelet registers its Node only at startup, and the machine's pods have addresses from the Node's pod CIDR.
+Machines that joined after the snapshot was taken therefore keep their current Nodes.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from kubeboot.kube.etcd.stored_objects import NODES, StoredCluster, pod_range
 
 
 def kept_nodes(current: StoredCluster, restored: StoredCluster) -> dict[str, bytes | None]:
-    """The Nodes to change in the restored data, by key: a stored Node, or None for one to delete.
+    """Return the Nodes to change in the restored data, by key: a stored Node, or None for one to delete.
 
-    A Node that was removed since the snapshot comes back with it, unless another one has its pod range now.
+    A Node that was removed after the snapshot is restored, unless another Node now has its pod CIDR.
     """
     if not current.uid or current.uid != restored.uid:
         return {}
@@ -43,7 +43,7 @@ class KeepNodes(Step):
         if view.host.stat(local_member.PARKED_MANIFESTS) is None:
             return Later("the restored data")
         count = len(self._changes(view))
-        return Drift(f"write {count} Nodes as etcd had them", "change") if count else Ok()
+        return Drift(f"carry over {count} Nodes from before the restore", "change") if count else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         target.etcd.write_values(self._changes(target.view))

@@ -4,7 +4,7 @@ etcd 3.7 publishes its name to the other members as soon as it knows the leader.
 receives the leader's snapshot, which often contains the name already, so that the request gets no response:
 etcd repeats it after 7 s (`ReqTimeout`), and opens its client port only then. A member that starts with data
 gets the response at once. So the manifest's container runs first without a pod and copies the data. It is a
-learner, on which the quorum does not depend, and it has ended when the kubelet starts the pod.
+learner, on which the quorum does not depend, and it exits before the kubelet starts the pod.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ _SUPPORTED_FIELDS = frozenset(
     {"name", "image", "imagePullPolicy", "command", "ports", "livenessProbe", "readinessProbe",
      "startupProbe", "resources", "securityContext", "volumeMounts"}
 )  # fmt: skip
-"""The fields of a container that work without a kubelet, or do not matter to etcd. `env` is none of them:
-variables may be secret, and other users can read a command line."""
+"""The container fields that work without a kubelet or do not matter to etcd. `env` is excluded, because
+variables may be secret and other users can read a command line."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,7 +59,7 @@ class DataCopied:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class CopyData(Step):
-    """etcd has data, or copies it. Where the kubelet runs already, the pod copies it, more slowly."""
+    """etcd has its data or is copying it. If the kubelet is already running, the pod copies it (slower)."""
 
     manifest: str
     data_dir: str
@@ -85,7 +85,7 @@ class CopyData(Step):
 
 
 def copy_container(view: HostView, manifest: str) -> StandaloneContainer | None:
-    """The manifest's container; None without a manifest, or where a patch adds what only a kubelet can do."""
+    """Return the manifest's container, or None if there is no manifest or a patch requires a kubelet."""
     data = view.read(manifest)
     spec: dict[str, Any] = render.load(data)["spec"] if data and static_pod.read_container(data) else {}
     if not data or not _is_supported(spec):
@@ -102,7 +102,7 @@ def copy_container(view: HostView, manifest: str) -> StandaloneContainer | None:
 
 
 def _is_supported(spec: Mapping[str, Any]) -> bool:
-    """Whether the pod is one container of root's with flags and host directories only."""
+    """Return whether the pod is a single container that runs as root with only flags and host paths."""
     contexts = [part.get("securityContext") or {} for part in (spec, *spec["containers"])]
     return (
         len(spec["containers"]) == 1

@@ -1,4 +1,4 @@
-"""The steps of `etcd snapshot restore` and `etcd recover`. Each can be killed anywhere and repeated.
+"""The steps of `etcd snapshot restore` and `etcd recover`. Each can be interrupted and repeated.
 
 The manifests are moved aside and back: the pods at the end have the same manifests as before, byte for byte,
 except for the address of a machine that has moved.
@@ -55,7 +55,7 @@ class PodsEnded:
 
 
 PATIENCE = 60.0
-"""Seconds for the kubelet to end the pods of removed and changed manifests."""
+"""Seconds allowed for the kubelet to stop the pods of removed and changed manifests."""
 
 
 def _running(host: HostView, names: Container[str]) -> frozenset[int]:
@@ -63,7 +63,7 @@ def _running(host: HostView, names: Container[str]) -> frozenset[int]:
 
 
 def _require_end(target: Target, pids: frozenset[int], pause: Callable[[float], None]) -> None:
-    """End these containers if the kubelet does not: once started, it ends none before it reaches the API."""
+    """Stop these containers if the kubelet does not. A new kubelet stops none until it reaches the API."""
     end = time.monotonic() + PATIENCE
     while (kept := pids & _running(target.host, PODS)) and time.monotonic() < end:
         pause(0.5)
@@ -78,7 +78,7 @@ def _require_end(target: Target, pids: frozenset[int], pause: Callable[[float], 
 class StopStaticPods(Step):
     """etcd and the control plane are stopped on this machine; their manifests are kept.
 
-    `moved`: the machine's former address and the current one, which the manifests get.
+    `moved` holds the machine's former and current address. The manifests get the current one.
     """
 
     moved: tuple[str, str] | None = None
@@ -94,9 +94,9 @@ class StopStaticPods(Step):
         return tuple(undo for path in manifests for undo in files.undo_path(view, path))
 
     def apply(self, target: Target, values: Values) -> None:
-        """A manifest that was moved aside is the original; one in its place may be from an earlier step.
+        """Move the manifests aside. An existing copy is the original and is never overwritten.
 
-        One that waits for etcd's next start takes its place now: it would do so in the middle of the repair.
+        A pending etcd manifest takes effect now; otherwise it would do so in the middle of the repair.
         """
         running, waiting = _running(target.host, PODS), waiting_manifest(target.host)
         for name in PODS:
@@ -115,7 +115,7 @@ class StopStaticPods(Step):
 class SingleMember:
     """etcd runs on this machine as the only member; unless `forced`, without --force-new-cluster.
 
-    `member`: its name, because a restore gives it another ID.
+    `member` is the member's name, because a restore changes its ID.
     """
 
     node: str
@@ -131,9 +131,9 @@ class SingleMember:
             return error.message
         others = [member.label for member in members if member.name != self.member]
         if others:
-            return f"it still has the members {', '.join(others)}"
+            return f"etcd still has the members {', '.join(others)}"
         is_forced = any(FORCE_FLAG in process.cmdline for process in view.host.processes())
-        return "it still runs with --force-new-cluster" if is_forced and not self.forced else None
+        return "etcd still runs with --force-new-cluster" if is_forced and not self.forced else None
 
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, (ETCD,))
@@ -162,14 +162,14 @@ class ForceSingleMember(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StartStaticPods(Step):
-    """The manifests are back in their place."""
+    """Moves the manifests back into place."""
 
     names: tuple[str, ...]
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(PARKED_MANIFESTS) is None:
-            return Later("the stop of the control plane")
+            return Later("the control plane shutdown")
         stopped = [
             name for name, data in self._originals(view.host) if view.host.read(manifest_path(name)) != data
         ]
@@ -207,14 +207,13 @@ class MoveEndpointHere(leave.MoveEndpoint):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveOtherMembers(Step):
-    """etcd has no other members before its data is replaced: with the old data they would continue without
-    this one.
+    """Removes the other etcd members before the data is replaced, so they cannot continue with the old data.
 
-    Where etcd had no leader, members cannot be removed.
+    If etcd had no leader, members cannot be removed.
     """
 
     member: str
-    """The name of this machine's."""
+    """The name of this machine's member."""
     had_leader: bool
 
     def check(self, view: View, values: Values) -> Check:
@@ -227,7 +226,7 @@ class RemoveOtherMembers(Step):
         return Drift(f"remove {', '.join(names)} from etcd", "remove") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """Members that are down first: removing a member needs a quorum of those that run."""
+        """Remove the members that are down first, because each removal needs a quorum of running members."""
         with target.etcd.exclusively():
             others = self._others(target.etcd.members())
             for other in sorted(others, key=lambda member: target.etcd.health_problem(member) is None):
@@ -277,16 +276,16 @@ class BackUpData(Step):
 
 
 _UNSEEN_REVISIONS = 10**9
-"""More than a cluster writes after a snapshot."""
+"""More revisions than a cluster writes after a snapshot."""
 
 
 def revision_bump(saved: int, last: int, now: float) -> int:
-    """By how much a restore raises the revision `saved` of its snapshot: above all that a client has seen.
+    """Return how much a restore must raise the snapshot's revision `saved` to exceed all that clients saw.
 
-    A kubelet that has seen a higher one waits for it, and learns of no pod until then. A fixed bump is not
-    enough for a second restore, and the data of the first may be gone. So the cluster continues at the time
-    `now` in microseconds, which grows faster than any revision; if the clock is behind, above the `last`
-    revision on this machine.
+    A kubelet that has seen a higher revision waits for it, and receives no pod updates until then. A fixed
+    bump is not enough for a second restore, and the data of the first may be gone. The cluster therefore
+    resumes at the time `now` in microseconds, which grows faster than any revision. If the clock is behind,
+    it resumes above the `last` revision on this machine.
     """
     known, by_clock = max(saved, last), int(now * 1_000_000)
     return (by_clock if by_clock > known else known + _UNSEEN_REVISIONS) - saved
@@ -294,7 +293,7 @@ def revision_bump(saved: int, last: int, now: float) -> int:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreData(Step):
-    """A data directory from a snapshot; the old data moves aside. Revisions only increase."""
+    """Creates a data directory from a snapshot and moves the old data aside. Revisions only increase."""
 
     data_dir: str
     snapshot: str
@@ -307,7 +306,7 @@ class RestoreData(Step):
             return Drift(f"remove {self._fresh}", "remove") if unfinished else Ok()
         stat = view.host.stat(self.snapshot)
         if stat is None:
-            return Blocked(f"{self.snapshot} does not exist", "name a snapshot that exists", "KB_SNAPSHOT")
+            return Blocked(f"{self.snapshot} does not exist", "specify an existing snapshot", "KB_SNAPSHOT")
         backup = f", keep the old data in {self.note.kept}" if self.note.had_data else ""
         return _check_space(view.host, self.data_dir, stat.size + _LOG_BYTES) or Drift(
             f"create {self.data_dir} from {self.snapshot}{backup}", "change"
@@ -337,7 +336,7 @@ class RestoreData(Step):
 
 
 def data_size(view: HostView, data_dir: str) -> int:
-    """The size of a member's database and log, in bytes."""
+    """Return the size of a member's database and write-ahead log, in bytes."""
     folders = (f"{data_dir}/member/snap", f"{data_dir}/member/wal")
     stats = (view.stat(f"{folder}/{name}") for folder in folders for name in view.listdir(folder))
     return sum(stat.size for stat in stats if stat is not None)
@@ -348,7 +347,7 @@ def _check_space(view: HostView, path: str, needed: int) -> Blocked | None:
     if free >= needed:
         return None
     return Blocked(
-        f"{path} has {free >> 20} MiB free and {needed >> 20} MiB are needed",
-        f"free disk space there: {path}/before-* are old copies of etcd's data",
+        f"{path} has {free >> 20} MiB free, but {needed >> 20} MiB are needed",
+        f"free up disk space there; {path}/before-* are old copies of etcd's data",
         "KB_DISK",
     )

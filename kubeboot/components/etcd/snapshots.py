@@ -1,6 +1,6 @@
-"""Snapshots of etcd by schedule: a systemd timer and a script on each machine with a member.
+"""Scheduled etcd snapshots: a systemd timer and a script on each machine with a member.
 
-The script needs neither the API nor kubeboot: it works while the cluster does not.
+The script needs neither the Kubernetes API nor kubeboot, so it works even when the cluster is down.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ SCRIPT = "/usr/local/lib/kubeboot/etcd-snapshot"
 SERVICE = "kubeboot-etcd-snapshot.service"
 TIMER = "kubeboot-etcd-snapshot.timer"
 UNFINISHED = ".unfinished.db"
-"""How the name of a snapshot in the directory ends until it is checked."""
+"""The suffix of a snapshot's file name until the snapshot has been verified."""
 BEFORE_UPGRADE = "before-"
-"""How the names of those begin that an upgrade saves there. The timer removes none of them."""
+"""The prefix of the snapshots that an upgrade saves. The timer never removes them."""
 _UNITS = "/etc/systemd/system"
 _STAMP = f"/var/lib/systemd/timers/stamp-{TIMER}"
-"""systemd's record of the timer's last run, by which it makes up for a missed one."""
+"""systemd's record of the timer's last run, which it uses to catch up on a missed run."""
 _NAME = re.compile(r"etcd-(\d{6,})-(\d{8}T\d{6})Z(?:-(.+)-([\da-f]+)(?:\.\d+)?)?\.db", re.ASCII)
 _MINUTES_APART = 3
 _MODE = 0o600
@@ -49,9 +49,9 @@ _MODE = 0o600
 
 @dataclasses.dataclass(frozen=True)
 class SavedSnapshot:
-    """A snapshot in the directory. `number` gives the order: the clock may have been wrong.
+    """A snapshot in the directory. `number` defines the order, because the clock may have been wrong.
 
-    `cluster`: how its uid begins. Names by earlier versions have neither that nor the machine.
+    `cluster` is the start of the cluster's UID. Names from earlier versions have neither it nor the machine.
     """
 
     name: str
@@ -62,13 +62,13 @@ class SavedSnapshot:
 
 
 def find_spec(view: HostView) -> ClusterSpec | None:
-    """The recorded settings of this machine with an etcd member; None if it has none."""
+    """Return the recorded settings of this machine, or None if it has none or etcd is external."""
     spec = etcd_machine.read_description(view) or cluster_description.read_description(view)
     return None if spec is None or spec.etcd.external is not None else spec
 
 
 def list_snapshots(view: HostView, directory: str) -> tuple[SavedSnapshot, ...]:
-    """The snapshots that this machine's timer has made, newest first. Machines may share the directory."""
+    """Return the snapshots that this machine's timer saved, newest first. The directory may be shared."""
     member = local_member.find_member(view)
     return _of_machine(_read_names(view, directory), member.name if member else "")
 
@@ -94,7 +94,7 @@ def _parse_name(name: str) -> SavedSnapshot | None:
 
 
 def describe_remaining(view: HostView, undos: Iterable[tuple[str, Undo]]) -> str | None:
-    """The snapshots that a reset leaves, by the undos that it does; None if there are none."""
+    """Describe the snapshots that a reset with these undo records leaves, or return None if none remain."""
     unfinished = (undo.path for _, undo in undos if isinstance(undo, RemovePath))
     machines: dict[str, str] = {}
     for path in sorted(path for path in unfinished if path.endswith(UNFINISHED)):
@@ -106,7 +106,10 @@ def describe_remaining(view: HostView, undos: Iterable[tuple[str, Undo]]) -> str
         return None
     places = ", ".join(f"{directory} ({len(names)})" for directory, names in left.items())
     remove = "; ".join(_removal(view, directory, names) for directory, names in left.items())
-    return f"snapshots of etcd stay in {places}, with the cluster's Secrets; once nobody needs them: {remove}"
+    return (
+        f"etcd snapshots remain in {places} and contain the cluster's Secrets; "
+        f"when you no longer need them, run: {remove}"
+    )
 
 
 def _list_remaining(view: HostView, directory: str, machine: str) -> tuple[str, ...]:
@@ -115,7 +118,7 @@ def _list_remaining(view: HostView, directory: str, machine: str) -> tuple[str, 
 
 
 def _removal(view: HostView, directory: str, names: Sequence[str]) -> str:
-    """The command that removes these, and none that another machine has in a shared directory."""
+    """Return the command that removes these snapshots, but no other machine's in a shared directory."""
     others = {saved.name for saved in _read_names(view, directory)} - set(names)
     own = [name for name in names if not name.startswith(BEFORE_UPGRADE)]
     own += sorted({f"{name.removesuffix('.db')}.backup" for name in own} & set(view.listdir(directory)))
@@ -123,7 +126,7 @@ def _removal(view: HostView, directory: str, names: Sequence[str]) -> str:
 
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
-    """The script that the timer runs."""
+    """Return the script that the timer runs."""
     snapshots = spec.etcd.snapshots
     return render.template(
         "etcd/snapshot.sh.j2",
@@ -144,7 +147,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
 
 
 def _backup(spec: ClusterSpec, node: NodeSettings) -> dict[str, object]:
-    """The words of the script for complete backups. A dedicated etcd machine relies on `backup.key_copy`."""
+    """Return the script's values for full backups. A dedicated etcd machine relies on `backup.key_copy`."""
     required = saved_files.required(spec) if node.role == "control_plane" else ()
     patterns = saved_files.PATTERNS if node.role == "control_plane" else ()
     return {
@@ -161,7 +164,7 @@ def _unfinished(machine: str) -> str:
 
 
 def _server(store: ObjectStore, node: NodeSettings) -> dict[str, str]:
-    """The words of the script for the S3-compatible server. The signature has `host` as curl sends it."""
+    """Return the script's values for the S3-compatible server. `host` is signed as curl sends it."""
     path = "/" + "/".join(filter(None, (store.bucket, store.folder, node.name)))
     host = urlsplit(store.endpoint).netloc.lower().removesuffix(":443")
     return {
@@ -175,23 +178,23 @@ def _server(store: ObjectStore, node: NodeSettings) -> dict[str, str]:
 
 
 def timer(snapshots: Snapshots, node: NodeSettings) -> str:
-    """The timer's file. Machines with neighbouring addresses save their snapshots some minutes apart."""
+    """Return the timer unit. Machines with neighbouring addresses save snapshots a few minutes apart."""
     offset = int(ipaddress.ip_address(node.address)) % 10 * _MINUTES_APART
     times = cron.to_calendar(cron.parse(snapshots.schedule), offset)
     return render.template("systemd/kubeboot-etcd-snapshot.timer.j2", times=times)
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tuple[Step, ...]:
-    """The directory, the script, and the timer, which starts after the steps in `after`."""
+    """Return the steps for the directory, the script and the timer, which starts after `after`."""
     if spec.etcd.external is not None:
         return ()
     if not spec.etcd.snapshots.enabled:
-        return (units.EnsureDisabled(id=TIMER_STEP, title="Stop the timer of etcd's snapshots", on=node.name,
+        return (units.EnsureDisabled(id=TIMER_STEP, title="Stop the etcd snapshot timer", on=node.name,
                                      unit=TIMER),)  # fmt: skip
     made = (*_credentials(spec.etcd.snapshots.s3, node), *_files(spec, node))
     start = EnsureTimer(
         id=TIMER_STEP,
-        title="Start the timer of etcd's snapshots",
+        title="Start the etcd snapshot timer",
         on=node.name,
         requires=frozenset({"trees/", *(step.id for step in made if step.id != _CREDENTIALS)}),
         after=frozenset(after),
@@ -211,7 +214,7 @@ def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, .
         return ()
     step = EnsurePrivateFile(
         id=_CREDENTIALS,
-        title="Check the credentials for the copies of etcd's snapshots",
+        title="Check the S3 credentials for uploading etcd snapshots",
         on=node.name,
         path=store.credentials_file,
     )
@@ -223,15 +226,15 @@ def _files(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         "systemd/kubeboot-etcd-snapshot.service.j2", script=SCRIPT, variables=node.proxy_variables
     )
     table = (
-        ("snapshots/script", "Install the script for etcd's snapshots", SCRIPT, script(spec, node), 0o755),
-        ("snapshots/service", "Write the service for etcd's snapshots", f"{_UNITS}/{SERVICE}",
+        ("snapshots/script", "Install the etcd snapshot script", SCRIPT, script(spec, node), 0o755),
+        ("snapshots/service", "Write the etcd snapshot service", f"{_UNITS}/{SERVICE}",
          service, 0o644),
-        ("snapshots/timer-file", "Write the timer for etcd's snapshots", f"{_UNITS}/{TIMER}",
+        ("snapshots/timer-file", "Write the etcd snapshot timer", f"{_UNITS}/{TIMER}",
          timer(spec.etcd.snapshots, node), 0o644),
     )  # fmt: skip
     directory = EnsureSnapshotDir(
         id="snapshots/directory",
-        title="Create the directory of etcd's snapshots",
+        title="Create the etcd snapshot directory",
         on=node.name,
         path=spec.etcd.snapshots.directory,
     )
@@ -263,7 +266,7 @@ class EnsureSnapshotDir(Step):
         return (*directory, *self.undo_without_change(view))
 
     def undo_without_change(self, view: View) -> Sequence[Undo]:
-        """A killed run of the script may leave these."""
+        """Return the records that remove the files which an interrupted run of the script may leave."""
         unfinished = f"{files.resolve_links(view, self.path)}/{_unfinished(self.on)}"
         return (RemovePath(unfinished), RemovePath(f"{unfinished}.part"))
 
@@ -273,17 +276,15 @@ class EnsureSnapshotDir(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsurePrivateFile(Step):
-    """A file of the user's that only root can read."""
+    """A user-managed file that only root may read."""
 
     path: str
 
     def check(self, view: View, values: Values) -> Check:
         stat = view.host.stat(self.path)
         if stat is None or stat.kind == "dir":
-            hint = (
-                "write it on this machine, with lines `aws_access_key_id = …` and `aws_secret_access_key = …`"
-            )
-            return Blocked(f"the file of S3 credentials {self.path} does not exist", hint)
+            hint = "create it with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`"
+            return Blocked(f"the S3 credentials file {self.path} does not exist on this machine", hint)
         if stat.kind == "link":
             return Ok()
         mode_drift = files.describe_mode_drift(stat, stat.mode & _MODE, "root:root")
@@ -299,7 +300,7 @@ class EnsurePrivateFile(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureTimer(units.EnsureActive):
-    """The timer is active. Its undo also ends a snapshot that is being made."""
+    """The timer is active. Undoing this step also stops a snapshot that is in progress."""
 
     def undo(self, view: View) -> Sequence[Undo]:
         return (RemovePath(_STAMP), RestoreUnit(SERVICE, active=False, enabled=False), *super().undo(view))

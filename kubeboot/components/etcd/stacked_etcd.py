@@ -35,14 +35,14 @@ ADVERTISED = "kubeadm.kubernetes.io/etcd.advertise-client-urls"
 class EnsureDataDir(files.EnsureDir):
     """etcd's data directory, readable by root only.
 
-    Blocked by the data of another etcd, and where this machine's own data is missing.
+    The step is blocked if the directory holds another etcd's data, or if this machine's own data is missing.
     """
 
     manifest: str
     mode: int = 0o700
     owns_content: bool = True
     may_start_anew: bool = False
-    """The machine joins others, which have the data that it has lost."""
+    """The machine is joining other members, which have the data that it has lost."""
 
     def check(self, view: View, values: Values) -> Check:
         missing = data.find_missing(view.host)
@@ -50,14 +50,14 @@ class EnsureDataDir(files.EnsureDir):
             return Blocked(missing.message, missing.hint, missing.reason)
         if view.host.stat(f"{self.path}/member") and not self._is_own(view.host):
             return Blocked(
-                f"{self.path} holds the data of another etcd",
-                hint=f"if it is not needed, run `kubeboot reset`; else move {self.path}/member away",
+                f"{self.path} holds the data of another etcd cluster or member",
+                hint=f"run `kubeboot reset` to delete the data, or move {self.path}/member away to keep it",
                 reason="KB_ETCD_DATA",
             )
         return super().check(view, values)
 
     def _is_own(self, host: HostView) -> bool:
-        """The marker outlasts a deleted manifest. It does not count while a restore has moved that away."""
+        """Return whether the data is this member's. The marker proves that, except during a repair."""
         if host.stat(self.manifest) is not None:
             return True
         link = host.stat(data.LINK)
@@ -69,14 +69,14 @@ class EnsureDataDir(files.EnsureDir):
 class EnsureEtcd(EnsureStaticPod):
     """etcd's manifest. Its undo also removes the data that etcd writes.
 
-    The manifest of an earlier kubeboot lacks the marker of etcd's data alone. That is no reason to restart
-    etcd: the new manifest waits beside the marker, and gets into its place before etcd's next start.
+    A manifest from an earlier kubeboot may lack only the data marker, which is no reason to restart etcd.
+    The new manifest is then stored as a pending file and installed before etcd's next start.
     """
 
     data_dir: str
 
     def exact_file(self) -> str | None:
-        """None: a script may still replace the manifest by the one that waits."""
+        """Return None, because a script may still replace the manifest with the pending one."""
         return None
 
     def check(self, view: View, values: Values) -> Check:
@@ -87,7 +87,7 @@ class EnsureEtcd(EnsureStaticPod):
         return (
             Ok()
             if is_there
-            else Drift(f"write {path} as etcd's manifest from its next start on", no_impact=True)
+            else Drift(f"write {path}, which becomes etcd's manifest at its next start", no_impact=True)
         )
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -107,7 +107,7 @@ class EnsureEtcd(EnsureStaticPod):
         return super().is_current(host) or self._lacks_marker(host)
 
     def _manifest(self, host: HostView, current: bytes | None) -> bytes:
-        """The current manifest if kubeboot wrote it and etcd would behave the same with a new one."""
+        """Keep the current manifest if kubeboot wrote it and etcd would behave the same with a new one."""
         wanted = super()._manifest(host, current)
         if current is None or current == wanted:
             return wanted
@@ -118,7 +118,7 @@ class EnsureEtcd(EnsureStaticPod):
         return current if _normalized(current, ignored) == _normalized(wanted, ignored) else wanted
 
     def _lacks_marker(self, host: HostView) -> bool:
-        """Whether the manifest is as an earlier kubeboot writes it, and else current."""
+        """Return whether the manifest is current except for the marker, as an earlier kubeboot wrote it."""
         volumes = tuple(volume for volume in self.pod.volumes if volume.path != data.LINK)
         earlier = dataclasses.replace(self.pod, volumes=volumes)
         current = host.read(self.pod.path)
@@ -128,7 +128,7 @@ class EnsureEtcd(EnsureStaticPod):
 
 
 def _normalized(manifest: bytes, ignored_flags: tuple[str, ...]) -> object:
-    """The pod without its digest, and with its flags sorted by name.
+    """Return the pod without its digest and with its flags sorted by name.
 
     Earlier versions ordered the flags differently in `init` and `up`. The values of a repeated flag keep
     their order, because the last one wins.
@@ -144,12 +144,12 @@ def _normalized(manifest: bytes, ignored_flags: tuple[str, ...]) -> object:
 
 
 def manifest_refs(spec: ClusterSpec) -> frozenset[StepRef]:
-    """The step before everything that needs etcd; none where etcd runs on other machines."""
+    """Return the step that precedes everything that needs etcd, or none if etcd runs on other machines."""
     return frozenset({MANIFEST} if spec.etcd.external is None else ())
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """The data directory and the manifest, before the kubelet; none where etcd runs on other machines."""
+    """Return the steps for the data directory and the manifest, or none if etcd runs on other machines."""
     if spec.etcd.external is not None:
         return ()
     etcd_pod = pod(spec, node, catalog.image("etcd").name)
@@ -159,7 +159,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
         *data.watch_steps(node),
         EnsureEtcd(
             id=MANIFEST,
-            title="Write etcd's static pod",
+            title="Write the etcd static pod manifest",
             on=node.name,
             requires=frozenset({"pki/", data.MARKED}),
             impact=Impact.API_GAP,
@@ -175,7 +175,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
 def data_dir_step(
     spec: ClusterSpec, node: NodeSettings, made: StaticPod, *, may_start_anew: bool = False
 ) -> Step:
-    """The step for the data directory, which comes before the manifest of `made`."""
+    """Return the step for the data directory, which precedes the manifest of the pod `made`."""
     return EnsureDataDir(
         id="etcd/data-dir",
         title="Create etcd's data directory",
@@ -188,7 +188,7 @@ def data_dir_step(
 
 
 def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
-    """etcd on this machine, as the first member of its cluster."""
+    """Return the etcd pod for this machine as the first member of its cluster."""
     component = derived.etcd(spec)
     flags = etcd_flags.spell(_flags(spec, node), spec.kubernetes_version)
     etcd = StaticPod(
@@ -209,7 +209,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
 
 
 def peer_url(pod: StaticPod) -> str:
-    """Where the other members find this one, by its first start's flags and the user's."""
+    """Return the pod's advertised peer URL, including the user's flags and patches."""
     flags = (word.partition("=") for word in pod.patched_command())
     return next(value for name, _, value in flags if name == "--initial-advertise-peer-urls").split(",")[0]
 

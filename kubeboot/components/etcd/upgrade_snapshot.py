@@ -1,4 +1,4 @@
-"""etcd's data as they were before an upgrade: saved before the first member changes, checked, and kept."""
+"""The etcd snapshot that an upgrade saves and verifies before it changes the first member."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ _INTERVAL = 0.5
 
 
 def path(directory: str, version: str) -> str:
-    """The snapshot from before the upgrade to a Kubernetes version."""
+    """Return the path of the snapshot taken before the upgrade to a Kubernetes version."""
     return f"{directory}/{BEFORE_UPGRADE}{version}.db"
 
 
 def needed_bytes(host: HostView, member: LocalMember) -> int:
-    """The free space that a snapshot needs: the database may grow meanwhile."""
+    """Return the free space that a snapshot needs, allowing for growth of the database."""
     database = host.stat(member.database)
     return 2 * database.size if database else 0
 
 
 def describe_lack(directory: str, free: int, needed: int) -> str:
-    """The message for a disk without room for the snapshot."""
-    return f"{directory} has {free >> 20} MiB free, and a snapshot of etcd needs {needed >> 20} MiB"
+    """Return the message for a disk that has too little space for the snapshot."""
+    return f"{directory} has {free >> 20} MiB free, but an etcd snapshot needs {needed >> 20} MiB"
 
 
 def _on_host(argument: str, mounts: Sequence[tuple[str, str, str]]) -> str:
-    """The argument with the host's path in place of a path in the container."""
+    """Return the argument with a container path replaced by the corresponding host path."""
     flag, equals, value = argument.rpartition("=")
     for source, destination, _ in mounts:
         if value.startswith(destination):
@@ -56,13 +56,12 @@ def _on_host(argument: str, mounts: Sequence[tuple[str, str, str]]) -> str:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class SaveData(Step):
-    """The data of this machine's member are saved as they are now. They replace those from before the last
-    upgrade."""
+    """Saves a snapshot of this machine's member, replacing the snapshot from the previous upgrade."""
 
     member: LocalMember
     directory: str
     version: str
-    """The Kubernetes version that the cluster gets."""
+    """The target Kubernetes version of the upgrade."""
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     converges: ClassVar[bool] = False
 
@@ -71,13 +70,13 @@ class SaveData(Step):
         if free < needed:
             return Blocked(
                 describe_lack(self.directory, free, needed),
-                hint="make room there, then run the same command again",
+                hint="free up disk space there, then run the same command again",
                 reason="KB_DISK",
             )
         return Drift(f"save etcd's data in {path(self.directory, self.version)}")
 
     def undo(self, view: View) -> Sequence[Undo]:
-        """A killed run may leave these. The snapshot stays."""
+        """Remove the files that an interrupted run may leave. The finished snapshot is kept."""
         return tuple(map(RemovePath, self._unfinished))
 
     @property
@@ -90,13 +89,13 @@ class SaveData(Step):
             host.remove(left)
         log = self._run(host, "etcdctl", *self._access(), "snapshot", "save", f"{_MOUNTED}/{_UNFINISHED}")
         if host.stat(unfinished) is None:
-            raise self._error("etcd gives no snapshot of its data", log)
+            raise self._error("the etcd snapshot could not be saved", log)
         log = self._run(
             host, "etcdutl", "snapshot", "status", f"{_MOUNTED}/{_UNFINISHED}", "--write-out=json"
         )
         if '"revision":' not in log:
             host.remove(unfinished)
-            raise self._error("the snapshot of etcd's data is damaged", log)
+            raise self._error("the etcd snapshot is damaged", log)
         saved = path(self.directory, self.version)
         host.remove(saved)
         host.rename(unfinished, saved)
@@ -112,7 +111,7 @@ class SaveData(Step):
         return (f"--endpoints={server}", *files, f"--command-timeout={_TIMEOUT}")
 
     def _run(self, host: HostTarget, *command: str) -> str:
-        """Run a program of etcd's own image to its end, and return its output."""
+        """Run a program from the etcd image to completion, and return its output."""
         credentials = ((f"{CERTIFICATES}/{name}", f"/{name}", "ro") for name in _CREDENTIALS)
         mounts = ((self.directory, _MOUNTED, "rw"), *credentials)
         container = StandaloneContainer(_CONTAINER, self.member.image, command, mounts)
@@ -120,7 +119,7 @@ class SaveData(Step):
 
     def _error(self, message: str, log: str) -> errors.KubebootError:
         return errors.KubebootError(
-            f"{message}, without which none of its members is upgraded",
+            f"{message}; no etcd member is upgraded without a snapshot",
             hint="`kubeboot etcd status` shows the members; fix the cause, then run the same command again",
             reason="KB_SNAPSHOT_FAILED",
             output=log,
@@ -133,9 +132,9 @@ def run_to_end(
     container: StandaloneContainer,
     pause: Callable[[float], None] = time.sleep,
 ) -> str:
-    """Run a container of the member's image to its end, remove it, and return its output.
+    """Run a container of the member's image to completion, remove it, and return its output.
 
-    With an external runtime its program runs without a container.
+    With an external runtime, the program runs without a container.
     """
     if host.cri_socket():
         argv = tuple(_on_host(word, container.mounts) for word in container.command)

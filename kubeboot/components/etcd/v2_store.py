@@ -1,4 +1,4 @@
-"""Keys of etcd's API of version 2, with which etcd 3.6 does not start."""
+"""The check for keys of the etcd v2 API, which prevent etcd 3.6 from starting."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer
 
 LAST_MINOR = "3.5"
-"""The last one that can store such keys."""
+"""The last minor version that can store v2 keys."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireEmptyV2Store(Step):
-    """`etcdutl check v2store` passes on this machine's member. It only reads, so etcd goes on."""
+    """`etcdutl check v2store` passes on this machine's member. It only reads, so etcd keeps running."""
 
     converges: ClassVar[bool] = False
 
@@ -36,9 +36,9 @@ class RequireEmptyV2Store(Step):
         log = upgrade_snapshot.run_to_end(target.host, member, container)
         if "detected custom" in log:
             raise errors.KubebootError(
-                f"etcd's member {member.name} has keys of the API of version 2, with which etcd 3.6 does not "
-                "start; nothing was restarted",
-                hint="Kubernetes does not use them. Run etcd with the flags enable-v2=true and "
+                f"the etcd member {member.name} holds keys of the v2 API, which prevent etcd 3.6 from "
+                "starting; nothing was restarted",
+                hint="Kubernetes does not use these keys. Run etcd with the flags enable-v2=true and "
                 "snapshot-count=100 in etcd.extraArgs, delete the keys with `ETCDCTL_API=2 etcdctl rm -r "
                 "KEY`, wait for its next snapshot, and remove both flags; then run the same command again",
                 reason="KB_UPGRADE",
@@ -47,7 +47,7 @@ class RequireEmptyV2Store(Step):
         if "No custom content found" not in log:
             raise errors.KubebootError(
                 f"`etcdutl check v2store` could not read {member.data_dir}; nothing was restarted",
-                hint="run the same command again, or go on with `--ignore-preflight-errors EtcdV2Store`",
+                hint="run the same command again, or continue with `--ignore-preflight-errors EtcdV2Store`",
                 reason="KB_UPGRADE",
                 output=log,
             )

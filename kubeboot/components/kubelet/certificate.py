@@ -1,8 +1,8 @@
 """The kubelet's client certificate, in the layout of the kubelet's own certificate store.
 
-The store has a link `kubelet-client-current.pem` to a file with certificate and key. To rotate them, the
-kubelet writes a new file and moves the link. Any valid certificate behind the link is accepted. kubeboot's
-own file has a fixed name, so that the run after a killed one finds it before there is a link.
+The store has a symlink `kubelet-client-current.pem` to a file with the certificate and key. To rotate them,
+the kubelet writes a new file and moves the link. Any valid certificate behind the link is accepted.
+kubeboot's own file has a fixed name, so that the next run finds it if a run is killed before linking it.
 """
 
 from __future__ import annotations
@@ -43,16 +43,16 @@ class ClientIdentity:
     clock: build.Clock
 
     def problems(self, data: bytes) -> tuple[str, ...]:
-        """What is wrong with a file of certificate and key. The kubelet renews them itself."""
+        """Return the problems of a certificate and key file. Renewal is left to the kubelet."""
         return inspect.problems(data, data, self.profile, self.authority, at=self.clock())
 
     def find_certificate(self, view: View) -> bytes | None:
-        """The valid certificate with its key on this machine, if there is one."""
+        """Return the valid certificate with its key on this machine, if there is one."""
         files = (view.host.read(path) for path in (CURRENT_LINK, OWN_FILE))
         return next((data for data in files if data is not None and not self.problems(data)), None)
 
     def check(self, view: View) -> Check:
-        """Whether a kubelet that starts now has a valid certificate."""
+        """Check that a kubelet that starts now would have a valid certificate."""
         link, data = view.host.stat(CURRENT_LINK), view.host.read(CURRENT_LINK)
         name = posixpath.basename(CURRENT_LINK)
         if link is None:
@@ -60,7 +60,7 @@ class ClientIdentity:
         if data is None:
             return Drift(f"{name} is a link to a file that does not exist", "change")
         if link.target is None:
-            return Drift(f"{name} is a file, and the kubelet needs a link", "change")
+            return Drift(f"{name} is a regular file, but the kubelet needs a symlink", "change")
         problems = self.problems(data)
         if problems:
             return Drift(f"{name} {' and '.join(problems)}", "change")
@@ -92,12 +92,12 @@ def stop_kubelet(target: Target) -> None:
 
 
 def undo_stop(view: View) -> Sequence[Undo]:
-    """The undo of that stop."""
+    """Return the undo records for `stop_kubelet`."""
     return undo_unit(view, KUBELET_UNIT) if view.host.unit(KUBELET_UNIT).active == "active" else ()
 
 
 def protect(do: Target) -> None:
-    """Only root can read the file behind the link."""
+    """Make the file behind the link readable only by root."""
     link = do.host.stat(CURRENT_LINK)
     target = _target(link.target) if link and link.target else CURRENT_LINK
     if certificates.permission_problem(do.view, target, certificates.KEY_MODE):
@@ -105,7 +105,7 @@ def protect(do: Target) -> None:
 
 
 def undo(view: View) -> tuple[Undo, ...]:
-    """The undo of a new certificate and of corrected permissions."""
+    """Return the undo records for a new certificate and for corrected permissions."""
     link = view.host.stat(CURRENT_LINK)
     target = _target(link.target) if link and link.target else OWN_FILE
     modes = () if target == OWN_FILE else certificates.undo_mode(view, target, certificates.KEY_MODE)
@@ -158,13 +158,13 @@ USAGES = ("digital signature", "client auth")
 
 
 def request_name(profile: profiles.Profile, key: pem.PrivateKey) -> str:
-    """The name of the request, derived from key and subject."""
+    """Return the name of the CSR, which is derived from the key and the subject."""
     subject = "\n".join((profile.common_name, *profile.organizations)).encode()
     return "node-csr-" + hashlib.sha256(subject + pem.spki(key.public_key())).hexdigest()[:40]
 
 
 def signing_request(profile: profiles.Profile, key: pem.PrivateKey, days: int) -> dict[str, Any]:
-    """The CertificateSigningRequest, which kube-controller-manager approves automatically."""
+    """Return the CertificateSigningRequest, which kube-controller-manager approves automatically."""
     return {
         "apiVersion": API[0],
         "kind": API[1],
@@ -179,7 +179,7 @@ def signing_request(profile: profiles.Profile, key: pem.PrivateKey, days: int) -
 
 
 def refusal_reason(csr: Object) -> str | None:
-    """Why the request was denied or has failed; None otherwise."""
+    """Return why the CSR was denied or failed, or None if it was not."""
     for condition in conditions(csr):
         if condition.get("type") in ("Denied", "Failed"):
             return f"{condition['type'].lower()}: {condition.get('message') or condition.get('reason', '')}"
@@ -187,36 +187,36 @@ def refusal_reason(csr: Object) -> str | None:
 
 
 def issued_certificate(csr: Object) -> bytes | None:
-    """The issued certificate, once there is one."""
+    """Return the issued certificate, once there is one."""
     text = csr.get("status", {}).get("certificate")
     return base64.b64decode(text) if text else None
 
 
 def conditions(csr: Object) -> list[Mapping[str, Any]]:
-    """The request's conditions, oldest first."""
+    """Return the CSR's conditions, oldest first."""
     return list(csr.get("status", {}).get("conditions") or ())
 
 
 # A worker's kubelet certificate: requested with the join token, signed by the cluster.
 #
 # It takes two steps, with the engine's wait between them. The private key is written before the request is
-# created, and the request's name is derived from the key: a run after a killed one continues with both.
+# created, and the request's name is derived from the key, so a run can resume after an interruption.
 
 KEY = f"{STORE}/kubelet-client.key.tmp"
 """The kubelet itself keeps its key at the same path while it waits."""
 DEADLINE = 60.0
-"""Seconds for the cluster's signature."""
+"""Seconds to wait for the cluster to sign the certificate."""
 
 
 def _pending(profile: profiles.Profile, view: View) -> Object | None:
-    """The request for the key on this machine."""
+    """Return the CSR for the key on this machine."""
     key = certificates.load_key(view.host.read(KEY))
     return view.api.get(*API, request_name(profile, key)) if key else None
 
 
 @dataclasses.dataclass(frozen=True)
 class Issued:
-    """The wait for the cluster's signature."""
+    """The cluster has signed the kubelet's certificate."""
 
     identity: ClientIdentity
     sentence: str = "the cluster to sign the kubelet's certificate"
@@ -230,20 +230,20 @@ class Issued:
         except ApiUnavailable as problem:
             return problem.message
         if csr is None:
-            return "the request does not exist any more"
+            return "the certificate signing request no longer exists"
         if refused := refusal_reason(csr):
             raise errors.KubebootError(
                 f"the cluster refused to sign the kubelet's certificate: {refused}",
-                hint="run the same command again for a new request",
+                hint="run the same command again to create a new certificate signing request",
                 reason="KB_CSR_REFUSED",
             )
         approved = any(condition.get("type") == "Approved" for condition in conditions(csr))
         return (
             None
             if issued_certificate(csr)
-            else "approved, not signed yet"
+            else "the certificate signing request is approved but not signed yet"
             if approved
-            else "not approved yet"
+            else "the certificate signing request is not approved yet"
         )
 
     def explain(self, view: View) -> str:
@@ -251,7 +251,8 @@ class Issued:
         name = request_name(self.identity.profile, key) if key else ""
         return (
             f"on a control plane, `kubectl get csr {name}` shows the request and "
-            f"`kubectl certificate approve {name}` approves it; kube-controller-manager approves and signs"
+            f"`kubectl certificate approve {name}` approves it; kube-controller-manager normally approves "
+            "and signs it"
         )
 
 
@@ -270,7 +271,7 @@ class RequestCertificate(Step):
             return Drift("request the kubelet's certificate")
         csr = _pending(self.identity.profile, view)
         if csr is None:
-            return Drift("request the kubelet's certificate again: the request does not exist any more")
+            return Drift("request the kubelet's certificate again: the request no longer exists")
         reason = refusal_reason(csr)
         return (
             Drift(f"request the kubelet's certificate again: the last request was {reason}", "change")
@@ -301,7 +302,7 @@ class EnsureKubeletCertificateByToken(Step):
     def check(self, view: View, values: Values) -> Check:
         store_check = self.identity.check(view)
         if isinstance(store_check, Ok) and view.host.stat(KEY) is not None:
-            return Drift("remove the request's copy of the kubelet's key", "remove")
+            return Drift("remove the temporary copy of the kubelet's key", "remove")
         return store_check
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -325,7 +326,7 @@ class EnsureKubeletCertificateByToken(Step):
         if problems:
             raise errors.KubebootError(
                 f"the certificate that the cluster issued {' and '.join(problems)}",
-                hint="`kubectl get csr` shows its signer; then run the same command again",
+                hint="check its signer with `kubectl get csr`, then run the same command again",
                 reason="KB_CSR",
             )
         return issued + key
@@ -334,7 +335,7 @@ class EnsureKubeletCertificateByToken(Step):
 def worker_steps(
     spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: build.Clock = build.utc_now
 ) -> tuple[Step, ...]:
-    """The steps for a worker's certificate. `authority` is the cluster's CA certificate (PEM)."""
+    """Return the steps for a worker's certificate. `authority` is the cluster's CA certificate (PEM)."""
     identity = ClientIdentity(profiles.kubelet_profile(node.name), authority, clock)
     request_step = RequestCertificate(
         id="kubelet/certificate-request",

@@ -20,10 +20,10 @@ ADDRESS = "kubeboot.node-restriction.kubernetes.io/address"
 NodeRestriction keeps kubelets from changing labels with such a name.
 """
 IPV6_ADDRESS = "kubeboot.node-restriction.kubernetes.io/ipv6-address"
-"""The same for its IPv6 address, written in full and with `-`: a label has no colons."""
+"""The label with a worker's IPv6 address, written in full with `-`, because labels cannot have colons."""
 
 SERVING_CERTIFICATE = "/etc/kubernetes/pki/kubelet-server"
-"""A control plane's, without suffix: it signs and renews it as its other certificates."""
+"""The path, without suffix, of a control plane's kubelet serving certificate, which it issues itself."""
 
 RESYNC = "10s"
 """etcd starts before the API server, so its mirror pod is created at a resync: by default a minute later."""
@@ -65,7 +65,7 @@ _ALLOWED_LABELS = frozenset(
 
 
 def kubelet_config(spec: ClusterSpec) -> dict[str, Any]:
-    """The KubeletConfiguration of all nodes: kubeadm's, with the user's changes."""
+    """Return the KubeletConfiguration of all nodes: kubeadm's defaults with the user's changes."""
     return derived.kubelet_config(spec, _defaults(spec))
 
 
@@ -93,8 +93,8 @@ def _defaults(spec: ClusterSpec) -> dict[str, Any]:
             "options": {"json": {"infoBufferSize": "0"}, "text": {"infoBufferSize": "0"}},
             "verbosity": 0,
         },
-        # Where all use nftables, iptables chains would have no use, and stay after a reset. Calico and
-        # kube-proxy learn from them which iptables to use.
+        # If everything uses nftables, these iptables chains would be useless and remain after a reset.
+        # Otherwise, Calico and kube-proxy use them to detect the iptables backend.
         "makeIPTablesUtilChains": not spec.networking.has_flannel or kube_proxy.mode(spec) == "iptables",
         # a registry that hangs must not block the pulls of all other pods
         **({} if spec.kubelet.get("serializeImagePulls") else {"maxParallelImagePulls": 3}),
@@ -110,13 +110,13 @@ def _defaults(spec: ClusterSpec) -> dict[str, Any]:
 
 
 def _asks_for_certificate(spec: ClusterSpec) -> bool:
-    """The cluster signs serving certificates, unless the user has some, or kubelets cannot ask for them."""
+    """Return whether kubelets request serving certificates: they can, and the user provides none."""
     gates = {**spec.feature_gates, **derived.kubelet_gates(spec.kubelet)}
     return not spec.kubelet.get("tlsCertFile") and can_ask_for_certificate(spec, gates)
 
 
 def can_ask_for_certificate(spec: ClusterSpec, gates: Mapping[str, object]) -> bool:
-    """Whether a kubelet with these gates starts with `serverTLSBootstrap`."""
+    """Return whether a kubelet with these feature gates starts with `serverTLSBootstrap`."""
     schema = component_schema.for_version(spec.kubernetes_version)
     return schema.is_on(derived.ASKS_FOR_CERTIFICATE, gates)
 
@@ -124,9 +124,9 @@ def can_ask_for_certificate(spec: ClusterSpec, gates: Mapping[str, object]) -> b
 def node_config(
     node: NodeSettings, shared: Mapping[str, Any] | None = None, version: str = ""
 ) -> dict[str, Any]:
-    """This machine's drop-in, which is merged over the `shared` configuration but does not override it.
+    """Return this machine's drop-in. It is merged over the `shared` configuration but does not override it.
 
-    `version`: the kubelet's; by default the newest one.
+    `version` is the kubelet's version, by default the newest one.
     """
     fields = shared or {}
     # not in the shared configuration: on other machines nobody sets the sysctls that it demands
@@ -158,7 +158,7 @@ def _docker_settings(shared: Mapping[str, Any], version: str) -> dict[str, Any]:
 
 
 def _serving_settings(node: NodeSettings) -> dict[str, Any]:
-    """Settings of a kubelet that does not ask the cluster for its serving certificate."""
+    """Return the settings for a kubelet that does not request its serving certificate from the cluster."""
     if node.role == "control_plane":
         files = {
             "tlsCertFile": f"{SERVING_CERTIFICATE}.crt",
@@ -169,7 +169,7 @@ def _serving_settings(node: NodeSettings) -> dict[str, Any]:
 
 
 def _restart_settings(shared: Mapping[str, Any], node: NodeSettings, version: str) -> dict[str, Any]:
-    """Settings for a quick restart of a control plane's pods, unless the shared configuration has them."""
+    """Return settings that restart control plane pods quickly, unless the shared configuration has them."""
     frequency = shared.get("syncFrequency") or _ZERO
     has_limit = shared.get("crashLoopBackOff") or not _caps_restarts(shared, node, version)
     return {
@@ -179,13 +179,13 @@ def _restart_settings(shared: Mapping[str, Any], node: NodeSettings, version: st
 
 
 def _caps_restarts(shared: Mapping[str, Any], node: NodeSettings, version: str) -> bool:
-    """Whether the gate KubeletCrashLoopBackOffMax is on: without it the kubelet refuses the field."""
+    """Return whether KubeletCrashLoopBackOffMax is enabled. Without it, the kubelet rejects the field."""
     gates = derived.kubelet_gates(shared, node.kubelet_arguments)
     return component_schema.for_version(version).is_on("KubeletCrashLoopBackOffMax", gates)
 
 
 def flags_env(node: NodeSettings) -> str:
-    """kubeadm-flags.env. It always has the Node's name, which stays when the machine is renamed."""
+    """Return kubeadm-flags.env. It always sets the Node's name, which survives a change of hostname."""
     labels = ",".join(f"{key}={value}" for key, value in registered_labels(node))
     node_ip = ",".join(filter(None, (node.address, node.ipv6_address)))
     own = {"hostname-override": node.name, "node-ip": node_ip}
@@ -195,12 +195,12 @@ def flags_env(node: NodeSettings) -> str:
 
 
 def registered_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
-    """The labels with which the kubelet registers its Node; the others are set through the API."""
+    """Return the labels with which the kubelet registers its Node. The others are set through the API."""
     return (*load_balancer_labels(node), *(label for label in node.labels if may_register(label[0])))
 
 
 def address_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
-    """The labels with the Node's addresses."""
+    """Return the labels that hold the Node's addresses."""
     return tuple(
         (IPV6_ADDRESS, ipaddress.ip_address(address).exploded.replace(":", "-"))
         if ":" in address
@@ -211,12 +211,12 @@ def address_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
 
 
 def load_balancer_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
-    """The label for a node with its own haproxy; none for others."""
+    """Return the label for a node that runs its own haproxy, or nothing for other nodes."""
     return (LOCAL_LB,) if node.runs_haproxy else ()
 
 
 def may_register(key: str) -> bool:
-    """Whether a kubelet may register its Node with this label: it does not start with a forbidden one."""
+    """Return whether a kubelet may register its Node with this label. A forbidden one prevents its start."""
     namespace = key.partition("/")[0] if "/" in key else ""
     if not _is_in_domain(namespace, ("kubernetes.io", "k8s.io")):
         return True
@@ -231,9 +231,9 @@ _OWN_FLAGS = ("hostname-override", "node-ip", "node-labels")
 
 
 def parse_flags(text: str) -> tuple[dict[str, str], list[tuple[str, str]]]:
-    """kubeboot's own kubelet flags, which come first, and the user's, from the kubelet's environment file.
+    """Return kubeboot's own flags (which come first) and the user's from the kubelet's environment file.
 
-    Of a Node's two addresses in a dual-stack cluster `node-ip` is the first, and `ipv6-node-ip` the second.
+    In a dual-stack cluster, `node-ip` is the Node's first address and `ipv6-node-ip` its second.
     """
     own_flags: dict[str, str] = {}
     words = text.partition('"')[2].rpartition('"')[0].split()
@@ -249,11 +249,11 @@ def parse_flags(text: str) -> tuple[dict[str, str], list[tuple[str, str]]]:
 
 
 _RETIRED_FLAGS = ("container-runtime", "container-runtime-endpoint", "pod-infra-container-image")
-"""kubeadm's own, which later kubelets refuse, or kubeboot sets in the configuration."""
+"""Flags that kubeadm sets but that later kubelets reject or kubeboot sets in the configuration."""
 
 
 def parse_kubeadm_flags(text: str) -> tuple[dict[str, str], list[tuple[str, str]]]:
-    """The same from a file that kubeadm has written: its flags are in any order."""
+    """Like `parse_flags`, but for a file written by kubeadm, whose flags are in any order."""
     words = text.partition('"')[2].rpartition('"')[0].split()
     flags = [word.removeprefix("--").partition("=")[::2] for word in words]
     own = {name: value for name, value in flags if name in _OWN_FLAGS}

@@ -1,6 +1,6 @@
-"""What the kubelet changes on the machine for a graceful node shutdown.
+"""The change that the kubelet makes to the machine for graceful node shutdown.
 
-With a grace period it raises systemd-logind's InhibitDelayMaxSec by a drop-in, which it never removes.
+With a grace period, the kubelet raises systemd-logind's InhibitDelayMaxSec in a drop-in and never removes it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _HEADER = b"# Kubelet logind override"
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ClaimLogindDropIn(Step):
-    """The journal has the drop-in before the kubelet writes it, so that `reset` undoes it."""
+    """Records the drop-in in the journal before the kubelet writes it, so that `reset` removes it."""
 
     def check(self, view: View, values: Values) -> Check:
         return Ok()
@@ -34,7 +34,7 @@ class ClaimLogindDropIn(Step):
 
 
 def steps(node: NodeSettings, config: Mapping[str, Any]) -> tuple[Step, ...]:
-    """One step if this KubeletConfiguration has a grace period, else none."""
+    """Return the step if this KubeletConfiguration has a shutdown grace period."""
     period = syntax.parse_go_duration(config.get("shutdownGracePeriod") or "0s")
     if not period and not config.get("shutdownGracePeriodByPodPriority"):
         return ()

@@ -24,8 +24,8 @@ PATH = f"{profiles.KUBECONFIG_DIRECTORY}/kubelet.conf"
 class EnsureKubeletKubeconfig(Step):
     """The kubelet's kubeconfig. Its certificate is in another file, so it has no secret.
 
-    `authority` is None on a control plane, where step pki/ca gives it. Any of `servers` is correct: an
-    existing one stays, and a new file has the first.
+    `authority` is None on a control plane, where the step pki/ca provides it. Any of `servers` is correct:
+    an existing one is kept, and a new file gets the first.
     """
 
     node: str
@@ -39,7 +39,7 @@ class EnsureKubeletKubeconfig(Step):
             return Drift(f"create {PATH}")
         wanted = self._wanted(data, values)
         if wanted is None:
-            return Later("the authority ca")
+            return Later("the cluster CA")
         try:
             problems = kubeconfig.differences(kubeconfig.decode(data), wanted)
         except ValueError as problem:
@@ -86,7 +86,7 @@ class EnsureKubeletKubeconfig(Step):
 def step(
     spec: ClusterSpec, node: NodeSettings, servers: tuple[str, ...], authority: bytes | None = None
 ) -> Step:
-    """The step for kubelet.conf."""
+    """Return the step for kubelet.conf."""
     return EnsureKubeletKubeconfig(
         id="kubeconfig/kubelet",
         title="Write kubelet.conf",
@@ -100,5 +100,5 @@ def step(
 
 
 def worker_step(spec: ClusterSpec, node: NodeSettings, authority: bytes) -> Step:
-    """The step for a worker's kubelet.conf, which connects through the machine's haproxy if there is one."""
+    """Return the step for a worker's kubelet.conf, which uses the machine's haproxy if there is one."""
     return step(spec, node, (endpoint.worker_api_url(spec),), authority)

@@ -29,7 +29,7 @@ CONFIG = f"{DATA_DIR}/config.yaml"
 CONFIG_DIR = f"{DATA_DIR}/config.yaml.d"
 NODE_CONFIG = f"{CONFIG_DIR}/10-kubeboot.conf"
 ADOPTED_CONFIG = f"{CONFIG_DIR}/20-adopted.conf"
-"""What an adopted machine's configuration had beyond the shared one. It is its owner's from then on."""
+"""An adopted machine's settings beyond the shared configuration. The file is user-managed afterwards."""
 ENVIRONMENT_FILES = ("/etc/default/kubelet", "/etc/sysconfig/kubelet")
 """Files for users' own flags; the last one that sets KUBELET_EXTRA_ARGS counts."""
 EXTRA_FLAGS_VARIABLE = "KUBELET_EXTRA_ARGS"
@@ -40,7 +40,7 @@ UNIT = restarts.KUBELET_UNIT
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 KUBEADM_FILE = f"/etc/systemd/system/{UNIT}.d/10-kubeadm.conf"
 ADOPTED_UNIT = f"/etc/systemd/system/{UNIT}.d/11-adopted.conf"
-"""What an adopted machine had in the files that the two above replace."""
+"""The settings that an adopted machine had in the files replaced by UNIT_FILE and KUBEADM_FILE."""
 SERVICE = "kubelet/service"
 RUNS = ConfiguredUnit(UNIT, needs_restart=True)
 READ = frozenset(
@@ -55,11 +55,11 @@ READ = frozenset(
         "kubeconfig/kubelet",
     }
 )
-"""The steps that write what the kubelet reads only when it starts: each of them restarts it."""
+"""The steps that write files which the kubelet reads only at startup. Each of them restarts it."""
 
 
 def effective_environment_file(texts: Mapping[str, str]) -> str | None:
-    """The file whose KUBELET_EXTRA_ARGS the kubelet gets; `texts` has the content of ENVIRONMENT_FILES.
+    """Return the file whose KUBELET_EXTRA_ARGS takes effect. `texts` has the content of ENVIRONMENT_FILES.
 
     An empty value counts too: the kubelet's RPM packages install /etc/sysconfig/kubelet with one.
     """
@@ -70,7 +70,7 @@ def effective_environment_file(texts: Mapping[str, str]) -> str | None:
 
 
 def file_for_extra_flags(texts: Mapping[str, str], facts: Facts) -> str:
-    """The file in which users set their own flags on this machine."""
+    """Return the file in which users set their own flags on this machine."""
     default, sysconfig = ENVIRONMENT_FILES
     usual = sysconfig if distributions.family(facts) in ("rhel", "suse") else default
     return effective_environment_file(texts) or usual
@@ -97,7 +97,7 @@ class RunKubelet(units.EnsureUnit):
             return None
         problem = f"runs without the flags of {FLAGS}: {missing}"
         if FLAGS_VARIABLE in unit.environment:
-            hint = f"remove {FLAGS_VARIABLE} from the other files that `systemctl cat kubelet` names"
+            hint = f"remove {FLAGS_VARIABLE} from the other files that `systemctl cat kubelet` lists"
         else:
             hint = (
                 "systemd did not read that file: check that `systemctl cat kubelet` still has it as an "
@@ -111,7 +111,7 @@ class RunKubelet(units.EnsureUnit):
 
 
 def _missing_flags(unit: Unit, text: str) -> list[str]:
-    """The names of the flags in an environment file that the unit's process was not started with."""
+    """Return the names of the flags in an environment file that the unit's process was not started with."""
     running = _plain_words(unit.environment.get(FLAGS_VARIABLE, ""))
     values = re.findall(rf"^{FLAGS_VARIABLE}=(.*)", text, re.MULTILINE)
     wanted = _plain_words(values[-1]) if values else []
@@ -119,12 +119,12 @@ def _missing_flags(unit: Unit, text: str) -> list[str]:
 
 
 def _plain_words(text: str) -> list[str]:
-    """Without quotes and backslashes, some of which systemd removes."""
+    """Split the text into words without quotes and backslashes, some of which systemd removes."""
     return re.sub(r"""["'\\]""", "", text).split()
 
 
 def unit(catalog: Catalog, cri_socket: str = "") -> str:
-    """kubelet.service. It starts kubeboot's containerd, and only waits for an external runtime."""
+    """Return kubelet.service. It starts kubeboot's containerd, but only waits for an external runtime."""
     network = "network-online.target"
     return render.template(
         "systemd/kubelet.service.j2",
@@ -135,7 +135,7 @@ def unit(catalog: Catalog, cri_socket: str = "") -> str:
 
 
 def kubeadm_drop_in(catalog: Catalog, variables: tuple[tuple[str, str], ...] = ()) -> str:
-    """kubeadm's drop-in, with the paths of the kubelet's files and its flags."""
+    """Return kubeadm's drop-in, with the paths of the kubelet's files and its flags."""
     path = catalog.binary("kubelet").path
     return render.template(
         "kubelet/10-kubeadm.conf.j2", kubelet=path, config_dir=CONFIG_DIR, variables=variables
@@ -143,7 +143,7 @@ def kubeadm_drop_in(catalog: Catalog, variables: tuple[tuple[str, str], ...] = (
 
 
 def patched_config(shared: str, patches: tuple[Patch, ...]) -> str:
-    """This machine's config.yaml: the cluster's shared configuration with the user's patches.
+    """Return this machine's config.yaml: the cluster's shared configuration with the user's patches.
 
     Without patches it is equal to the ConfigMap byte for byte, even if another version of kubeboot wrote
     that.
@@ -152,12 +152,12 @@ def patched_config(shared: str, patches: tuple[Patch, ...]) -> str:
 
 
 def own_config(node: NodeSettings, config_text: str, version: str) -> str:
-    """The configuration drop-in with this machine's own settings."""
+    """Return the configuration drop-in with this machine's own settings."""
     return render.dump(node_config(node, render.load(config_text), version))
 
 
 def input_digest(config_text: str, node: NodeSettings, catalog: Catalog) -> str:
-    """The digest of the kubelet's inputs."""
+    """Return the digest of the kubelet's inputs."""
     return files.digest(
         catalog.binary("kubelet").sha256,
         unit(catalog, node.cri_socket),
@@ -169,7 +169,7 @@ def input_digest(config_text: str, node: NodeSettings, catalog: Catalog) -> str:
 
 
 def resolv_conf(node: NodeSettings) -> str:
-    """The content of kubeboot's own resolv.conf; empty where the machine's can be used."""
+    """Return the content of kubeboot's own resolv.conf, or "" if the machine's file can be used."""
     if not node.nameservers:
         return ""
     lines = (*(f"nameserver {address}" for address in node.nameservers), *node.resolver_options)
@@ -184,9 +184,9 @@ def steps(
     shared: str,
     requires: frozenset[StepRef] = frozenset(),
 ) -> tuple[Step, ...]:
-    """Binaries, files, service. `shared` is the cluster's KubeletConfiguration in YAML.
+    """Return the steps for the binaries, files and service. `shared` is the KubeletConfiguration in YAML.
 
-    `requires`: further steps without which it does not start (static pods).
+    `requires` lists additional steps that must precede the kubelet's start (static pods).
     """
     text = patched_config(shared, user_patches.for_target(spec, user_patches.KUBELET))
     config = render.load(text) or {}
@@ -223,7 +223,7 @@ def steps(
 def _enable_step(node: NodeSettings, files: tuple[Step, ...]) -> Step:
     return units.EnsureEnabled(
         id="kubelet/enabled",
-        title="Start the kubelet at boot",
+        title="Enable the kubelet at boot",
         on=node.name,
         requires=frozenset(step.id for step in files),
         unit=UNIT,
@@ -247,7 +247,7 @@ def _service_step(node: NodeSettings, reader: units.UnitReader, requires: frozen
 
 
 def unit_step(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) -> Step:
-    """The step that writes the unit."""
+    """Return the step that writes the unit file."""
     return files.EnsureUnitFile(
         id="kubelet/unit",
         title="Write the kubelet's unit",
@@ -283,7 +283,7 @@ def _file_steps(
         ("kubelet/config", "Write the kubelet's shared configuration", CONFIG, text),
         (
             "kubelet/node-config",
-            "Write the kubelet's own configuration",
+            "Write the kubelet's node-specific configuration",
             NODE_CONFIG,
             own_config(node, text, catalog.kubernetes_version),
         ),
@@ -307,7 +307,7 @@ def _file_steps(
 def file_step(
     node: NodeSettings, step_id: str, title: str, path: str, text: str, reader: units.UnitReader | None
 ) -> Step:
-    """The step for one of its files. `reader`: the kubelet reads the file only when it starts."""
+    """Return the step for a kubelet file. `reader` is set if the kubelet reads the file only at startup."""
     return files.EnsureFile(
         id=step_id,
         title=title,

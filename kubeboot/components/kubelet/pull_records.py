@@ -1,7 +1,7 @@
-"""What the kubelet notes about the images that it pulls, so that only pods with the right Secrets use them.
+"""The kubelet's image pull records, which restrict each image to pods with the right pull Secrets.
 
-If it ends while it pulls an image, it knows no pod that may use it: every pod makes it ask the registry, also
-after the image was imported. Where no registry answers, such a pod never starts.
+If the kubelet exits during a pull, no pod is recorded as allowed to use the image. The kubelet then contacts
+the registry for every pod, even after the image was imported. Without a registry, such a pod never starts.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import kubelet_restart
 
 PULLING = "/var/lib/kubelet/image_manager/pulling"
-"""A file for each image that it is pulling, or was when it ended."""
+"""One file for each image that the kubelet is pulling, or was pulling when it exited."""
 PULLED = "/var/lib/kubelet/image_manager/pulled"
-"""A file for each image that it has pulled, with the Secrets that allow its use."""
+"""One file for each image that the kubelet has pulled, with the Secrets that allow its use."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ForgetPulls(Step):
-    """Pods may use these images, which kubeboot has imported, without a question to their registry."""
+    """Pods can use these images, which kubeboot has imported, without a request to their registry."""
 
     images: frozenset[str]
 
@@ -36,7 +36,7 @@ class ForgetPulls(Step):
         names = [name for name, _ in self._find(view.host)]
         if not names:
             return kubelet_restart.check(view.host)
-        return Drift(f"let pods use {shortened(sorted(set(names)))} without asking the registry", "change")
+        return Drift(f"let pods use {shortened(sorted(set(names)))} without a registry request", "change")
 
     def undo(self, view: View) -> Sequence[Undo]:
         return kubelet_restart.UNDO
@@ -47,7 +47,7 @@ class ForgetPulls(Step):
                 target.host.remove(path)
 
     def _find(self, host: HostView) -> Iterator[tuple[str, str]]:
-        """Images, and the files by which the kubelet would ask for them."""
+        """Yield each image with the record that would make the kubelet contact the registry."""
         pulling, pulled = (frozenset(host.listdir(directory)) for directory in (PULLING, PULLED))
         if not pulling and not pulled:
             return
@@ -65,7 +65,7 @@ def _file(name: str) -> str:
 
 
 def _is_usable(host: HostView, path: str) -> bool:
-    """Whether the record names anybody who may use the image."""
+    """Return whether the record allows any pod to use the image."""
     try:
         return bool(json.loads(host.read(path) or b"{}").get("credentialMapping"))
     except ValueError:
@@ -73,7 +73,7 @@ def _is_usable(host: HostView, path: str) -> bool:
 
 
 def step(node: NodeSettings, catalog: Catalog) -> Step:
-    """The step that comes after the images and the kubelet's start."""
+    """Return the step, which runs after the images are imported and the kubelet has started."""
     return ForgetPulls(
         id="kubelet/pull-records",
         title="Let pods use the imported images",

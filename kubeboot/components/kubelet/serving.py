@@ -1,7 +1,7 @@
-"""The kubelet's serving certificate, by which the API server knows whom it asks for logs and `exec`.
+"""The kubelet's serving certificate, which the API server verifies for logs and `exec`.
 
-A control plane signs its own, as all of its certificates. Other kubelets ask the cluster for one, and again
-before it ends (`serverTLSBootstrap`); `components.certificate_approver` decides about that.
+A control plane issues its own, like all its certificates. Other kubelets request one from the cluster and
+renew it before it expires (`serverTLSBootstrap`). `credentials.certificate_approver` approves the requests.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _TIMEOUT = 3.0
 
 
 def problem(host: HostView, address: str, authority: bytes) -> str | None:
-    """Why the kubelet at this address cannot be verified by the authority (PEM); None if it can."""
+    """Return why the kubelet at this address cannot be verified with the CA (PEM), or None if it can."""
     context = tls_context(Endpoint(addresses.url(address, PORT), authority))
     try:
         with contextlib.closing(host.dial(address, PORT, _TIMEOUT)) as connection:
@@ -40,11 +40,11 @@ def problem(host: HostView, address: str, authority: bytes) -> str | None:
     except ssl.SSLError:
         return "it has no certificate yet"
     except (OSError, errors.Unreachable) as error:
-        return f"it does not answer: {getattr(error, 'strerror', None) or error}"
+        return f"it does not respond: {getattr(error, 'strerror', None) or error}"
 
 
 def problems(host: HostView, nodes: Iterable[NodeInfo], authority: bytes) -> dict[str, str]:
-    """The problem of each Node whose kubelet cannot be verified; connections are made from `host`."""
+    """Return the problem of each Node whose kubelet cannot be verified. Connections are made from `host`."""
     first = {node.name: next(iter(node.addresses), None) for node in nodes}
 
     def ask(address: str | None) -> str | None:
@@ -57,12 +57,12 @@ def problems(host: HostView, nodes: Iterable[NodeInfo], authority: bytes) -> dic
 
 @dataclasses.dataclass(frozen=True)
 class Verified:
-    """The kubelet at this address can be verified by the authority (PEM)."""
+    """The kubelet at this address can be verified with the CA (PEM)."""
 
     address: str
     authority: bytes = dataclasses.field(repr=False)
     deadline: float = 120.0
-    sentence: str = "the kubelet to serve with a certificate of the new authority"
+    sentence: str = "the kubelet to serve a certificate from the new CA"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         return problem(view.host, self.address, self.authority)
@@ -73,7 +73,7 @@ class Verified:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewServingCertificate(Step):
-    """A kubelet that asks the cluster for its serving certificate has one of this authority (PEM)."""
+    """A kubelet that requests its serving certificate from the cluster has one from this CA (PEM)."""
 
     address: str
     authority: bytes = dataclasses.field(repr=False)

@@ -1,4 +1,4 @@
-"""A standalone kubelet, for machines that are no Nodes: it only runs their static pods.
+"""A standalone kubelet for machines that are not Nodes. It only runs their static pods.
 
 It has no credentials, registers no Node and opens no port to other machines.
 """
@@ -20,7 +20,7 @@ DROP_IN = f"{kubelet_service.UNIT_FILE}.d/10-kubeboot-standalone.conf"
 
 
 def config(node: NodeSettings) -> dict[str, Any]:
-    """Its KubeletConfiguration."""
+    """Return the standalone KubeletConfiguration."""
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -41,7 +41,7 @@ def config(node: NodeSettings) -> dict[str, Any]:
 
 
 def drop_in(node: NodeSettings, catalog: Catalog) -> str:
-    """The systemd drop-in with its flags."""
+    """Return the systemd drop-in with the kubelet's flags."""
     path = catalog.binary("kubelet").path
     return render.template(
         "kubelet/10-standalone.conf.j2", kubelet=path, config=kubelet_service.CONFIG, node=node.name
@@ -51,7 +51,7 @@ def drop_in(node: NodeSettings, catalog: Catalog) -> str:
 def steps(
     node: NodeSettings, catalog: Catalog, source: Source, requires: frozenset[StepRef] = frozenset()
 ) -> tuple[Step, ...]:
-    """Binary, files, service. `requires`: the steps before its start (static pods, their images)."""
+    """Return the steps for the binary, files and service. `requires` must precede the kubelet's start."""
     config_text, drop_in_text = render.dump(config(node)), drop_in(node, catalog)
     digest = file_steps.digest(
         catalog.binary("kubelet").sha256,
@@ -88,7 +88,7 @@ def steps(
         *files,
         units.EnsureUnit(
             id=kubelet_service.SERVICE,
-            title="Run the kubelet standalone",
+            title="Run the kubelet in standalone mode",
             on=node.name,
             requires=frozenset({*needed, *requires}),
             triggered_by=frozenset(

@@ -44,18 +44,18 @@ _TIMES = {"connect": 500, "look": 1000, "inter": 1000, "fastinter": 250, "downin
 With a check every second, of which three must fail, a hung API server is out of use within 4 s."""
 _CHECK_TIMEOUT = re.compile(rb"^    timeout check (\d{1,9})(ms|s)$", re.MULTILINE)
 _ONLY_SERVER = "    default-server fall 10 inter 5s\n"
-"""Before a server line without others: a slow API server is better than none."""
+"""Precedes the server line if there is only one server: a slow API server is better than none."""
 
 
 def health_port(spec: ClusterSpec) -> int:
-    """The port of haproxy's health check, on the loopback address."""
+    """Return the port of haproxy's health check on the loopback address."""
     return spec.load_balancer.port + 1
 
 
 def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) -> str:
-    """haproxy.base.cfg of this machine. A control plane prefers its own API server while that is ready.
+    """Return this machine's haproxy.base.cfg. A control plane prefers its own API server while it is ready.
 
-    The longer times of an earlier --timeout-scale stay, as the `current` file has them.
+    Longer timeouts from an earlier --timeout-scale are kept from the `current` file.
     """
     local = node.role == "control_plane"
     is_kept = node.keeps_timeouts and _CHECK_TIMEOUT.search(current or b"")
@@ -74,19 +74,19 @@ def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) 
 
 
 def _read_scale(config: bytes) -> float:
-    """The --timeout-scale with which a configuration was written."""
+    """Return the --timeout-scale with which a configuration was written."""
     found = _CHECK_TIMEOUT.search(config)
     return int(found[1]) * (1000 if found[2] == b"s" else 1) / _TIMES["look"] if found else 1.0
 
 
 def _format_time(milliseconds: float) -> str:
-    """A time in haproxy's syntax."""
+    """Format a duration in haproxy's syntax."""
     rounded = round(milliseconds)
     return f"{rounded}ms" if rounded % 1000 else f"{rounded // 1000}s"
 
 
 def render_servers(node: NodeSettings, backends: Sequence[Backend], existing: Sequence[str] = ()) -> str:
-    """The server lines, in the same form as the updater writes them.
+    """Return the server lines in the same form as the updater writes them.
 
     Existing servers keep their order, and only this machine's own is added: the updater adds the others
     within a minute. It reads them from the API through these servers, so all `backends` are added where
@@ -103,13 +103,13 @@ def render_servers(node: NodeSettings, backends: Sequence[Backend], existing: Se
 
 
 def server_line(server: str, mark: str = "") -> str:
-    """One API server (address and port) in haproxy's syntax."""
+    """Return the haproxy line for one API server (address and port)."""
     name = server.replace("[", "").replace("]", "")
     return f"    server {name} {server}{mark}\n"
 
 
 def parse_servers(config: bytes) -> tuple[str, ...]:
-    """The servers in a haproxy.cfg, without duplicates and invalid addresses."""
+    """Return the servers in a haproxy.cfg, without duplicates and invalid addresses."""
     lines = (line.decode(errors="replace") for line in config.splitlines() if line.startswith(_SERVER_LINE))
     fields = map(str.split, lines)
     return tuple(
@@ -120,12 +120,12 @@ def parse_servers(config: bytes) -> tuple[str, ...]:
 
 
 def read_api_servers(view: HostView) -> tuple[tuple[str, int], ...]:
-    """The API servers (address and port) in this machine's haproxy.cfg."""
+    """Return the API servers (address and port) in this machine's haproxy.cfg."""
     return tuple(addresses.split(where, 6443) for where in parse_servers(view.read(CONFIG) or b""))
 
 
 def _listen_addresses(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
-    """IPv6 only if the cluster uses it: a kernel without IPv6 refuses such a socket."""
+    """Return the bind addresses, with IPv6 only if the cluster uses it: some kernels have no IPv6."""
     port = spec.load_balancer.port
     if node.role == "worker":
         return (f"127.0.0.1:{port}",)
@@ -138,14 +138,14 @@ SCRIPT = "/usr/local/lib/kubeboot/backends"
 TIMER = "kubeboot-backends.timer"
 SERVICE = "kubeboot-backends.service"
 STATE = "/run/kubeboot-backends"
+"""The updater's state: since when an address has been missing, and which configuration haproxy has loaded."""
 UNNAMED_SERVERS = f"{STATE}/missing"
-"""The servers in haproxy's list that the cluster has not named lately, and since when."""
-"""Its files say since when an address is missing, and (`loaded`) which configuration haproxy has read."""
+"""The servers in haproxy's list that the cluster no longer lists, and since when."""
 _UNITS = "/etc/systemd/system"
 
 
 def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, str], ...]:
-    """The script's variables: the mark of other machines' servers and its Node, or its own credentials."""
+    """Return the script's variables: the Node and the option for other servers, or its own credentials."""
     if node.role != "load_balancer":
         return (("OTHERS", "backup" if node.role == "control_plane" else ""), ("NODE", node.name))
     return (
@@ -156,7 +156,7 @@ def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, 
 
 
 def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script and its units; the timer starts once the credentials exist."""
+    """Return the steps for the script and its units. The timer starts once the credentials exist."""
     written = _written_files(spec, node)
     state = files.EnsureDir(
         id="load-balancer/backends-state",
@@ -205,7 +205,7 @@ LOADED = f"{STATE}/loaded"
 def steps(
     spec: ClusterSpec, node: NodeSettings, backends: Sequence[Backend], catalog: Catalog
 ) -> tuple[Step, ...]:
-    """The configuration, the static pod and the updater; none on machines without haproxy."""
+    """Return the steps for the configuration, the static pod and the updater, if the machine has haproxy."""
     if not endpoint.runs_haproxy(spec, node.role):
         return ()
     return (
@@ -221,7 +221,7 @@ def steps(
         ),
         EnsureServers(
             id="load-balancer/servers",
-            title="Write haproxy's servers",
+            title="Write haproxy's list of API servers",
             on=node.name,
             requires=frozenset({"load-balancer/config"}),
             after=frozenset({"load-balancer/backends", "load-balancer/backends-service"}),  # it starts them
@@ -232,7 +232,7 @@ def steps(
         ),
         EnsurePod(
             id=MANIFEST,
-            title="Write haproxy's static pod",
+            title="Write the haproxy static pod manifest",
             on=node.name,
             requires=frozenset({"load-balancer/servers", "pki/"}),
             pod=pod(spec, node, catalog.image("haproxy").name),
@@ -244,7 +244,7 @@ def steps(
 
 
 def ready_steps(spec: ClusterSpec, node: NodeSettings, api_ready: StepRef) -> tuple[Step, ...]:
-    """The wait on a control plane: administrators reach the API through haproxy, which a change restarts."""
+    """Return the wait for haproxy on a control plane. A change restarts it, and administrators use it."""
     ready = waits.Await(
         id=READY,
         title="Wait for haproxy",
@@ -258,7 +258,7 @@ def ready_steps(spec: ClusterSpec, node: NodeSettings, api_ready: StepRef) -> tu
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBaseConfig(files.EnsureFile):
-    """haproxy.base.cfg, with the longer times that it has."""
+    """haproxy.base.cfg. Longer timeouts in the existing file are kept."""
 
     spec: ClusterSpec = dataclasses.field(repr=False)
     node: NodeSettings
@@ -278,7 +278,7 @@ class EnsureBaseConfig(files.EnsureFile):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsurePod(EnsureStaticPod):
-    """haproxy's manifest, with the digest of that base configuration."""
+    """haproxy's manifest, with the digest of the base configuration that keeps those timeouts."""
 
     spec: ClusterSpec = dataclasses.field(repr=False)
     node: NodeSettings
@@ -338,7 +338,7 @@ class EnsureServers(Step):
 
 @dataclasses.dataclass(frozen=True)
 class ApiServerAnswers:
-    """An API server is ready, through haproxy at this address.
+    """An API server is ready and reachable through haproxy at this address.
 
     `pods`: the static pods on this machine that are part of the connection.
     """
@@ -347,7 +347,7 @@ class ApiServerAnswers:
     port: int
     pods: tuple[str, ...] = ("haproxy",)
     deadline: float = 120.0
-    sentence: str = "an API server to answer through haproxy"
+    sentence: str = "an API server to respond through haproxy"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA) or b""
@@ -359,7 +359,7 @@ class ApiServerAnswers:
 
 
 def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
-    """haproxy as an unprivileged user that reads its configuration and the CA certificate, and nothing else.
+    """Return the haproxy pod. It runs unprivileged and reads only its configuration and the CA certificate.
 
     A new base configuration restarts the pod; a repaired one is only reloaded. The grace period is short,
     because a restart closes all connections anyway.

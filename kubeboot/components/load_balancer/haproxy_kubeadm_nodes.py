@@ -24,7 +24,7 @@ from kubeboot.pki import addresses
 from kubeboot.steps import objects
 
 NAME = "kubeboot-local-lb"
-"""The DaemonSet's and the ConfigMap's."""
+"""The name of both the DaemonSet and the ConfigMap."""
 NAMESPACE = "kube-system"
 SERVER = "load-balancer/foreign-server"
 _CONFIG_MAP = ("v1", "ConfigMap", NAME, NAMESPACE)
@@ -33,14 +33,14 @@ _SHARED_SETTINGS = NodeSettings(name="", address="127.0.0.1", role="worker")
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """For the first control plane, whose template has the ConfigMap."""
+    """Return the step for the first control plane, where the addon's template creates the ConfigMap."""
     return server_steps(spec, node, ("control-plane/ready", f"load-balancer/configmap-{NAME}"))
 
 
 def server_steps(
     spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef] = ("control-plane/ready",)
 ) -> tuple[Step, ...]:
-    """The step that adds a control plane's API server to the ConfigMap."""
+    """Return the step that adds a control plane's API server to the ConfigMap."""
     if not is_used(spec):
         return ()
     line = haproxy.server_line(addresses.join(node.address, spec.api_server.bind_port))
@@ -56,7 +56,7 @@ def server_steps(
 
 
 def remove_server_step(prefix: str, node: str, requires: frozenset[StepRef]) -> Step:
-    """The step that removes a control plane's API server from the ConfigMap."""
+    """Return the step that removes a control plane's API server from the ConfigMap."""
     return RemoveServer(
         id=f"{prefix}/servers",
         title=f"Remove {node} from the ConfigMap {NAME}",
@@ -67,12 +67,12 @@ def remove_server_step(prefix: str, node: str, requires: frozenset[StepRef]) -> 
 
 
 def is_used(spec: ClusterSpec) -> bool:
-    """Whether kube-proxy and flannel connect to haproxy on their own node."""
+    """Return whether kube-proxy and flannel connect to haproxy on their own node."""
     return endpoint.runs_haproxy(spec, "worker")
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
-    """Its template's values. A new config needs no new pods, a new script does."""
+    """Return the template's values. A changed script replaces the pods; a changed configuration does not."""
     script = ("follow.sh", render.template("haproxy/follow.sh"))
     return {
         "workload": NAME,
@@ -118,7 +118,7 @@ class RemoveServer(Step):
 
     def check(self, view: View, values: Values) -> Check:
         has_server = _key(self.node) in _servers(view)
-        return Drift(f"{NAMESPACE}/{NAME}: without {self.node}", "change") if has_server else Ok()
+        return Drift(f"{NAMESPACE}/{NAME}: remove {self.node}", "change") if has_server else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         _patch_config_map(target, {"data": {_key(self.node): None}})

@@ -1,6 +1,6 @@
 """Credentials of a load balancer machine: it may read the addresses of the API servers, and nothing else.
 
-They are a ServiceAccount token in a file, with which it also requests its next token.
+The credentials are a ServiceAccount token in a file, with which the machine also requests its next token.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class EnsureBalancerToken(Step):
             return Drift(f"create {TOKEN}")
         expires = token_expiry(data)
         if expires is None:
-            return Drift(f"{TOKEN} holds no token of {rbac.LOAD_BALANCER}", "change")
+            return Drift(f"{TOKEN} does not contain a token for {rbac.LOAD_BALANCER}", "change")
         if expires <= self.clock().timestamp():
             return Drift(f"{TOKEN} has expired", "change")
         problem = certificates.permission_problem(view, TOKEN, MODE)
@@ -53,7 +53,7 @@ class EnsureBalancerToken(Step):
 
 
 def token_expiry(token: bytes) -> float | None:
-    """When the token expires, in Unix time; None for any other token. The signature is not verified."""
+    """Return a load balancer token's expiry in Unix time, else None. The signature is not verified."""
     try:
         claims = tokens.read_jwt_part(token, 1)
         return float(claims["exp"]) if claims["sub"] == rbac.LOAD_BALANCER_USER else None
@@ -64,7 +64,7 @@ def token_expiry(token: bytes) -> float | None:
 def steps(
     spec: ClusterSpec, node: NodeSettings, authority: bytes, clock: build.Clock = build.utc_now
 ) -> tuple[Step, ...]:
-    """The token, requested with the join token, and the kubeconfig that refers to it."""
+    """Return the steps for the token, which is requested with the join token, and for its kubeconfig."""
     config = kubeconfig.Kubeconfig(
         cluster=spec.cluster_name,
         server=addresses.url("127.0.0.1", spec.load_balancer.port),

@@ -1,4 +1,4 @@
-"""A haproxy outside of pods, for the seconds in which the kubelet starts or replaces the real one.
+"""A temporary haproxy outside of any pod (the stand-in), used while the kubelet starts or replaces the pod.
 
 A joining machine's kubelet reaches the API through a pod that it has to start first. It repeats each refused
 request after a random delay of its own. That costs one to four seconds, and fifteen if it learns of its pods
@@ -28,20 +28,20 @@ STOP = "load-balancer/stand-in-stopped"
 CONTAINER_ID = f"{CONTAINER_PREFIX}haproxy"
 LOG = container_log(CONTAINER_ID)
 LIFETIME = 120
-"""Seconds after which it ends by itself: after a killed run nobody keeps its list of servers current."""
+"""Seconds after which the stand-in exits, because nothing updates its servers after an interrupted run."""
 _MANIFEST = f"{restarts.MANIFEST_DIR}/haproxy.yaml"
 _CONFIG = "/haproxy.cfg"
-"""Not the pod's path, by which the updater finds the process that it reloads."""
+"""Differs from the pod's path, which the updater uses to find the process to reload."""
 _CONNECTIONS = 200
 """A container outside of pods may open 1024 files."""
 
 
 def steps(node: str, image: str, requires: frozenset[StepRef]) -> tuple[Step, ...]:
-    """It runs until the Node is Ready, or has failed. Its clients then connect again, to the pod."""
+    """Return the steps for the stand-in, which runs until the Node is Ready or has failed."""
     return (
         StartStandIn(
             id=START,
-            title="Start a stand-in for haproxy's pod",
+            title="Start a temporary haproxy until the haproxy pod runs",
             on=node,
             requires=requires | {"images/haproxy"},
             after=frozenset({"runtime/"}),  # an upgrade has imported the image before it restarts containerd
@@ -57,7 +57,7 @@ def steps(node: str, image: str, requires: frozenset[StepRef]) -> tuple[Step, ..
         ),
         containers.RemoveContainer(
             id=STOP,
-            title="Stop the stand-in for haproxy's pod",
+            title="Stop the temporary haproxy",
             on=node,
             after=frozenset({START, POD_LISTENS}),
             triggered_by=frozenset({START}),
@@ -67,7 +67,7 @@ def steps(node: str, image: str, requires: frozenset[StepRef]) -> tuple[Step, ..
 
 
 def container(image: str) -> StandaloneContainer:
-    """The stand-in, from the image of haproxy's pod."""
+    """Return the stand-in container, which uses the image of the haproxy pod."""
     script = f"trap exit TERM; haproxy -db -n {_CONNECTIONS} -f {_CONFIG} & sleep {LIFETIME} & wait $!"
     mounts = ((haproxy.CONFIG, _CONFIG, "ro"), (haproxy.CA, haproxy.CA, "ro"))
     return StandaloneContainer(
@@ -77,9 +77,9 @@ def container(image: str) -> StandaloneContainer:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StartStandIn(Step):
-    """The stand-in was started, or the machine has a manifest whose image stays.
+    """The stand-in was started, or the machine has a manifest whose image does not change.
 
-    A machine joins without it too: its image is missing where the kubelet is left to pull it.
+    A machine can also join without it, as it must if the image is left for the kubelet to pull.
     """
 
     image: str
@@ -103,7 +103,7 @@ class StartStandIn(Step):
 
 @dataclasses.dataclass(frozen=True)
 class PodListens:
-    """Where a stand-in runs, haproxy's pod listens too: its master starts a worker when it has the ports."""
+    """If a stand-in runs, the haproxy pod listens too. Its master starts a worker once it has the ports."""
 
     node: str
     deadline: float = 120.0
@@ -113,9 +113,9 @@ class PodListens:
         if view.host.stat(LOG) is None or not _expects_pod(view.host):
             return None
         if _runs_old_manifest(view, self.node):
-            return "it still runs with its old manifest"
+            return "the pod is still running with its old manifest"
         in_pod = [p for p in view.host.processes() if p.name == "haproxy" and haproxy.CONFIG in p.cmdline]
-        return None if len(in_pod) > 1 else "it is starting"
+        return None if len(in_pod) > 1 else "the pod is starting"
 
     def give_up(self, view: View) -> errors.KubebootError | None:
         return restarts.pod_crash_error(view.host, self.node, "haproxy")
@@ -125,12 +125,12 @@ class PodListens:
 
 
 def _expects_pod(host: HostView) -> bool:
-    """Not after --skip-phases has left out its manifest or the kubelet."""
+    """Return whether the pod will start. It will not if --skip-phases omitted its manifest or the kubelet."""
     return host.stat(_MANIFEST) is not None and host.unit(restarts.KUBELET_UNIT).active != "inactive"
 
 
 def _runs_old_manifest(view: View, node: str) -> bool:
-    """The kubelet replaces the mirror pod only after the old container has ended."""
+    """Return whether the mirror pod is outdated. It is replaced only after the old container has exited."""
     try:
         pod = view.api.get("v1", "Pod", f"haproxy-{node}", "kube-system")
     except (ApiUnavailable, ApiAccessDenied):  # a kubelet may not ask for a pod that does not exist

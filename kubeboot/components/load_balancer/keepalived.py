@@ -24,15 +24,15 @@ CONFIG = f"{DIRECTORY}/keepalived.conf"
 MANIFEST = "virtual-ip/manifest"
 INSTANCE = "kubeboot"
 CAPABILITIES = ("NET_ADMIN", "NET_BROADCAST", "NET_RAW", "SETGID", "SETUID")
-"""For the address, its announcement, VRRP, and the user of the health check, which is root.
+"""Needed to add and announce the address, to run VRRP, and to run the health check as root.
 
-Without the last two the check cannot run, and keepalived takes that for a result.
+Without the last two, the check cannot run, and keepalived treats that as the check's result.
 """
 _VIRTUAL_IP = re.compile(r"virtual_ipaddress \{\s+(\S+) dev (\S+)")
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """The configuration, the static pod, and the wait for an API server at the virtual IP."""
+    """Return the steps for the configuration, the static pod, and the wait for the virtual IP."""
     if not endpoint.runs_keepalived(spec, node.role):
         return ()
     return (
@@ -47,7 +47,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
         ),
         EnsureStaticPod(
             id=MANIFEST,
-            title="Write keepalived's static pod",
+            title="Write the keepalived static pod manifest",
             on=node.name,
             requires=frozenset({"virtual-ip/config", haproxy.MANIFEST}),
             triggered_by=frozenset({"virtual-ip/config"}),
@@ -67,7 +67,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
 
 
 def config(spec: ClusterSpec, node: NodeSettings) -> str:
-    """keepalived.conf, with all peers or none: a missing peer would take the virtual IP as well."""
+    """Return keepalived.conf with all peers or none, because an omitted peer would also take the address."""
     virtual_ip = spec.load_balancer.virtual_ip
     health = addresses.join(loopback(node.address), haproxy.health_port(spec))
     return render.template(
@@ -84,12 +84,12 @@ def config(spec: ClusterSpec, node: NodeSettings) -> str:
 
 
 def _virtual_address(spec: ClusterSpec) -> str:
-    """The virtual IP as the only address of its network."""
+    """Return the virtual IP with a /32 or /128 prefix."""
     return str(ipaddress.ip_interface(endpoint.virtual_ip(spec)))
 
 
 def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
-    """keepalived. Its command first removes the address that a killed keepalived leaves behind."""
+    """Return the keepalived pod. Its command first removes the address that a killed keepalived leaves."""
     clean = f"ip address delete {_virtual_address(spec)} dev {node.interface} 2>/dev/null"
     run = f"exec keepalived --dont-fork --log-console --vrrp --use-file={CONFIG}"
     return StaticPod(
@@ -108,7 +108,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
 
 
 def find_virtual_address(view: HostView) -> tuple[str, str] | None:
-    """The virtual IP (with its /32 or /128) and its interface, if this machine has it now."""
+    """Return the virtual IP (with its /32 or /128) and its interface, if this machine currently holds it."""
     configured = _VIRTUAL_IP.search((view.read(CONFIG) or b"").decode(errors="replace"))
     if configured is None:
         return None
@@ -118,7 +118,7 @@ def find_virtual_address(view: HostView) -> tuple[str, str] | None:
 
 
 def find_processes(view: HostView) -> tuple[int, ...]:
-    """The processes of keepalived with kubeboot's configuration."""
+    """Return the PIDs of the keepalived processes that use kubeboot's configuration."""
     return tuple(
         process.pid
         for process in view.processes()

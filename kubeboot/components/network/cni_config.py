@@ -26,14 +26,14 @@ RUN_DIR = "/run/flannel"
 SUBNET_FILE = f"{RUN_DIR}/subnet.env"
 PATH = "/etc/cni/net.d/10-flannel.conflist"
 SAVED = f"{RUN_DIR}/10-flannel.conflist"
-"""Where the file is from a boot until flannel runs. Earlier versions kept it there, behind a link."""
+"""The file's location from boot until flannel runs. Earlier versions kept it there, behind a symlink."""
 UNIT = "kubeboot-cni-config.service"
 _VERSIONS = ("0.3.1", "0.4.0", "1.0.0")
-"""Versions of the CNI specification that stay: an adopted cluster or a chained plugin may use a later one."""
+"""The CNI specification versions that are kept: an adopted cluster or chained plugin may use a later one."""
 
 
 def _parse(data: bytes | None) -> dict[str, Any] | None:
-    """A network configuration list; None if the file is missing or damaged."""
+    """Parse a network configuration list. Return None if the file is missing or damaged."""
     try:
         config: dict[str, Any] = json.loads(data or b"")
         return config if all(isinstance(plugin["type"], str) for plugin in config["plugins"]) else None
@@ -42,7 +42,7 @@ def _parse(data: bytes | None) -> dict[str, Any] | None:
 
 
 def content(host: HostView) -> bytes:
-    """kubeboot's configuration with the plugins that others have chained to it, in their formatting."""
+    """Return kubeboot's configuration with any plugins chained by other tools, keeping their formatting."""
     template = render.template("flannel/cni-conf.json").encode()
     data = host.read(PATH) or host.read(SAVED)
     own, current = json.loads(template), _parse(data)
@@ -59,7 +59,7 @@ def content(host: HostView) -> bytes:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCniConfig(Step):
-    """Where flannel has run since the boot, its CNI configuration is a regular file with its plugins."""
+    """If flannel has run since boot, its CNI configuration is a regular file with flannel's plugins."""
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(SUBNET_FILE) is None:
@@ -87,17 +87,17 @@ class EnsureCniConfig(Step):
 
 
 def _copy_path(data: bytes) -> str:
-    """The engine keeps no copies of this file, because flannel's pod writes it too."""
+    """Return the path for a backup copy. The engine keeps none, because flannel also writes this file."""
     return f"{COPIES_DIR}/{posixpath.basename(PATH)}.{hashlib.sha256(data).hexdigest()[:8]}"
 
 
 def file_step(node: NodeSettings) -> Step:
-    """The step that repairs the file."""
+    """Return the step that repairs the file."""
     return EnsureCniConfig(id="node/cni-config", title="Check flannel's CNI configuration", on=node.name)
 
 
 def boot_steps(node: NodeSettings) -> tuple[Step, ...]:
-    """The service that moves the file at boot."""
+    """Return the steps for the service that moves the file at boot."""
     text = render.template(
         "systemd/kubeboot-cni-config.service.j2",
         runtime=" ".join(cri.UNITS) if node.cri_socket else containerd.UNIT,

@@ -34,10 +34,10 @@ class DnsAnswers:
 
     @property
     def sentence(self) -> str:
-        return f"DNS at {self.server} to answer"
+        return f"DNS at {self.server} to respond"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        """Two queries, if necessary: a lost packet is sent again after a second, when one query times out."""
+        """Query twice if necessary, because a lost packet makes the first query time out after a second."""
         return self._query(view) and self._query(view)
 
     def _query(self, view: View) -> str | None:
@@ -47,7 +47,9 @@ class DnsAnswers:
                 addresses = dns.query_dns(connection, self.name, ipv6=":" in self.expected)
         except (OSError, dns.BadAnswer, errors.KubebootError) as error:
             return f"{self.server}: {error}"
-        return None if self.expected in addresses else f"{self.name} is {', '.join(addresses) or 'nothing'}"
+        if self.expected in addresses:
+            return None
+        return f"{self.name} resolves to {', '.join(addresses) or 'nothing'}"
 
     def explain(self, view: View) -> str:
         try:
@@ -59,9 +61,9 @@ class DnsAnswers:
 
 @dataclasses.dataclass(frozen=True)
 class DnsAnswersOnceItRuns(DnsAnswers):
-    """Does not wait while CoreDNS cannot run, whatever is done on this machine, the Node `node`.
+    """Like DnsAnswers, but does not wait if nothing on this machine (the Node `node`) can make CoreDNS run.
 
-    Every Node has one of these `taints`, or all of its pods are on other machines, which are away.
+    That is the case if every Node has one of the `taints`, or all CoreDNS pods are on unavailable machines.
     """
 
     node: str = ""
@@ -87,7 +89,7 @@ _NOT_READY = "node.kubernetes.io/not-ready"
 
 
 def _missing_parts(spec: ClusterSpec) -> frozenset[str]:
-    """The taints of Nodes that wait for what others install later: a cloud controller, a pod network."""
+    """Return the taints of Nodes that are waiting for a user-installed cloud controller or pod network."""
     has_cloud = addons.has_cloud_controller(spec)
     return frozenset(
         (
@@ -98,7 +100,7 @@ def _missing_parts(spec: ClusterSpec) -> frozenset[str]:
 
 
 def describe_pod(pod: Object) -> str:
-    """A pod in one line: its Node, its phase, and why its containers wait."""
+    """Describe a pod in one line: its Node, its phase, and why its containers are waiting."""
     status, node = pod.get("status", {}), pod.get("spec", {}).get("nodeName", "no node")
     state = ", ".join((status.get("phase", "unknown"), *_reasons(status)))
     return f"{pod['metadata']['name']} on {node}: {state}"
@@ -115,11 +117,11 @@ def _reasons(status: Object) -> Iterator[str]:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Wait for DNS to answer, which takes kube-proxy and flannel as well."""
+    """Return the step that waits for DNS, which also depends on kube-proxy and flannel."""
     return (
         step_waits.Await(
             id=ANSWERS,
-            title="Wait for DNS to answer",
+            title="Wait for cluster DNS to respond",
             on=node.name,
             requires=frozenset(
                 {"@cluster:dns/", "@cluster:proxy/", "@cluster:network/", "control-plane/kube-scheduler"}
@@ -137,7 +139,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def service_address(spec: ClusterSpec) -> str:
-    """The tenth address of the (first) service subnet, as with kubeadm; or that of the owner's DNS."""
+    """Return the tenth address of the first service subnet, as kubeadm does, or the user-managed DNS's."""
     if not spec.dns.managed and spec.kubelet.get("clusterDNS"):
         return str(spec.kubelet["clusterDNS"][0])
     subnet = spec.networking.service_subnet.split(",")[0].strip()
@@ -145,7 +147,7 @@ def service_address(spec: ClusterSpec) -> str:
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
-    """Its template's values."""
+    """Return the values for the CoreDNS template."""
     return {
         "corefile": corefile(spec),
         "address": service_address(spec),
@@ -154,7 +156,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 
 def corefile(spec: ClusterSpec) -> str:
-    """CoreDNS's configuration."""
+    """Return the CoreDNS configuration."""
     if spec.dns.corefile:
         return spec.dns.corefile
     text = render.template(
@@ -191,8 +193,9 @@ class SpreadDns(Step):
 
 
 def spread_step(*requires: str) -> Step:
-    """The step, for a machine that joins with administrator rights."""
-    return SpreadDns(id="dns/spread", title="Spread CoreDNS", on=CLUSTER, requires=frozenset(requires))
+    """Return the step for a machine that joins with administrator rights."""
+    title = "Spread the CoreDNS pods across nodes"
+    return SpreadDns(id="dns/spread", title=title, on=CLUSTER, requires=frozenset(requires))
 
 
 def _live_pods(api: ApiView) -> Sequence[Object]:
@@ -200,14 +203,14 @@ def _live_pods(api: ApiView) -> Sequence[Object]:
 
 
 def _pods_on_one_node(api: ApiView) -> Sequence[Object]:
-    """CoreDNS's pods where several run on the same machine and nowhere else; none while one is pending."""
+    """Return the CoreDNS pods if there are several and all run on one machine. None may be pending."""
     active = [pod for pod in _live_pods(api) if "deletionTimestamp" not in pod["metadata"]]
     nodes = {pod["spec"].get("nodeName") for pod in active}
     return active if len(active) > 1 and len(nodes) == 1 and nodes != {None} else ()
 
 
 def _has_other_node(api: ApiView, pods: Sequence[Object]) -> bool:
-    """Whether another Node is available for a pod."""
+    """Return whether another Node is available for a pod."""
     current = pods[0]["spec"]["nodeName"]
     others = (
         node for node in api.list("v1", "Node", keep=without_images) if node["metadata"]["name"] != current
@@ -216,7 +219,7 @@ def _has_other_node(api: ApiView, pods: Sequence[Object]) -> bool:
 
 
 def _accepts(node: Object, pod: Object) -> bool:
-    """Whether the scheduler would choose the Node. Otherwise every run would delete a pod in vain.
+    """Return whether the pod can be scheduled on the Node. If not, deleting it would be pointless.
 
     A Node that has just become Ready is about to lose its taint `not-ready`.
     """

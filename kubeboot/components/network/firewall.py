@@ -30,7 +30,7 @@ ADDONS_TIMER = "kubeboot-firewall-addons.timer"
 ADDONS_SERVICE = "kubeboot-firewall-addons.service"
 ADDONS_STATE = "/run/kubeboot-firewall-addons"
 STATE = "/run/kubeboot-firewall"
-"""The digest of the script that has run; the file exists only while its rules are in force."""
+"""The digest of the script that has run. The file exists only while the script's rules are active."""
 FIREWALLS = (
     "firewalld.service",
     "ufw.service",
@@ -50,12 +50,12 @@ POD_LINKS = ("cni0", "flannel.1", "flannel-v6.1")
 """The interfaces of pod traffic: on any other, a pod's source address is forged."""
 _HOOKS = ("input", "forward")
 _OWN = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "firewalld")
-"""The cluster's own tables, and firewalld's, where rules of others are lost: it gets a policy instead."""
+"""The cluster's own tables, and firewalld's, which drops foreign rules and gets a policy instead."""
 _KUBELET_CHAINS = "KUBE-"
 
 
 def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
-    """The TCP ports on which this machine accepts connections from other machines and from pods."""
+    """Return the TCP ports on which this machine accepts connections from other machines and from pods."""
     etcd = () if spec.etcd.external else (2379, 2380)
     balancer = (spec.load_balancer.port,) if endpoint.runs_haproxy(spec, node.role) else ()
     return {
@@ -67,15 +67,15 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
 
 
 def udp_ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
-    """The same for UDP. Another pod network opens its own ports, or who installs it does."""
+    """Return the UDP ports to open. The ports of a user-managed pod network are not included."""
     return (VXLAN,) if spec.networking.has_flannel and _has_pods(node) else ()
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script, its unit, a run of it, and the timer for addons.
+    """Return the steps that install and run the script, its unit, and the timer for addon ports.
 
-    The rules go only when openFirewall is taken back: `join --open-firewall` sets it for one machine, and is
-    not stored in the cluster.
+    The rules are removed only when openFirewall is explicitly removed, because `join --open-firewall` sets it
+    for one machine and is not stored in the cluster.
     """
     if not spec.open_firewall and removals.covers(spec.removed, "openFirewall"):
         return (CloseFirewalls(id="firewall/close", title="Remove kubeboot's firewall rules", on=node.name),)
@@ -85,7 +85,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def opening_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script, its unit, and a run of it."""
+    """Return the steps that install the script and its unit, and run it."""
     text = script(spec, node)
     unit = render.template("systemd/kubeboot-firewall.service.j2", script=SCRIPT, firewalls=FIREWALLS)
     opened = (("TCP", ports(spec, node)), ("UDP", udp_ports(spec, node)))
@@ -122,7 +122,7 @@ _KUBELET = frozenset({"kubelet/kubectl", "kubelet/service", "kubeconfig/kubelet"
 
 
 def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
-    """The timer that opens the ports of addons; it starts once the kubelet's credentials exist."""
+    """Return the steps for the addon ports timer, which starts once the kubelet's credentials exist."""
     rows = (
         ("firewall/addons-service", "Write the service that opens addons' ports", ADDONS_SERVICE),
         ("firewall/addons-timer", "Write the timer that opens addons' ports", ADDONS_TIMER),
@@ -137,7 +137,7 @@ def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
     )  # fmt: skip
     state = files.EnsureDir(
         id="firewall/addons-state",
-        title="Create the directory of addons' ports",
+        title="Create the state directory for addon ports",
         on=node.name,
         requires=frozenset({"trees/"}),
         path=ADDONS_STATE,
@@ -157,7 +157,7 @@ def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
 
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
-    """The script that adds and removes the rules."""
+    """Return the script that adds and removes the rules."""
     has_pods, networking = _has_pods(node), spec.networking
     ranges = networking.pod_ranges if has_pods and networking.has_flannel else ()
     return render.template(
@@ -178,12 +178,12 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
 
 
 def _has_pods(node: NodeSettings) -> bool:
-    """Whether it is a Node, which has pods on the pod network."""
+    """Return whether the machine is a Node, which has pods on the pod network."""
     return node.role in ("control_plane", "worker")
 
 
 def closed_chains(chains: Iterable[Chain]) -> tuple[Chain, ...]:
-    """The nftables chains that filter traffic and have no rule of kubeboot's."""
+    """Return the nftables chains that filter traffic and have no kubeboot rule."""
     all_chains = tuple(chains)
     opened = {(c.family, c.table, c.name.lower()) for c in all_chains}
     return tuple(
@@ -196,7 +196,7 @@ def closed_chains(chains: Iterable[Chain]) -> tuple[Chain, ...]:
 
 
 def find_closed(host: HostView) -> tuple[Chain, ...]:
-    """Those of them that can stop packets: the kubelet has a chain of its own in iptables' table `filter`."""
+    """Return the closed chains that can block packets, ignoring the kubelet's own chain in `filter`."""
     tables = {
         (rule.family, rule.table)
         for rule in host.nft_blocking_rules()
@@ -226,7 +226,7 @@ class OpenFirewalls(units.EnsureActive):
             )
         if not self._has_run(view):
             return Drift(f"restart {self.unit}: its script has changed", "change")
-        return Drift(f"open {chains}, which was reloaded", "change") if chains else Ok()
+        return Drift(f"reopen {chains} after a firewall reload", "change") if chains else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         if self._has_stale_unit_alone(target.view):
@@ -235,11 +235,11 @@ class OpenFirewalls(units.EnsureActive):
             super().apply(target, values)
 
     def _has_run(self, view: View) -> bool:
-        """With this script."""
+        """Return whether the current script has run."""
         return (view.host.read(STATE) or b"").split()[:1] == [self.digest.encode()]
 
     def _has_stale_unit_alone(self, view: View) -> bool:
-        """A restart would close the firewalls for a moment, although all rules are right."""
+        """Return whether only the unit file changed. A restart would needlessly close the firewalls."""
         unit = view.host.unit(self.unit)
         is_open = self._has_run(view) and not find_closed(view.host)
         return unit.stale and unit.active == "active" and unit.enabled and is_open
@@ -250,7 +250,7 @@ _UNITS = (ADDONS_TIMER, ADDONS_SERVICE, UNIT)
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class CloseFirewalls(Step):
-    """The units and their script are gone. Stopping the service removes its rules."""
+    """Removes the units and their script. Stopping the service removes its rules."""
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(SCRIPT) is None:
@@ -259,7 +259,7 @@ class CloseFirewalls(Step):
         return Drift(f"stop and remove {UNIT}", "remove", warning=warning)
 
     def apply(self, target: Target, values: Values) -> None:
-        """The script goes last, so that an interrupted run is repeated."""
+        """Remove the script last, so that the next run repeats an interrupted removal."""
         host = target.host
         for unit in _UNITS:
             if host.stat(path := f"/etc/systemd/system/{unit}"):

@@ -26,11 +26,11 @@ from kubeboot.steps import files, objects, waits
 NAMESPACE = "kube-flannel"
 SCRIPTS = ("cni-conf.json", "publish.sh")
 REQUIRES = ("network/pod-cidr", "network/root-ca", "network/rolebinding-kubeboot:node-pods")
-"""Before its DaemonSet: a pod network is assigned, the CA is there, and kubelets may read its ConfigMap."""
+"""The DaemonSet's prerequisites: an assigned pod CIDR, the root CA, and kubelet access to its ConfigMap."""
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
-    """Its template's values; where its machine has haproxy, it goes through that and waits for nobody."""
+    """Return the template's values. On machines with haproxy, flannel reaches the API through haproxy."""
     networking = spec.networking
     files = (
         *((name, render.template(f"flannel/{name}")) for name in SCRIPTS),
@@ -48,7 +48,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 
 def uses_iptables(spec: ClusterSpec) -> bool:
-    """Whether it writes its packet rules with iptables, which it then restores by itself."""
+    """Return whether flannel writes its rules with iptables, in which case it restores them itself."""
     return spec.networking.flannel_mode == "iptables"
 
 
@@ -66,17 +66,17 @@ class EnsureDaemonSet(objects.EnsureObject):
         target.api.apply(self.with_live_selector(target.api))
 
     def with_live_selector(self, api: ApiView) -> Object:
-        """The object to apply."""
+        """Return the object to apply, with the selector of the existing DaemonSet."""
         selector = (api.get(*objects.object_key(self.obj)) or {}).get("spec", {}).get("selector")
         return {**self.obj, "spec": {**self.obj["spec"], "selector": selector}} if selector else self.obj
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The waits for what its pods need, and the step that lets other pods start before flannel runs."""
+    """Return the waits for flannel's prerequisites, and the step that lets pods start before it runs."""
     return (
         waits.Await(
             id="network/pod-cidr",
-            title=f"Wait for {node.name}'s pod network",
+            title=f"Wait for {node.name} to be assigned a pod CIDR",
             on=CLUSTER,
             requires=frozenset({"node/registered", "control-plane/kube-controller-manager"}),
             condition=waits.NodeHasPodCidr(node.name),
@@ -88,10 +88,10 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def wait_for_root_ca(namespace: str, step_id: str, *requires: StepRef) -> Step:
-    """Wait for the ConfigMap that all pods of a namespace mount: the kubelet repeats a failed mount late."""
+    """Wait for the ConfigMap that all pods of a namespace mount: the kubelet retries failed mounts slowly."""
     return waits.Await(
         id=step_id,
-        title=f"Wait for the CA in {namespace}",
+        title=f"Wait for the root CA ConfigMap in {namespace}",
         on=CLUSTER,
         requires=frozenset({"control-plane/kube-controller-manager", *requires}),
         condition=waits.ObjectExists("v1", "ConfigMap", "kube-root-ca.crt", namespace),
@@ -100,7 +100,7 @@ def wait_for_root_ca(namespace: str, step_id: str, *requires: StepRef) -> Step:
 
 
 def net_conf(pod_subnet: str, mtu: int | None = None, *, nftables: bool = True) -> str:
-    """flannel's net-conf.json, for one subnet or one of each address family. `mtu` is that of pods."""
+    """Return net-conf.json for one subnet or one of each IP family. `mtu` is the MTU of pods."""
     networks = [ipaddress.ip_network(part.strip()) for part in pod_subnet.split(",")]
     names = {4: "Network", 6: "IPv6Network"}
     versions = {network.version for network in networks}
@@ -173,7 +173,7 @@ class OpenPodNetwork(Step):
 
 
 def subnet_env(network: str, pod_range: str, mtu: int) -> str:
-    """The content of subnet.env, as flannel writes it."""
+    """Return the content of subnet.env, as flannel writes it."""
     pod_subnet = ipaddress.ip_network(pod_range)
     lines = (
         f"FLANNEL_NETWORK={network}",
@@ -185,7 +185,7 @@ def subnet_env(network: str, pod_range: str, mtu: int) -> str:
 
 
 def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The step, for IPv4 only and where the interface is known; elsewhere pods start when flannel runs."""
+    """Return the step, only for IPv4 and a known interface. Otherwise pods start once flannel runs."""
     subnets = spec.networking.pod_ranges
     if len(subnets) != 1 or ":" in subnets[0] or not node.interface:
         return ()
@@ -204,7 +204,7 @@ def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     return (opened,)
 
 
-# A machine that has got another address: flannel has read the former one when it started.
+# A machine whose address has changed: flannel read the former address when it started.
 
 PROGRAM = "flanneld"
 _INTERFACE = "--iface="
@@ -221,18 +221,18 @@ class UseAddress(Step):
         former = self._former(view)
         addresses = ", ".join(former.values())
         return (
-            Drift(f"restart flannel, which uses {addresses} and not {self.address}", "change")
+            Drift(f"restart flannel, which uses {addresses} instead of {self.address}", "change")
             if former
             else Ok()
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        """The kubelet starts it again, with the address that the Node has."""
+        """Terminate flannel. The kubelet restarts it with the Node's current address."""
         for pid in self._former(target.view):
             target.host.kill(pid, signal.SIGTERM)
 
     def _former(self, view: View) -> Mapping[int, str]:
-        """The addresses that flannel's processes use and no interface has, by process."""
+        """Return, by PID, the addresses that flannel uses but no interface has."""
         current = {address.partition("/")[0] for link in view.host.links() for address in link.addresses}
         used = {
             process.pid: word.removeprefix(_INTERFACE)
@@ -245,12 +245,12 @@ class UseAddress(Step):
 
 
 def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The step for a Node whose kubelet has reported its address."""
+    """Return the step for a Node whose kubelet has reported its address."""
     if not spec.networking.has_flannel:
         return ()
     step = UseAddress(
         id="node/flannel-address",
-        title=f"Let flannel use {node.address}",
+        title=f"Ensure that flannel uses {node.address}",
         on=node.name,
         requires=frozenset({"node/ready"}),
         address=node.address,
@@ -259,20 +259,20 @@ def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 # On machines without haproxy, kube-proxy and flannel have a kubeconfig on the machine. On a control plane it
-# names the machine's own API server, so that the first one's network starts before there is a load balancer;
-# on a worker it names the cluster's endpoint.
+# points to the machine's own API server, so that the first one's network starts before there is a load
+# balancer. On a worker it points to the cluster's endpoint.
 
 NODE_KUBECONFIG = "/etc/kubernetes/network.conf"
 
 
 def node_kubeconfig(spec: ClusterSpec) -> str:
-    """The path of that kubeconfig; empty where every machine has haproxy, or nobody reads it."""
+    """Return the path of that kubeconfig, or "" if every machine has haproxy or nothing reads it."""
     is_read = spec.networking.has_flannel or spec.networking.kube_proxy
     return NODE_KUBECONFIG if is_read and not endpoint.runs_haproxy(spec, "worker") else ""
 
 
 def api_kubeconfig_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The step for that kubeconfig, which has no credentials; none where every machine has haproxy."""
+    """Return the step for that kubeconfig, which has no credentials, if the cluster needs it."""
     if not node_kubeconfig(spec):
         return ()
     own_api_server = addresses.url(node.address, spec.api_server.bind_port)

@@ -1,7 +1,7 @@
-"""flannel after a cluster has got IPv6: it knows the new range of every Node.
+"""Ensures that flannel knows the new IPv6 range of every Node after IPv6 was added to a cluster.
 
-While it has both IP families, flannel ignores news of a Node of which one family stays as it was. So a
-machine whose flannel has started before another one's lacks its IPv6 range, until it starts again.
+In dual-stack mode, flannel ignores a Node update in which one IP family is unchanged. A flannel that started
+before another machine's therefore lacks that machine's IPv6 range until it is restarted.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from kubeboot.steps import waits
 
 LINK = "flannel-v6.1"
 MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
-"""The annotation of a Node that flannel has routes to; it ignores all news of one without `true`."""
+"""Marks a Node that flannel has routes to. flannel ignores all updates of a Node where it is not `true`."""
 _ADDRESS = "flannel.alpha.coreos.com/public-ipv6"
 """The annotation of a Node whose flannel has IPv6."""
 
-_SEE = "see the log of its pod: kubectl -n kube-flannel get pods -o wide"
+_SEE = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"
 
 
 def ipv6_routes(host: HostView) -> frozenset[str]:
-    """The networks to which the machine sends packets through flannel's link for IPv6."""
+    """Return the networks that the machine routes through flannel's IPv6 interface."""
     rows = (line.split() for line in (host.read("/proc/net/ipv6_route") or b"").decode().splitlines())
     return frozenset(str(ipaddress.IPv6Address(bytes.fromhex(row[0]))) for row in rows if row[-1:] == [LINK])
 
 
 @dataclasses.dataclass(frozen=True)
 class AnnouncesIpv6:
-    """flannel has IPv6 on every Node, and says so to the others."""
+    """flannel has an IPv6 address on every Node and has published it to the other Nodes."""
 
     deadline: float = 120.0
     sentence: str = "flannel to have an IPv6 address on every Node"
@@ -48,14 +48,14 @@ class AnnouncesIpv6:
         except ApiUnavailable as error:
             return error.message
         silent = [name for name in nodes if name]
-        return f"it has none on {shortened(silent)}" if silent else None
+        return f"flannel has no IPv6 address on {shortened(silent)}" if silent else None
 
     def explain(self, view: View) -> str:
         return _SEE
 
 
 def _name_of_silent(node: Object) -> str:
-    """The name of a Node that is Ready and whose flannel has no IPv6; else nothing."""
+    """Return the Node's name if it is Ready and its flannel has no IPv6 address, or else ""."""
     annotations = node["metadata"].get("annotations") or {}
     is_silent = MANAGED in annotations and _ADDRESS not in annotations
     return str(node["metadata"]["name"]) if is_silent and waits.is_ready(node) else ""
@@ -74,7 +74,7 @@ class KnowsIpv6Ranges:
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         if b"FLANNEL_IPV6_SUBNET" not in (view.host.read(SUBNET_FILE) or b""):
-            return "it has no IPv6 range itself yet"
+            return "flannel has no IPv6 range for this Node yet"
         try:
             ranges = [*self._other_ranges(view)]
         except ApiUnavailable as error:
@@ -99,7 +99,7 @@ class KnowsIpv6Ranges:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class LearnIpv6Ranges(Step):
-    """flannel on this machine knows the IPv6 ranges of all Nodes; else it starts again."""
+    """Restarts flannel on this machine unless it knows the IPv6 ranges of all Nodes."""
 
     node: str
     impact: Impact = Impact.RESTART
@@ -113,7 +113,7 @@ class LearnIpv6Ranges(Step):
         return Drift(f"restart flannel: {reason}", "change") if reason else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """The kubelet starts it again."""
+        """Terminate flannel. The kubelet restarts it."""
         for process in target.host.processes():
             if process.name == PROGRAM:
                 target.host.kill(process.pid, signal.SIGTERM)

@@ -13,16 +13,16 @@ from kubeboot.engine.step import Step
 from kubeboot.steps import objects
 
 ROOT_CA = "proxy/root-ca"
-"""The wait for what every pod in kube-system mounts."""
+"""The step that waits for the root CA ConfigMap, which every pod in kube-system mounts."""
 
 
 def mode(spec: ClusterSpec) -> str:
-    """How it changes packets."""
+    """Return kube-proxy's proxy mode."""
     return str(spec.kube_proxy.get("mode") or "nftables")
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
-    """Its template's values; where its machine has haproxy, it reaches the API through that."""
+    """Return the template's values. On machines with haproxy, kube-proxy reaches the API through haproxy."""
     networking = spec.networking
     config = {
         "server": endpoint.worker_api_url(spec),
@@ -43,7 +43,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Wait for the CA that its pods mount, and those of other addons in its namespace."""
+    """Return the wait for the root CA ConfigMap, which the pods of all addons in kube-system mount."""
     return (flannel.wait_for_root_ca("kube-system", ROOT_CA),)
 
 

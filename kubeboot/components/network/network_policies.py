@@ -1,7 +1,7 @@
-"""kube-network-policies, which enforces NetworkPolicies beside flannel.
+"""kube-network-policies, which enforces NetworkPolicies alongside flannel.
 
-The kernel asks it about the first packet of each connection from or to a pod that a policy selects. All other
-packets pass by themselves.
+The kernel passes it the first packet of each connection from or to a pod that a policy selects. All other
+packets bypass it.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from kubeboot.steps import objects, waits
 NAME = "kube-network-policies"
 PHASE = "network-policies"
 PROGRAM = "netpol"
-"""The name of its process."""
+"""The process name of kube-network-policies."""
 TABLE = ("inet", NAME)
-"""Its table in nftables."""
+"""The nftables table of kube-network-policies."""
 QUEUE = 98
-"""The queue through which the kernel asks; upstream's manifest has the same."""
+"""The netfilter queue that receives those packets. The upstream manifest uses the same number."""
 QUEUES = "/proc/net/netfilter/nfnetlink_queue"
-"""The queues that a process answers."""
+"""Lists the queues that a process is attached to."""
 MODULE = "nft_queue"
 LABELS = f"k8s-app={NAME}"
 OWNER = ("app.kubernetes.io/managed-by", "kubeboot")
@@ -45,12 +45,12 @@ _OTHER_OBJECTS: Sequence[tuple[str, str, str, str | None]] = (
 
 
 def is_used(spec: ClusterSpec) -> bool:
-    """Whether the cluster enforces NetworkPolicies with it."""
+    """Return whether the cluster enforces NetworkPolicies with kube-network-policies."""
     return spec.network_policies.enforced
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
-    """Its template's values; where its machine has haproxy, it reaches the API through that."""
+    """Return the template's values. On machines with haproxy, the pods reach the API through haproxy."""
     return {
         "queue": QUEUE,
         "fail_open": str(spec.network_policies.when_down == "allow").lower(),
@@ -59,16 +59,16 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 
 def _is_foreign(daemon_set: Object) -> bool:
-    """Whether somebody else installed it."""
+    """Return whether the DaemonSet is not managed by kubeboot."""
     name, value = OWNER
     return (daemon_set["metadata"].get("labels") or {}).get(name) != value
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEnforcer(objects.EnsureObject):
-    """The DaemonSet; one that somebody else installed stays as it is.
+    """The DaemonSet. One that is not managed by kubeboot is left unchanged.
 
-    In a cluster that has had none, the plan names the policies that take effect.
+    If the cluster has none yet, the plan lists the policies that will take effect.
     """
 
     def _compare(self, view: View, obj: Object) -> Check:
@@ -82,22 +82,22 @@ class EnsureEnforcer(objects.EnsureObject):
 
 
 def _takes_effect(api: ApiView) -> str:
-    """What begins to be enforced; empty where there is no policy."""
+    """Describe the policies that will start to be enforced, or return "" if there are none."""
     policies = api.list("networking.k8s.io/v1", "NetworkPolicy")
     if not policies:
         return ""
     return (
-        "from then on existing NetworkPolicies are enforced, which flannel does not do: "
+        "these existing NetworkPolicies, which flannel ignores, will now be enforced: "
         f"{list_names(policies)}; "
-        "`kubectl get networkpolicies -A -o yaml` shows them, --network-policies=false keeps this off"
+        "review them with `kubectl get networkpolicies -A -o yaml`, or opt out with --network-policies=false"
     )
 
 
-# Where a cluster does not use it.
+# Removal from a cluster that does not use kube-network-policies.
 
 
 def removal_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The step that removes it from the cluster."""
+    """Return the step that removes kube-network-policies from the cluster."""
     return (
         RemoveEnforcer(
             id=f"{PHASE}/removed",
@@ -110,7 +110,7 @@ def removal_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def machine_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The step that removes the rules which a crashed one has left: they refuse connections."""
+    """Return the step that removes the rules left by a crashed pod, which would reject connections."""
     if is_used(spec) or node.role not in ("control_plane", "worker"):
         return ()
     return (
@@ -125,7 +125,7 @@ def machine_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveEnforcer(Step):
-    """The DaemonSet and its rights do not exist, unless somebody else installed them."""
+    """Removes the DaemonSet and its RBAC objects, unless they are not managed by kubeboot."""
 
     def check(self, view: View, values: Values) -> Check:
         return objects.check_api(view, lambda: self._check(view.api))
@@ -134,23 +134,23 @@ class RemoveEnforcer(Step):
         live = api.get(*_DAEMON_SET)
         if live is None or _is_foreign(live):
             return Ok()
-        return Drift(f"remove {NAME}: no NetworkPolicy is enforced any more", "remove")
+        return Drift(f"remove {NAME}: NetworkPolicies will no longer be enforced", "remove")
 
     def apply(self, target: Target, values: Values) -> None:
-        """The DaemonSet last: a run that is interrupted before that is repeated."""
+        """Delete the DaemonSet last, so that the next run repeats an interrupted removal."""
         for key in (*_OTHER_OBJECTS, _DAEMON_SET):
             target.api.delete(*key)
 
 
 @dataclasses.dataclass(frozen=True)
 class EnforcerEnded:
-    """No pod of the DaemonSet is left: each removes its rules when it ends."""
+    """No pod of the DaemonSet is left. Each pod removes its rules when it terminates."""
 
-    sentence: str = f"{NAME} to end on every Node"
+    sentence: str = f"{NAME} to stop on every Node"
     deadline: float = 60.0
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        """Pods on a Node that does not answer end when it comes back."""
+        """Count only pods on Ready Nodes. The others terminate when their Node is back."""
         alive = {
             node["metadata"]["name"]
             for node in view.api.list("v1", "Node", keep=without_images)
@@ -166,7 +166,7 @@ class EnforcerEnded:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRules(Step):
-    """nftables has no rules that wait for an answer which nobody gives."""
+    """nftables has no rules that send packets to a queue which no process reads."""
 
     def check(self, view: View, values: Values) -> Check:
         is_stale = TABLE in view.host.nft_tables() and not (answers(view.host) or runs(view.host))
@@ -177,10 +177,10 @@ class RemoveRules(Step):
 
 
 def answers(host: HostView) -> bool:
-    """Whether a process answers the kernel's questions, in whatever queue: a foreign one has its own."""
+    """Return whether a process reads any netfilter queue. A user-managed installation may use another."""
     return bool((host.read(QUEUES) or b"").strip())
 
 
 def runs(host: HostView) -> bool:
-    """Whether its container runs on this machine."""
+    """Return whether the kube-network-policies container is running on this machine."""
     return any(container.name == NAME and container.pid for container in host.containers())

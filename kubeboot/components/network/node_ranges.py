@@ -1,9 +1,9 @@
-"""A Node gets a range of IPv6 addresses for its pods, beside its IPv4 range.
+"""Adding an IPv6 pod CIDR to a Node that has an IPv4 pod CIDR.
 
-The ranges of a Node are fixed, so its object is deleted and created again with both. That takes some
-milliseconds, in which the Node's pods are nobody's: the collector of lost pods waits for 40 s, and everybody
-else gets the new object with the next event. A unit on a control plane does both, so that a workstation that
-is switched off in between leaves no Node missing; the new object is on disk before the old one goes.
+A Node's pod CIDRs are immutable, so its object is deleted and recreated with both. That takes milliseconds,
+in which the Node's pods are orphaned: the pod garbage collector waits for 40 s, and other controllers see the
+new object with the next event. A systemd unit on a control plane does both, so that no Node is lost if the
+workstation is switched off in between. The new object is on disk before the old one is deleted.
 """
 
 from __future__ import annotations
@@ -44,21 +44,21 @@ _OF_SERVER = ("creationTimestamp", "generation", "managedFields", "resourceVersi
 
 @dataclasses.dataclass(frozen=True)
 class PodRanges:
-    """The pods' ranges of the whole cluster, IPv4 first, and how long the prefix of a Node's part is."""
+    """The cluster's pod CIDRs, IPv4 first, and the prefix length of each Node's share."""
 
     cluster: tuple[Network, Network]
     lengths: tuple[int, int]
 
     @classmethod
     def of(cls, spec: ClusterSpec) -> PodRanges:
-        """Those of a dual-stack cluster."""
+        """Return the pod ranges of a dual-stack cluster."""
         first, second = (ipaddress.ip_network(text) for text in spec.networking.pod_ranges)
         lengths = (node_cidrs.node_prefix_length(spec, version) for version in (4, 6))
         four, six = (length or node_cidrs.DEFAULTS[v] for v, length in zip((4, 6), lengths, strict=True))
         return cls((first, second), (four, six))
 
     def choose(self, node: Object, others: Iterable[Object]) -> str:
-        """The IPv6 range with the number that the Node's IPv4 range has, or else the first that is free."""
+        """Return the IPv6 range with the same index as the Node's IPv4 range, or else the first free one."""
         taken = {text for other in others for text in ranges_of(other) if ":" in text}
         for number in (self._number(node), *range(self.count)):
             found = str(self._part(number))
@@ -72,7 +72,7 @@ class PodRanges:
 
     @property
     def count(self) -> int:
-        """How many Nodes get an IPv6 range."""
+        """The number of Nodes that can get an IPv6 range."""
         return int(2 ** (self.lengths[1] - self.cluster[1].prefixlen))
 
     def _number(self, node: Object) -> int:
@@ -87,17 +87,17 @@ class PodRanges:
 
 
 def ranges_of(node: Object) -> tuple[str, ...]:
-    """The pod ranges of a Node."""
+    """Return the pod CIDRs of a Node."""
     return tuple(node.get("spec", {}).get("podCIDRs") or ())
 
 
 def has_both(node: Object) -> bool:
-    """Whether its pods get addresses of both IP families."""
+    """Return whether the Node's pods get addresses of both IP families."""
     return len(ranges_of(node)) > 1
 
 
 def _count_endpoints(api: ApiView, node: str) -> int:
-    """How often the Node's pods are among those of a Service."""
+    """Return the number of Service endpoints on the Node."""
 
     def count(endpoint_slice: Object) -> int:
         return sum(each.get("nodeName") == node for each in endpoint_slice.get("endpoints") or ())
@@ -111,16 +111,16 @@ def _annotations(obj: Object) -> Mapping[str, str]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class AddRange(Step):
-    """The pods of a Node get addresses of both IP families. Its IPv4 range stays, and all else about it.
+    """Gives a Node pod CIDRs of both IP families. Its IPv4 range and all its other fields are kept.
 
-    What belongs to the Node's object, such as the list of its storage drivers, would be deleted with it. So
-    it belongs to nobody meanwhile, and flannel is told to ignore the Node: it keeps the routes to its pods.
+    Objects that the Node owns, such as its CSINode, would be deleted with it, so their owner reference is
+    removed temporarily. flannel is told to ignore the Node, so that it keeps the routes to the Node's pods.
     """
 
     node: str
     ranges: PodRanges
     within: float = 20.0
-    """Seconds for Services to find its pods again."""
+    """Seconds to wait until the Node's pods are Service endpoints again."""
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     impact: Impact = Impact.RESTART
@@ -135,8 +135,8 @@ class AddRange(Step):
             return Later(f"the Node {self.node}")
         if node is None or not has_both(node):
             known = ranges_of(pending or node or {})
-            text = ", ".join(known) if len(known) > 1 else f"{', '.join(known)} and one of IPv6"
-            return Drift(f"create Node {self.node} again, with the pod ranges {text}", "change")
+            text = ", ".join(known) if len(known) > 1 else f"{', '.join(known)} and an IPv6 range"
+            return Drift(f"recreate Node {self.node} with the pod ranges {text}", "change")
         if pending is not None or not all(each.belongs_to(node) for each in _dependents(view.api, self.node)):
             return Drift(f"finish the replacement of Node {self.node}", "change", no_impact=True)
         return Ok()
@@ -167,16 +167,16 @@ class AddRange(Step):
             host.remove(self._path)
 
     def _await_endpoints(self, api: ApiView, served: int) -> None:
-        """A Service that changes while the Node is missing loses its pods, for about a second.
+        """Wait for the endpoints, which a Service loses for a second if it changes while the Node is missing.
 
-        The next Node may have the others. Pods that have ended meanwhile do not come back.
+        The next Node may hold the Service's remaining pods. Pods that have terminated do not come back.
         """
         limit = self.clock() + self.within
         while _count_endpoints(api, self.node) < served and self.clock() < limit:
             self.pause(_INTERVAL)
 
     def _wanted(self, api: ApiView, node: Object | None, pending: Object | None) -> Object:
-        """The Node as it is now, with the ranges that an interrupted run has chosen."""
+        """Return the current Node with both ranges, reusing those that an interrupted run chose."""
         current = node or pending or {}
         ranges = ranges_of(pending or {})
         if len(ranges) < 2:
@@ -192,7 +192,7 @@ class AddRange(Step):
         return f"{DIRECTORY}/{self.node}.json"
 
     def _read_pending(self, host: HostView) -> Object | None:
-        """The object that an interrupted run was creating."""
+        """Return the object that an interrupted run was creating."""
         try:
             found: Any = json.loads(host.read(self._path) or b"null")
         except ValueError:  # the write was interrupted by a loss of power
@@ -202,7 +202,7 @@ class AddRange(Step):
 
 @dataclasses.dataclass(frozen=True)
 class _Dependent:
-    """Something that is deleted with a Node's object."""
+    """An object that is deleted together with a Node."""
 
     api_version: str
     kind: str
@@ -211,21 +211,21 @@ class _Dependent:
     owners: tuple[Mapping[str, Any], ...]
 
     def belongs_to(self, node: Object) -> bool:
-        """Whether it goes with this object, and not with a former one of the same name."""
+        """Return whether this Node object, and not a former one of the same name, is an owner."""
         return any(owner.get("uid") == node["metadata"].get("uid") for owner in self.owners)
 
     def give_to(self, api: Api, node: Object | None) -> None:
-        """Let it belong to this object, or to none."""
+        """Make this Node object the owner, or remove the Node owner reference if `node` is None."""
         others = [owner for owner in self.owners if owner.get("kind") != "Node"]
         meta = node["metadata"] if node else {}
         own = {"apiVersion": "v1", "kind": "Node", "name": meta.get("name"), "uid": meta.get("uid")}
         patch = {"metadata": {"ownerReferences": [*others, own] if node else others}}
-        with contextlib.suppress(ApiError):  # it has ended meanwhile
+        with contextlib.suppress(ApiError):  # the object was deleted meanwhile
             api.patch_merge(self.api_version, self.kind, self.name, patch, self.namespace)
 
 
 def _dependents(api: ApiView, node: str) -> Iterator[_Dependent]:
-    """A Node's storage drivers, its heartbeat, and the mirrors of its static pods."""
+    """Yield a Node's CSINode, its Lease, and its mirror pods."""
 
     def dependent(version: str, kind: str, obj: Object) -> _Dependent:
         meta = obj["metadata"]

@@ -1,4 +1,4 @@
-"""A pod network that somebody else has installed: where its pods are, and what it leaves on a machine."""
+"""A user-managed pod network: the namespaces of its pods, and what it leaves on a machine."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import waits
 
-INSTALL = "install your pod network now: Nodes become Ready then, and CoreDNS starts"
+INSTALL = "install your pod network now; Nodes then become Ready and CoreDNS starts"
 LINKS = re.compile(
     r"cilium_.+|cali[0-9a-f]{11}|vxlan(-v6)?\.calico|wireguard\.cali|weave|vethwe-.+"
     r"|kube-bridge|kube-dummy-if|antrea-.+|ovn-k8s-mp0|cbr0|lxc_health"
@@ -22,7 +22,7 @@ _CNI_DIRS = ("/etc/cni/", "/opt/cni/")
 
 
 def is_missing(api: ApiView, spec: ClusterSpec, node: str) -> bool:
-    """Whether a Node waits for a pod network, which kubeboot does not install in this cluster."""
+    """Return whether a Node is waiting for a pod network that kubeboot does not install in this cluster."""
     if spec.networking.has_flannel:
         return False
     try:
@@ -33,7 +33,7 @@ def is_missing(api: ApiView, spec: ClusterSpec, node: str) -> bool:
 
 
 def list_namespaces(api: ApiView) -> frozenset[str]:
-    """The namespaces with a DaemonSet that installs CNI plugins or their configuration on Nodes."""
+    """Return the namespaces with a DaemonSet that installs CNI plugins or their configuration on Nodes."""
     daemon_sets = api.list("apps/v1", "DaemonSet")
     return frozenset(str(each["metadata"]["namespace"]) for each in daemon_sets if _installs_plugins(each))
 
@@ -45,19 +45,19 @@ def _installs_plugins(daemon_set: Object) -> bool:
 
 
 def describe_leftovers(host: HostView) -> str | None:
-    """What a reset leaves, because it is that network's, and how to remove it; None if there is nothing."""
+    """Describe what a reset leaves of that pod network and how to remove it, or return None."""
     links = [link.name for link in host.links() if LINKS.fullmatch(link.name)]
     chains = {chain.name for chain in host.nft_chains()}
     chains |= {name for table in host.iptables() for name in table.chains}
     rules = sorted(name for name in chains if name.startswith(CHAINS))
     directories = [path for path in STATE_DIRS if host.stat(path) is not None]
     found = (
-        *((f"the links {shortened(links)}",) if links else ()),
+        *((f"the interfaces {shortened(links)}",) if links else ()),
         *((f"the packet rules in {shortened(rules)}",) if rules else ()),
         *directories,
     )
     fixes = (
-        *(("a reboot removes links and packet rules",) if links or rules else ()),
+        *(("a reboot removes interfaces and packet rules",) if links or rules else ()),
         *((f"rm -r {' '.join(directories)}",) if directories else ()),
     )
-    return f"your pod network has left {', '.join(found)}: {'; '.join(fixes)}" if found else None
+    return f"your pod network has left behind {', '.join(found)}: {'; '.join(fixes)}" if found else None

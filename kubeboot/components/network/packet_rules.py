@@ -1,7 +1,7 @@
 """The service that restores the cluster's packet rules after a firewall has removed them.
 
-kube-proxy, flannel and kube-network-policies write their tables of nftables when they start, and then only
-what changes. `systemctl restart nftables` and `nft flush ruleset` remove all tables.
+kube-proxy, flannel and kube-network-policies write their nftables tables at startup, and afterwards only the
+changes. `systemctl restart nftables` and `nft flush ruleset` remove all tables.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _POD_CGROUPS = "/kubepods"
 
 
 def tables(spec: ClusterSpec) -> Mapping[str, str]:
-    """The programs that write packet rules, and the name of each one's table."""
+    """Return the programs that write packet rules, with the name of each one's table."""
     networking = spec.networking
     has_proxy = networking.kube_proxy and kube_proxy.mode(spec) == "nftables"
     has_flannel = networking.has_flannel and not flannel.uses_iptables(spec)
@@ -37,7 +37,7 @@ def tables(spec: ClusterSpec) -> Mapping[str, str]:
 
 
 def lost(host: HostView, spec: ClusterSpec) -> tuple[str, ...]:
-    """The programs that run on this machine and have no table."""
+    """Return the programs that are running on this machine but have no table."""
     existing = {name for _, name in host.nft_tables()}
     missing = [program for program, table in tables(spec).items() if table not in existing]
     running = {p.name for p in host.processes() if p.cgroup.startswith(_POD_CGROUPS)} if missing else set()
@@ -82,7 +82,7 @@ class EnsurePacketRules(units.EnsureUnit):
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The script and its service, on machines with pods."""
+    """Return the steps for the script and its service, on machines that run pods."""
     if node.role not in ("control_plane", "worker"):
         return ()
     script = render.read("kube-proxy/restore-packet-rules.sh")
@@ -114,7 +114,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         ),
         EnsurePacketRules(
             id="packet-rules/service",
-            title="Restore packet rules that a firewall removes",
+            title="Start the service that restores packet rules",
             on=node.name,
             requires=frozenset({"packet-rules/unit", "packet-rules/script"}),
             unit=UNIT,

@@ -18,12 +18,12 @@ STEP_ID = "node/pod-addresses"
 
 
 def reserved(host: HostView) -> tuple[str, ...]:
-    """All addresses that new pods cannot get."""
+    """Return all reserved addresses, which new pods cannot get."""
     return tuple(filter(is_ip, host.listdir(DIRECTORY)))
 
 
 def leaked(host: HostView) -> tuple[str, ...]:
-    """The reserved addresses that belong to no sandbox."""
+    """Return the reserved addresses that belong to no sandbox."""
     return host.leaked_addresses(DIRECTORY) if reserved(host) else ()
 
 
@@ -43,7 +43,7 @@ class FreeLeakedAddresses(Step):
 
 
 def step(node: NodeSettings) -> Step:
-    """The step for a machine with flannel."""
+    """Return the step for a machine with flannel."""
     return FreeLeakedAddresses(
         id=STEP_ID, title="Free leaked pod addresses", on=node.name, requires=frozenset({"runtime/"})
     )

@@ -1,7 +1,7 @@
 """The MTU of the pod network on a machine.
 
-flannel reads the MTU of the machine's interface only when it starts, and each link keeps the MTU with which
-it was created. They are changed in place, so that no pod restarts.
+flannel reads the MTU of the machine's interface only at startup, and each link keeps the MTU with which it
+was created. kubeboot changes these values in place, so that no pod restarts.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _SETTING = re.compile(rb"(?<=^FLANNEL_MTU=)\d+$", re.MULTILINE)
 
 
 def find_interface(links: Iterable[Link], address: str) -> Link | None:
-    """The interface that has this address."""
+    """Return the interface that has this address."""
     return next((link for link in links if any(a.startswith(f"{address}/") for a in link.addresses)), None)
 
 
@@ -55,7 +55,7 @@ class EnsurePodMtu(Step):
         return Drift(f"set the MTU of {', '.join(names)} to {changes.origin}", "change") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """The file comes first, for pods that start meanwhile."""
+        """Write the subnet file first, for pods that start in the meantime."""
         if subnet_file := self._changes(target.host).subnet_file:
             target.host.write(SUBNET_FILE, subnet_file)
         for link, mtu in self._changes(target.host).links.items():
@@ -79,7 +79,7 @@ class EnsurePodMtu(Step):
 
 
 def step(spec: ClusterSpec, node: NodeSettings) -> Step:
-    """The step for a machine with flannel."""
+    """Return the step for a machine with flannel."""
     return EnsurePodMtu(
         id="node/mtu",
         title="Check the MTU of the pod network",

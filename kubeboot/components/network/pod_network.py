@@ -1,6 +1,6 @@
-"""The network of a machine's pods, which has to start anew when its Node gets another pod range.
+"""The pod network on a machine, which must be reset when its Node gets a different pod CIDR.
 
-flannel reads the range when it starts, and the bridge keeps the address that it was made with.
+flannel reads the CIDR at startup, and the bridge keeps the address with which it was created.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ _FLANNEL = "kube-flannel"
 
 
 def foreign_range(host: HostView, node: Object) -> str | None:
-    """A range of which the machine's pods have addresses and which its Node does not have; None without."""
+    """Return a CIDR that the machine's pods use but that its Node does not have, or None."""
     own = node.get("spec", {}).get("podCIDRs") or ()
     return next((used for used in _used_ranges(host) if own and used not in own), None)
 
 
 def _used_ranges(host: HostView) -> Iterator[str]:
-    """What flannel has told the CNI plugins, and the bridge's network. After a boot there is neither."""
+    """Yield the CIDRs in flannel's subnet file and on the bridge. After a boot, neither exists."""
     settings = dict(
         line.partition("=")[::2] for line in (host.read(SUBNET_FILE) or b"").decode().splitlines()
     )
@@ -38,7 +38,7 @@ def _used_ranges(host: HostView) -> Iterator[str]:
 
 
 def reset(target: HostTarget) -> None:
-    """As after a boot: no pod gets an address before flannel runs again, and all pods get new ones.
+    """Reset the network as a boot does: all pods get new addresses, but only once flannel runs again.
 
     The kubelet must not run meanwhile.
     """
@@ -54,6 +54,6 @@ def reset(target: HostTarget) -> None:
 
 
 def _has_own_network(host: HostView, container: Container) -> bool:
-    """Whether it is the sandbox of a pod without `hostNetwork`."""
+    """Return whether the container is the sandbox of a pod without `hostNetwork`."""
     own, machine = (host.stat(f"/proc/{pid}/ns/net") for pid in (container.pid, 1))
     return container.sandbox and own is not None and machine is not None and own.target != machine.target

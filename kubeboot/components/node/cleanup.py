@@ -20,7 +20,7 @@ from kubeboot.steps import files
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStopped(Step):
-    """A unit does not run."""
+    """A unit is stopped."""
 
     unit: str
 
@@ -34,7 +34,7 @@ class EnsureStopped(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAbsent(Step):
-    """A directory of kubeboot's does not exist, or is empty where a disk is mounted there."""
+    """A kubeboot directory does not exist or, if it is a mount point, is empty."""
 
     path: str
 
@@ -48,13 +48,13 @@ class EnsureAbsent(Step):
         if remaining:
             raise errors.KubebootError(
                 f"could not remove {', '.join(remaining[:5])}",
-                hint=f"see what uses it with `fuser -vm {remaining[0]}`, then run `kubeboot reset` again",
+                hint=f"see what is using it with `fuser -vm {remaining[0]}`, then run `kubeboot reset` again",
                 reason="KB_RESET_LEFT",
             )
 
 
 def paths_to_remove(view: HostView, path: str) -> tuple[str, ...]:
-    """The path itself, or its entries where a disk is mounted there; none where it does not exist."""
+    """Return the path itself, its entries if it is a mount point, or nothing if it does not exist."""
     if view.stat(path) is None:
         return ()
     if not any(mount.point == path for mount in view.mounts()):
@@ -70,10 +70,10 @@ def steps(
     keeps_slice: bool = False,
     cri_socket: str = "",
 ) -> tuple[Step, ...]:
-    """In order: the kubelet first, because it restarts the pods that are stopped while it runs.
+    """Return the cleanup steps in order. The kubelet stops first, because it would restart stopped pods.
 
-    `keeps_containerd` and `shares_cni_plugins` say what other software on the machine uses too.
-    With `keeps_slice` the pods' slice is emptied, and stays. `cri_socket`: the endpoint of an external
+    `keeps_containerd` and `shares_cni_plugins` specify what other software on the machine also uses.
+    With `keeps_slice`, the pods' slice is emptied but kept. `cri_socket` is the endpoint of an external
     runtime, from which only the pods are removed.
     """
     runtime: Step = EnsureStopped(
@@ -88,7 +88,7 @@ def steps(
         stop_slice = StopInnerSlices(id="sweep/slice", title="Empty the pods' slice", on=host)
     cgroups = RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host)
     roots = _POD_MOUNT_ROOTS if keeps_containerd or cri_socket else MOUNT_ROOTS
-    shims = EndShims(id="sweep/shims", title="End the containers' shims", on=host, settle=ShimsEnded())
+    shims = EndShims(id="sweep/shims", title="Stop the containerd shims", on=host, settle=ShimsEnded())
     tables = _COMPONENT_TABLES if shares_cni_plugins else NFT_TABLES
     ordered: tuple[Step, ...] = (
         EnsureStopped(id="sweep/kubelet", title="Stop the kubelet", on=host, unit="kubelet.service"),
@@ -118,18 +118,18 @@ def steps(
 LINKS = ("cni0", "flannel.1", "flannel-v6.1", "kube-ipvs0")
 _COMPONENT_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "kube-network-policies")
 NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")
-"""The last two are the CNI plugins', where there is no iptables."""
+"""The last two tables are created by the CNI plugins on machines without iptables."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReleaseVirtualAddress(Step):
-    """keepalived has ended, so that another machine takes the virtual IP at once, and this one lacks it."""
+    """Stops keepalived and removes the virtual IP, so that another machine takes it over immediately."""
 
     def check(self, view: View, values: Values) -> Check:
         address = keepalived.find_virtual_address(view.host)
         if address is not None:
             return Drift(f"release {address[0].split('/')[0]}", "remove")
-        return Drift("end keepalived", "remove") if keepalived.find_processes(view.host) else Ok()
+        return Drift("stop keepalived", "remove") if keepalived.find_processes(view.host) else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         for pid in keepalived.find_processes(target.host):
@@ -143,11 +143,11 @@ class ReleaseVirtualAddress(Step):
 class KeepalivedEnded:
     """No keepalived process is left."""
 
-    sentence: str = "keepalived to end"
+    sentence: str = "keepalived to stop"
     deadline: float = 10.0
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        return "it still runs" if keepalived.find_processes(view.host) else None
+        return "keepalived is still running" if keepalived.find_processes(view.host) else None
 
     def explain(self, view: View) -> str:
         return ""
@@ -205,7 +205,7 @@ ATTEMPTS = 3
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemovePods(Step):
-    """No container of a pod exists, nor one that a killed run of kubeboot has left."""
+    """Removes all pod containers, and any container left by an interrupted run of kubeboot."""
 
     cri_socket: str = ""
 
@@ -219,7 +219,7 @@ class RemovePods(Step):
         return Drift(f"remove {len(containers)} containers", "remove") if containers else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """Several attempts: a call during which a shim ends fails (`ttrpc: closed`), or hangs."""
+        """Try several times, because a call fails (`ttrpc: closed`) or hangs if a shim exits during it."""
         for attempts_left in reversed(range(ATTEMPTS)):
             failure = _remove_all(target)
             if failure is None:
@@ -229,7 +229,7 @@ class RemovePods(Step):
 
 
 def _remove_all(target: Target) -> errors.KubebootError | None:
-    """Try each, containers before their sandboxes, and return the last failure."""
+    """Try to remove each container, sandboxes last, and return the last failure."""
     failure: errors.KubebootError | None = None
     for container in sorted(_pods(target.view), key=lambda c: c.sandbox):
         try:
@@ -247,7 +247,7 @@ def _pods(view: View) -> tuple[Container, ...]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveImages(Step):
-    """The kubelet's namespace has no images, in a containerd whose data directory stays."""
+    """Removes the images in the kubelet's namespace from a containerd whose data directory is kept."""
 
     def check(self, view: View, values: Values) -> Check:
         images = view.host.images()
@@ -286,7 +286,7 @@ class EndShims(Step):
 
     def check(self, view: View, values: Values) -> Check:
         pids = _shims(view)
-        return Drift(f"end {len(pids)} {containerd.SHIM} processes", "remove") if pids else Ok()
+        return Drift(f"stop {len(pids)} {containerd.SHIM} processes", "remove") if pids else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         for pid in _shims(target.view):
@@ -297,12 +297,12 @@ class EndShims(Step):
 class ShimsEnded:
     """No containerd shim is left."""
 
-    sentence: str = "the containers' shims to end"
+    sentence: str = "the containerd shims to exit"
     deadline: float = 10.0
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         pids = _shims(view)
-        return f"{len(pids)} of them still run" if pids else None
+        return f"{len(pids)} shims are still running" if pids else None
 
     def explain(self, view: View) -> str:
         return ""
@@ -383,7 +383,7 @@ def _cluster_tables(view: View) -> tuple[IptablesTable, ...]:
 
 
 def cluster_rules(table: IptablesTable) -> IptablesTable:
-    """The cluster's chains in a table, and the rules in other chains that jump to them."""
+    """Return the cluster's chains in a table, and the rules in other chains that jump to them."""
     networks = {name for rule in table.rules for name in _NETWORK.findall(rule)}
     prefixes = COMPONENT_CHAINS if networks - {POD_NETWORK} else (*COMPONENT_CHAINS, *PLUGIN_CHAINS)
     network_chains = {_target(rule) for rule in table.rules if POD_NETWORK in _NETWORK.findall(rule)}

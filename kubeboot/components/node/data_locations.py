@@ -1,4 +1,4 @@
-"""Refuses to overwrite a setting that says where a component's containers or data are."""
+"""A guard against overwriting a setting that specifies where a component stores containers or data."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def _containerd_settings(host: HostView, data: bytes) -> Settings:
 
 
 def _toml(data: bytes) -> Mapping[str, Any]:
-    """Of a file with a syntax error, the directories: containerd may still run with them."""
+    """Parse TOML. After a syntax error, return only the directories: containerd may still be using them."""
     text = data.decode("utf-8-sig", errors="replace")
     try:
         return tomllib.loads(text)
@@ -58,7 +58,7 @@ def _expand(host: HostView, pattern: str) -> Iterator[str]:
 
 
 def _flags(defaults: Settings) -> Reader:
-    """Reads these flags from a unit, an environment file or a manifest."""
+    """Return a reader for these flags in a unit, an environment file or a manifest."""
 
     def read(host: HostView, data: bytes) -> Settings:
         text = re.sub(r"(?m)^\s*#.*", "", data.decode(errors="replace"))
@@ -69,7 +69,7 @@ def _flags(defaults: Settings) -> Reader:
 
 
 def _etcd_settings(host: HostView, data: bytes) -> Settings:
-    """The machine's directory behind --data-dir."""
+    """Return the host directory that is mounted at --data-dir."""
     directory = posixpath.normpath(local_member.manifest_flags(data)["data-dir"])
     mounts = {
         posixpath.normpath(mount["mountPath"]): mount["name"]
@@ -88,7 +88,7 @@ def _runs_containers(host: HostView, value: str) -> bool:
 
 @dataclasses.dataclass(frozen=True)
 class _Location:
-    """Such settings in one file. `is_in_use`: whether something depends on the current value."""
+    """The location settings in one file. `is_in_use` reports whether anything depends on a current value."""
 
     read: Reader
     is_in_use: Callable[[HostView, str], bool]
@@ -96,7 +96,7 @@ class _Location:
     fix: str
 
 
-_ORPHANS = "the containers that run now would be orphaned, and their pods started twice"
+_ORPHANS = "the running containers would be orphaned, and their pods would be started a second time"
 _KUBELET = _Location(
     _flags({"--root-dir": kubelet_service.DATA_DIR}),
     lambda host, value: bool(host.listdir(f"{value}/pods")) and _runs_containers(host, value),
@@ -121,7 +121,7 @@ _LOCATIONS: Mapping[str, _Location] = {
     local_member.manifest_path(local_member.ETCD): _Location(
         _etcd_settings,
         lambda host, value: host.stat(f"{value}/member") is not None,
-        "etcd would start with outdated data, or with none",
+        "etcd would start with outdated data or without any data",
         "save the data with `sudo kubeboot etcd snapshot save FILE`, set the manifest back to {wanted}, and "
         "run `sudo kubeboot etcd snapshot restore FILE`; or stop etcd, and move the data there",
     ),
@@ -144,7 +144,7 @@ class KeepDataLocations(Step):
         return next(self.conflicts(view.host), Ok())
 
     def conflicts(self, host: HostView) -> Iterator[Blocked]:
-        """The settings that are in use, and that the plan would change."""
+        """Yield the settings that are in use and that the plan would change."""
         for path, stat in host.stats(tuple(self.writers)).items():
             current = host.read(path) if stat and stat.kind in ("file", "link") else None
             if current and (wanted := _replacement(self.writers[path], host, current)):
@@ -152,7 +152,7 @@ class KeepDataLocations(Step):
 
 
 def _replacement(writer: Writer, host: HostView, current: bytes) -> bytes | None:
-    """What the step writes; None if that is the same, or a manifest has no manual edit."""
+    """Return what the step would write, or None if nothing changes or a manifest has no manual edits."""
     if isinstance(writer, EnsureFile):
         return None if writer.data == current else writer.data
     digests = [host.sha256(path) for path in writer.pod.inputs]
@@ -169,7 +169,7 @@ def _compare(host: HostView, path: str, current: bytes, wanted: bytes) -> Iterat
         return  # the component cannot run with a damaged file, and its step repairs it
     for name, value in before.items():
         if value != after[name] and location.is_in_use(host, value):
-            change = f"change it to {after[name]}" if after[name] else "remove that"
+            change = f"change it to {after[name]}" if after[name] else "remove this setting"
             yield Blocked(
                 f"{path} sets {name} to {value}, and kubeboot would {change}: {location.consequence}",
                 f"{location.fix.format(wanted=after[name])}; then run the command again",
@@ -178,7 +178,7 @@ def _compare(host: HostView, path: str, current: bytes, wanted: bytes) -> Iterat
 
 
 def steps(plan: Iterable[Step]) -> tuple[Step, ...]:
-    """The guard for a machine's steps. All others require its group, `trees/`."""
+    """Return the guard for a machine's steps. All other steps require its group, `trees/`."""
     by_path = {
         step.path if isinstance(step, EnsureFile) else step.pod.path: step
         for step in plan

@@ -21,21 +21,21 @@ OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed"
 _MIRROR = "kubernetes.io/config.mirror"
 _INTERVAL = 2.0
 _GRACE = 30
-"""Seconds that a pod has to end if it does not say how many."""
+"""The default termination grace period of a pod, in seconds."""
 _KILLED_WITHIN = 30.0
 """Seconds from a pod's last signal until it is gone."""
 BY_REMOVAL = "kubeboot.io/cordoned-by-removal"
 MARKED = "true"
-"""The value of such an annotation."""
+"""The value of the annotation that marks a cordon."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Cordon(Step):
-    """No new pods are scheduled to the Node. An annotation says that kubeboot did it."""
+    """No new pods are scheduled to the Node. An annotation records that kubeboot cordoned it."""
 
     node: str
     mark: str = BY_REMOVAL
-    """The annotation."""
+    """The name of that annotation."""
 
     def check(self, view: View, values: Values) -> Check:
         if not kubelet_reports(view.api, self.node):
@@ -48,33 +48,33 @@ class Cordon(Step):
 
 
 def cordon(api: Api, node: str, mark: str, value: str = MARKED) -> None:
-    """Let the Node take no new pods, and write the annotation."""
+    """Mark the Node as unschedulable, and write the annotation."""
     patch = {"metadata": {"annotations": {mark: value}}, "spec": {"unschedulable": True}}
     api.patch_merge("v1", "Node", node, patch)
 
 
 def uncordon(api: Api, node: str, mark: str) -> None:
-    """Let the Node take pods again."""
+    """Mark the Node as schedulable again, and remove the annotation."""
     patch = {"metadata": {"annotations": {mark: None}}, "spec": {"unschedulable": None}}
     api.patch_merge("v1", "Node", node, patch)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Drain(Step):
-    """The pods that were on the Node are evicted and have ended, except static ones and those of DaemonSets.
+    """Evicts the Node's pods, except static and DaemonSet pods, and waits until they have terminated.
 
-    Pods that come meanwhile stay: they tolerate the cordon, and would come again after each eviction.
-    PodDisruptionBudgets apply. There is no wait for a Node whose kubelet does not report: nothing there could
-    end a pod. After a failure the Node is uncordoned, if kubeboot has cordoned it.
+    Pods that arrive during the drain stay: they tolerate the cordon, and would return after each eviction.
+    PodDisruptionBudgets apply. There is no wait if the Node's kubelet is not reporting, because nothing could
+    terminate its pods. After a failure the Node is uncordoned, if kubeboot cordoned it.
     """
 
     node: str
     within: float
-    """Seconds in which every eviction must be allowed. Then each pod may take its own time to end."""
+    """Seconds within which every eviction must be allowed. Each pod then gets its own grace period."""
     mark: str = BY_REMOVAL
     """The annotation of the cordon."""
     bypass: str = "use --force to continue without draining"
-    """How the user can go on without it."""
+    """How the user can continue without draining."""
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     converges: ClassVar[bool] = False
@@ -85,7 +85,7 @@ class Drain(Step):
             return Ok()
         unmanaged = [full_name(pod) for pod in pods if not pod["metadata"].get("ownerReferences")]
         unmanaged_note = (
-            f"; these have no controller that starts them again: {shortened(unmanaged)}" if unmanaged else ""
+            f"; these have no controller to recreate them: {shortened(unmanaged)}" if unmanaged else ""
         )
         with_local_data = [full_name(pod) for pod in pods if _has_local_data(pod)]
         data_note = (
@@ -134,7 +134,7 @@ class Drain(Step):
             self.pause(_INTERVAL)
 
     def _evict(self, target: Target, pods: Iterable[Object]) -> dict[str, str]:
-        """The pods that cannot be evicted now, and why."""
+        """Evict the pods. Return those that cannot be evicted now, with the reason."""
         staying = {}
         for pod in pods:
             meta = pod["metadata"]
@@ -149,15 +149,17 @@ class Drain(Step):
         return staying
 
     def _refused(self, api: ApiView, pod: Object, error: ApiError) -> errors.KubebootError:
-        """The error for a pod that no wait makes evictable."""
+        """Return the error for a pod that cannot be evicted, however long the drain waits."""
         namespace = pod["metadata"]["namespace"]
         budgets: list[str] = []
         with contextlib.suppress(errors.KubebootError):  # a kubelet may not read them
             found = selectors.budgets_of(pod, api.list("policy/v1", "PodDisruptionBudget", namespace))
             budgets = [str(budget["metadata"]["name"]) for budget in found]
         if len(budgets) > 1:
-            message = f"it has the PodDisruptionBudgets {' and '.join(budgets)}, and Kubernetes allows one"
-            hint = f"keep one of them, as with `kubectl -n {namespace} delete pdb {budgets[-1]}`"
+            message = f"it matches the PodDisruptionBudgets {' and '.join(budgets)}, but only one is allowed"
+            hint = (
+                f"keep only one of them, for example with `kubectl -n {namespace} delete pdb {budgets[-1]}`"
+            )
         else:
             message = error.message
             hint = f"`kubectl -n {namespace} describe pod,pdb` shows what protects it"
@@ -169,14 +171,14 @@ class Drain(Step):
 
     def _timed_out(self, pods: Sequence[Object], blocked: dict[str, str], seconds: float) -> errors.TimedOut:
         ending = [
-            f"{full_name(pod)}: is still ending{_finalizers(pod)}"
+            f"{full_name(pod)}: is still terminating{_finalizers(pod)}"
             for pod in pods
             if full_name(pod) not in blocked
         ]
         return errors.TimedOut(
             f"{self.node} is not drained after {seconds:.0f}s: {list_names(pods)}",
-            hint="make room on other Nodes, or change what blocks the pods, and run the same command again; "
-            f"or {self.bypass}",
+            hint="free up capacity on other Nodes or resolve what blocks the evictions, and run the same "
+            f"command again; or {self.bypass}",
             reason="KB_DRAIN",
             output="\n".join((*(f"{pod_name}: {reason}" for pod_name, reason in blocked.items()), *ending)),
         )
@@ -200,7 +202,7 @@ class DetachVolumes(Step):
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        """Only the taint, for a machine that is down; `settle` waits for the cluster's controllers."""
+        """Taint the Node if its machine is down. `settle` then waits for the cluster's controllers."""
         node = target.api.get("v1", "Node", self.node)
         if node is None or kubelet_reports(target.api, self.node):
             return
@@ -226,7 +228,7 @@ class VolumesDetached:
 
     def explain(self, view: View) -> str:
         return (
-            "the kubelet unmounts them, kube-controller-manager and the volumes' CSI driver detach them: "
+            "the kubelet unmounts volumes, and kube-controller-manager and the CSI driver detach them: "
             "see their logs, or use --force to continue without detaching"
         )
 
@@ -251,23 +253,23 @@ class DeletePods(Step):
 
 
 def kubelet_reports(api: ApiView, node: str) -> bool:
-    """Whether the Node's kubelet reports, so that it can end pods. It may report that it is not ready."""
+    """Return whether the Node's kubelet is reporting (even as NotReady), so it can terminate pods."""
     node_object = api.get("v1", "Node", node)
     return node_object is not None and waits.condition_status(node_object, "Ready") in ("True", "False")
 
 
 def pods_on_node(api: ApiView, node: str) -> list[Object]:
-    """The pods on a Node."""
+    """Return the pods on a Node."""
     return list(api.list("v1", "Pod", fields=f"spec.nodeName={node}"))
 
 
 def evictable(api: ApiView, node: str) -> list[Object]:
-    """The pods on a Node that a drain evicts."""
+    """Return the pods on a Node that a drain evicts."""
     return [pod for pod in pods_on_node(api, node) if not stays(pod)]
 
 
 def volume_attachments(api: ApiView, node: str) -> list[str]:
-    """The Node's VolumeAttachments, except those of pods that a drain does not evict."""
+    """Return the Node's VolumeAttachments, except those of pods that a drain does not evict."""
     if api.get("v1", "Node", node) is None:
         return []
     attachments = [
@@ -284,12 +286,12 @@ def volume_attachments(api: ApiView, node: str) -> list[str]:
 
 
 def _volume(attachment: Object) -> str:
-    """The PersistentVolume's name."""
+    """Return the name of the attached PersistentVolume."""
     return str(attachment["spec"].get("source", {}).get("persistentVolumeName") or "")
 
 
 def _kept_volumes(api: ApiView, node: str) -> frozenset[str]:
-    """The PersistentVolumes of pods that a drain does not evict."""
+    """Return the PersistentVolumes of pods that a drain does not evict."""
     claims = (
         api.get("v1", "PersistentVolumeClaim", claim, pod["metadata"]["namespace"])
         for pod in pods_on_node(api, node)
@@ -304,7 +306,7 @@ def _is_bound(claim: Object) -> bool:
 
 
 def _claims(pod: Object) -> Iterator[str]:
-    """The names of its PersistentVolumeClaims; an ephemeral one has the pod's name before its own."""
+    """Yield the names of the pod's PersistentVolumeClaims. An ephemeral one is named POD-VOLUME."""
     for volume in pod["spec"].get("volumes") or ():
         if "persistentVolumeClaim" in volume:
             yield volume["persistentVolumeClaim"]["claimName"]
@@ -313,7 +315,7 @@ def _claims(pod: Object) -> Iterator[str]:
 
 
 def stays(pod: Object) -> bool:
-    """Whether a drain leaves the pod: a static one, one of a DaemonSet, or one that has ended."""
+    """Return whether a drain leaves the pod alone: a static, DaemonSet or terminated pod."""
     meta = pod["metadata"]
     owners = meta.get("ownerReferences") or ()
     of_daemon = any(owner.get("kind") == "DaemonSet" and owner.get("controller") for owner in owners)
@@ -322,20 +324,20 @@ def stays(pod: Object) -> bool:
 
 
 def _is_deleted(pod: Object) -> bool:
-    """Whether the pod is deleted, and only waits for its finalizers."""
+    """Return whether the pod is deleted and only waits for its finalizers."""
     meta = pod["metadata"]
     return "deletionTimestamp" in meta and meta.get("deletionGracePeriodSeconds") == 0
 
 
 def describe_slow_pods(pods: Iterable[Object], within: float) -> str:
-    """The pods that may take longer than that to end; empty if there is none but by Kubernetes' default."""
+    """Describe the pods whose grace period exceeds both `within` and Kubernetes' default, if any."""
     seconds = {full_name(pod): _grace_seconds(pod) for pod in pods}
     slow = [name for name, own in seconds.items() if own > max(within, _GRACE)]
-    return f"these may take {max(seconds.values()):.0f} s to end: {shortened(slow)}" if slow else ""
+    return f"these may take {max(seconds.values()):.0f} s to terminate: {shortened(slow)}" if slow else ""
 
 
 def _grace_seconds(pod: Object) -> float:
-    """How long the pod may take to end after it was evicted."""
+    """Return how long the pod may take to terminate after its eviction."""
     own = pod["metadata"].get("deletionGracePeriodSeconds")
     own = pod["spec"].get("terminationGracePeriodSeconds") if own is None else own
     return float(_GRACE if own is None else own)
@@ -350,6 +352,6 @@ def _has_local_data(pod: Object) -> bool:
 
 
 def _finalizers(pod: Object) -> str:
-    """The finalizers that a pod waits for."""
+    """Describe the finalizers that a pod is waiting for."""
     finalizers = pod["metadata"].get("finalizers")
-    return f", waits for the finalizers {', '.join(finalizers)}" if finalizers else ""
+    return f", waiting for the finalizers {', '.join(finalizers)}" if finalizers else ""

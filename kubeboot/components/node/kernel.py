@@ -25,7 +25,7 @@ MODULES = ("overlay", "br_netfilter", "nf_conntrack")
 
 @dataclasses.dataclass(frozen=True)
 class Setting:
-    """A sysctl. `minimum`: a larger value stays. `optional`: machines that cannot set it work without."""
+    """A sysctl. `minimum`: a larger value is kept. `optional`: a machine that cannot set it still works."""
 
     key: str
     value: int
@@ -34,7 +34,7 @@ class Setting:
     minimum: bool = False
     optional: bool = False
     component: str = ""
-    """It is set only where kubeboot runs this component: what replaces that may need another value."""
+    """The sysctl is set only if kubeboot runs this component, as a replacement may need another value."""
 
 
 _KUBELET = "the kubelet sets it when it starts; set here, reset can restore it"
@@ -46,8 +46,8 @@ SETTINGS = (
     Setting("net.ipv4.ip_forward", 1, "pods are routed"),
     Setting("net.bridge.bridge-nf-call-iptables", 1, "services between pods of one bridge", _BRIDGE),
     Setting("net.bridge.bridge-nf-call-ip6tables", 1, "the same for IPv6", _BRIDGE, optional=True),
-    # strict filtering (RHEL's default) drops what comes in by one interface and is answered by another;
-    # the kernel takes the larger of `all` and the interface's own, and Cilium needs 0 on its interfaces
+    # Strict filtering (RHEL's default) drops packets whose reply would leave through another interface. The
+    # kernel uses the larger of `all` and the interface's own value, and Cilium needs 0 on its interfaces.
     Setting("net.ipv4.conf.all.rp_filter", 2, "machines with several interfaces", component="flannel"),
     Setting("vm.overcommit_memory", 1, _KUBELET),
     Setting("vm.panic_on_oom", 0, _KUBELET),
@@ -81,7 +81,7 @@ _ADVERTISED = "a machine that forwards IPv6 loses its default route otherwise"
 
 
 def settings(spec: ClusterSpec, cpus: int) -> tuple[Setting, ...]:
-    """The sysctls of a machine with this number of CPUs."""
+    """Return the sysctls for a machine with this number of CPUs."""
     # 32768 for each CPU is kube-proxy's, 262144 the kernel's own for 4 GB and more
     conntrack = Setting(
         "net.netfilter.nf_conntrack_max",
@@ -99,7 +99,7 @@ def settings(spec: ClusterSpec, cpus: int) -> tuple[Setting, ...]:
 
 
 def router_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[Setting, ...]:
-    """Sysctls with which the kernel goes on to read router advertisements while it forwards IPv6."""
+    """Return the sysctls that keep the kernel accepting router advertisements while it forwards IPv6."""
     if IPV6 not in settings(spec, node.cpus):
         return ()
     return tuple(
@@ -109,7 +109,7 @@ def router_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[Setting, ...
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The files for the next boot, then modules and values for now."""
+    """Return the steps that write the files for the next boot, then load modules and set values now."""
     router_sysctls = router_settings(spec, node)
     sysctls = (*router_sysctls, *settings(spec, node.cpus))
     before_forwarding = frozenset(f"kernel/sysctl-{setting.key}" for setting in router_sysctls)
@@ -118,7 +118,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     minimums = sysctl_file(tuple(s for s in sysctls if s.minimum))
     return (
         _file(node, "kernel/modules-file", "Load kernel modules at boot", MODULES_FILE, modules),
-        _file(node, "kernel/sysctl-file", "Set kernel settings at boot", SYSCTL_FILE, values),
+        _file(node, "kernel/sysctl-file", "Apply sysctl settings at boot", SYSCTL_FILE, values),
         _file(node, "kernel/sysctl-minimums-file", "Set kernel limits at boot", MINIMUMS_FILE, minimums),
         *(_module(node, name) for name in MODULES),
         *(_sysctl(node, each, before_forwarding if each is IPV6 else frozenset()) for each in sysctls),
@@ -126,7 +126,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def sysctl_file(sysctls: tuple[Setting, ...]) -> str:
-    """A file for sysctl.d, with the reasons as comments, and `-` where a failure is ignored."""
+    """Return a file for sysctl.d, with the reasons as comments and `-` where a failure is ignored."""
     lines: list[str] = []
     reason = ""
     for setting in sysctls:
@@ -175,7 +175,7 @@ UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 
 
 def service_ranges(spec: ClusterSpec, node: NodeSettings) -> Mapping[str, str]:
-    """The Service subnets for whose IP family the machine has no default route, and its address for each."""
+    """Map each Service subnet whose IP family has no default route to the machine's address in it."""
     addresses_without_route = (
         "" if node.has_default_route else node.address,
         "" if node.has_ipv6_default_route else node.ipv6_address,
@@ -189,7 +189,7 @@ def service_ranges(spec: ClusterSpec, node: NodeSettings) -> Mapping[str, str]:
 
 
 def service_route_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """A unit that adds the route at every boot; none where there is a default route."""
+    """Return the steps for a unit that adds the route at every boot, unless there is a default route."""
     subnets = service_ranges(spec, node)
     if not subnets:
         return ()
@@ -201,7 +201,7 @@ def service_route_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ..
     return (
         files.EnsureUnitFile(
             id="kernel/service-route-unit",
-            title="Write the unit that adds a route to Services",
+            title="Write the unit that adds a route to the Service CIDR",
             on=node.name,
             path=UNIT_FILE,
             data=text.encode(),
@@ -209,7 +209,7 @@ def service_route_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ..
         ),
         EnsureServiceRoute(
             id="kernel/service-route",
-            title="Add a route to Services",
+            title="Add a route to the Service CIDR",
             on=node.name,
             requires=frozenset({"kernel/service-route-unit"}),
             triggered_by=frozenset({"kernel/service-route-unit"}),

@@ -1,4 +1,4 @@
-"""Removes a machine from its cluster: its etcd member, its Node, and the endpoint that names it."""
+"""Removes a machine from its cluster: its etcd member, its Node, and an endpoint that points to it."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from kubeboot.pki import addresses
 from kubeboot.steps.objects import object_key
 
 _REMOVAL_HINT = (
-    "remove one member at a time, failed ones first: `kubeboot node remove NAME` on a healthy control plane "
-    "for each machine that no longer exists, then the same command again"
+    "remove one member at a time, failed ones first: run `kubeboot node remove NAME` on a healthy control "
+    "plane for each machine that no longer exists, then repeat this command"
 )
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class LeaveEtcd(Step):
-    """etcd has no member of this machine. The last member stays."""
+    """Removes this machine's etcd member, unless it is the last member."""
 
     machine: MachineIdentity
 
@@ -43,7 +43,7 @@ class LeaveEtcd(Step):
             return Blocked(
                 f"{member.label} cannot be removed from etcd now: {problem}", _REMOVAL_HINT, "KB_ETCD_QUORUM"
             )
-        return Drift(f"remove {member.label} from etcd's members", "remove")
+        return Drift(f"remove the etcd member {member.label}", "remove")
 
     def apply(self, target: Target, values: Values) -> None:
         with target.etcd.exclusively():
@@ -69,7 +69,7 @@ class LeaveEtcd(Step):
 
 @dataclasses.dataclass(frozen=True)
 class ApiReady:
-    """The API is ready: after a change of etcd's members it is not for some seconds."""
+    """The API is ready again. It is unavailable for a few seconds after an etcd membership change."""
 
     deadline: float = 60.0
     sentence: str = "the API to be ready again"
@@ -105,7 +105,7 @@ class DeleteNode(Step):
 
     node: str
     machine_id: str = ""
-    """A Node of this name that shows another one belongs to another machine."""
+    """A Node of this name with a different machine ID belongs to another machine."""
 
     def check(self, view: View, values: Values) -> Check:
         node = view.api.get("v1", "Node", self.node)
@@ -119,9 +119,9 @@ class DeleteNode(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class MoveEndpoint(Step):
-    """The cluster's endpoint is a control plane that stays, if it was an address of this machine.
+    """Moves the cluster's endpoint to a remaining control plane, if it was an address of this machine.
 
-    A name from the user stays, and so does the virtual IP, which this machine may have at the moment.
+    A user-provided DNS name is kept. So is the virtual IP, which this machine may currently hold.
     """
 
     removed: tuple[str, ...]

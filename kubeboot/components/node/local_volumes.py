@@ -1,4 +1,4 @@
-"""Volumes that are on one machine alone: their pods start nowhere else when it has left the cluster."""
+"""Volumes that exist on only one machine. Their pods cannot start once that machine has left the cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kubeboot.kube.objects.selectors import selects_node
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireNoLocalVolumes(Step):
-    """No claim is bound to a volume that only this Node can mount. One that is gone has taken them along."""
+    """No claim is bound to a volume that only this Node can mount. An unreachable Node is not checked."""
 
     node: str
 
@@ -27,18 +27,20 @@ class RequireNoLocalVolumes(Step):
             return Ok()
         namespace, _, name = claims[0].partition("/")
         return Blocked(
-            f"{self.node} alone has the volumes of {shortened(claims)}: their pods would start nowhere else",
-            f"copy what you need, and delete the claims: `kubectl -n {namespace} delete pvc {name}`; or leave"
-            f" the data on the machine: `kubeboot node remove {self.node} --force`, which drains nothing",
+            f"{self.node} holds local volumes that are in use ({shortened(claims)}); "
+            "their pods cannot start on any other node",
+            f"copy the data you need and delete the claims (`kubectl -n {namespace} delete pvc {name}`), or "
+            f"leave the data on the machine with `kubeboot node remove {self.node} --force`, which skips "
+            "the drain",
             "KB_LOCAL_VOLUMES",
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        """Nothing: the check refuses, or all is well."""
+        """Do nothing: the check either blocks or passes."""
 
 
 def claims_on(api: ApiView, node: str) -> Sequence[str]:
-    """The claims (namespace/name) whose volumes no other Node can mount."""
+    """Return the claims (namespace/name) whose volumes no other Node can mount."""
     volumes = [volume for volume in api.list("v1", "PersistentVolume") if _is_bound(volume)]
     if not volumes:
         return ()

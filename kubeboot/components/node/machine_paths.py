@@ -1,4 +1,4 @@
-"""The paths that a configuration names, and that the user has to provide on a machine.
+"""The paths that a configuration refers to and that the user must provide on a machine.
 
 Paths are taken from the finished manifests and kubelet settings, so that those of patches count too.
 """
@@ -37,7 +37,7 @@ _KUBELET_FIELDS = {
     "tlsCertFile": "tls-cert-file",
     "tlsPrivateKeyFile": "tls-private-key-file",
 }
-"""Settings that name a file, and the flag that means the same."""
+"""The settings that specify a file, each with its equivalent flag."""
 _RELOADED = re.compile(
     r"tls-.*|.*client-ca-file|cluster-signing-.*|(proxy|kubelet)-client-.*|etcd-(cert|key)file"
     r"|(peer-)?(client-)?(cert|key|crl)-file|(authentication|authorization)-config|resolv-conf|.*-(dir|path)"
@@ -59,13 +59,13 @@ class MachinePath:
     path: str
     kind: Kind = "file"
     is_read_once: bool = False
-    """The component reads it only when it starts, and no run restarts it after a change."""
+    """The component reads the path only at startup, and kubeboot does not restart it after a change."""
     is_mounted: bool = True
-    """False if no volume puts it into the component's container."""
+    """False if no volume mounts the path into the component's container."""
 
 
 def list_paths(spec: ClusterSpec, node: NodeSettings) -> tuple[MachinePath, ...]:
-    """The paths for a machine of this role, without the files that kubeboot writes."""
+    """Return the paths for a machine of this role, without the files that kubeboot writes."""
     runs_etcd = node.role == "etcd" or (node.role == "control_plane" and spec.etcd.external is None)
     paths = [
         *(_node_paths(spec, node) if node.role in ("control_plane", "worker") else ()),
@@ -79,7 +79,7 @@ def list_paths(spec: ClusterSpec, node: NodeSettings) -> tuple[MachinePath, ...]
 
 
 def _written_paths(spec: ClusterSpec, node: NodeSettings) -> set[str]:
-    """kubeboot's files and their directories. Those for an external etcd have a check of their own."""
+    """Return kubeboot's files and their directories. The files for an external etcd are checked elsewhere."""
     paths = {f"{PKI}/ca.crt", node.resolv_conf, f"{control_plane_pods.KUBERNETES_DIR}/kubelet.conf"}
     if node.role in ("control_plane", "etcd"):
         rows = (*profiles.AUTHORITIES, *profiles.CERTIFICATES)
@@ -136,7 +136,7 @@ def _admission_paths(spec: ClusterSpec) -> Iterator[MachinePath]:
 
 
 def flag_paths(component: str, flags: Iterable[tuple[str, str]]) -> Iterator[MachinePath]:
-    """The files and directories that these flags make a component read."""
+    """Yield the files and directories that a component reads because of these flags."""
     flags = tuple(flags)
     for name, value in flags:
         if name in _DIRECTORY_FLAGS or (_FILE_FLAG.fullmatch(name) and name not in _OUTPUT_FLAGS):
@@ -170,7 +170,7 @@ def _pod_paths(pod: StaticPod, more: Iterable[MachinePath] = ()) -> Iterator[Mac
 def _on_machine(
     inside: MachinePath, mounts: Iterable[Mapping[str, Any]], sources: Mapping[str, Mapping[str, str]]
 ) -> MachinePath | None:
-    """Translate a path in a container; None if its volume is not a hostPath."""
+    """Translate a container path to a host path. Return None if its volume is not a hostPath."""
     path = PurePosixPath(inside.path)
     around = [mount for mount in mounts if path.is_relative_to(mount.get("mountPath", ""))]
     if not around:

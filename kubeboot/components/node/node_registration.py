@@ -27,11 +27,11 @@ Taint = tuple[str, str, str]
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class MarkNode(Step):
-    """A Node has these labels and taints. Taints from others stay, but not a control plane's unwanted one.
+    """A Node has these labels and taints. Other taints are kept, except an unwanted control plane taint.
 
     `keeps_taints`: once the Node has its labels, all taints stay as they are. `former_taints` are from an
     earlier configuration, and are removed. `unwanted_labels` are removed. `initial_labels` are set only while
-    the Node becomes a control plane: its owner may remove them later.
+    the Node becomes a control plane, so that an administrator can remove them later.
     """
 
     node: str
@@ -53,7 +53,7 @@ class MarkNode(Step):
         return Drift(f"Node {self.node}: {', '.join(missing)}", "change") if missing else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """Several attempts: the taints are one list, which the cluster's controllers change too."""
+        """Retry on conflicts, because the taints are a single list that controllers also change."""
         for attempts_left in reversed(range(TRIES)):
             node = target.api.get("v1", "Node", self.node)
             if node is None:
@@ -86,11 +86,11 @@ class MarkNode(Step):
         return tuple(name for name in self.unwanted_labels if name not in labels)
 
     def _is_ours(self, taint: Taint) -> bool:
-        """Whether kubeboot has set this taint."""
+        """Return whether kubeboot has set this taint."""
         return taint[0] == CONTROL_PLANE_LABEL or taint in self.former_taints
 
     def patch(self, node: Object) -> dict[str, Any]:
-        """The merge patch that gives the Node its labels and taints."""
+        """Return the merge patch that gives the Node its labels and taints."""
         taints = self._wanted_taints(node)
         replaced = {(key, effect) for key, _, effect in taints}
         others = [
@@ -112,9 +112,9 @@ class MarkNode(Step):
 class EnsureRegistered(waits.Await):
     """The machine has a Node, and its pods have addresses of the Node's range.
 
-    A kubelet registers only when it starts. Where its Node was deleted since, it is started again, and the
-    pods' network with it. `patience`: seconds in which a kubelet that has just started registers; 0: it did.
-    `has_flannel`: the pods' network is ours.
+    A kubelet registers only at startup. If its Node was deleted since then, the kubelet is restarted and the
+    pod network is reset. `patience` is the time in seconds that a new kubelet gets to register (0 if it has
+    already registered). `has_flannel` is true if kubeboot manages the pod network.
 
     A machine that was removed from the cluster is admitted again, because this run has a token or the CA key.
     """
@@ -125,11 +125,9 @@ class EnsureRegistered(waits.Await):
 
     def check(self, view: View, values: Values) -> Check:
         if self._was_removed(view):
-            return Drift(f"admit {self.node} again, which was removed from the cluster", "change")
+            return Drift(f"readmit {self.node}, which was removed from the cluster", "change")
         reason = self._restart_reason(view)
-        return (
-            Drift(f"start the kubelet again: {reason}", "change") if reason else super().check(view, values)
-        )
+        return Drift(f"restart the kubelet: {reason}", "change") if reason else super().check(view, values)
 
     def apply(self, target: Target, values: Values) -> None:
         was_removed = self._was_removed(target.view)
@@ -155,11 +153,15 @@ class EnsureRegistered(waits.Await):
         if node is not None:
             used = pod_network.foreign_range(view.host, node) if self.has_flannel else None
             return (
-                f"its pods have addresses of {used}, which is not the range of {self.node}" if used else None
+                f"its pods have addresses in {used}, which is not the pod CIDR of {self.node}"
+                if used
+                else None
             )
         start = restarts.start_time(view.host, restarts.KUBELET_UNIT) if self.patience else 0.0
         is_old = start is not None and restarts.now(view.host) - start >= self.patience
-        return f"its Node {self.node} was deleted, and it registers only once" if is_old else None
+        return (
+            f"the Node {self.node} was deleted, and a kubelet registers only at startup" if is_old else None
+        )
 
 
 def steps(
@@ -167,7 +169,7 @@ def steps(
     node: NodeSettings,
     requires: Iterable[StepRef] = ("kubelet/service", "control-plane/ready"),
 ) -> tuple[Step, ...]:
-    """For control planes: wait for the Node, set its labels and taints, wait until it is Ready."""
+    """Return a control plane's steps: wait for the Node, set labels and taints, wait until it is Ready."""
     mark = MarkNode(
         id="node/mark",
         title=f"Mark {node.name} as a control plane",
@@ -192,7 +194,7 @@ def steps(
 def worker_steps(
     spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef] = ("kubelet/service",)
 ) -> tuple[Step, ...]:
-    """For workers: the kubelet registers labels and taints, which a join token may not set."""
+    """Return a worker's steps. Its kubelet registers the labels and taints, because a join token cannot."""
     return (
         _wait_for_registration(spec, node, requires),
         _wait_until_ready(spec, node),
@@ -212,7 +214,7 @@ def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...
 
 
 def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """They end before the Node is registered, which may remove these files."""
+    """Return the steps for flannel's files. They precede the registration, which may remove the files."""
     return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
 
 

@@ -29,7 +29,7 @@ REQUESTED = "a reboot was requested"
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class UpgradePackages(Step):
-    """The package manager has installed all updates. It always runs: an earlier one may be unfinished."""
+    """Installs all package updates. It always runs, because an earlier update may be unfinished."""
 
     manager: PackageManager
     names: tuple[str, ...]
@@ -38,7 +38,9 @@ class UpgradePackages(Step):
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
-        return Drift(f"update {shortened(self.names) or 'what an earlier run has left'}", "change")
+        return Drift(
+            f"update {shortened(self.names) or 'packages left unfinished by an earlier run'}", "change"
+        )
 
     def apply(self, target: Target, values: Values) -> None:
         try:
@@ -48,7 +50,7 @@ class UpgradePackages(Step):
 
 
 def package_error(what: str, error: CommandFailed) -> errors.KubebootError:
-    """The failure of a package manager, with the cause that it has printed."""
+    """Return the error for a failed package manager, with the cause that it printed."""
     return errors.KubebootError(
         f"{what}: {packages.summarize_failure(error)}",
         hint="run the package manager on the machine (`kubeboot ssh --sudo` opens a shell there), and correct"
@@ -60,7 +62,7 @@ def package_error(what: str, error: CommandFailed) -> errors.KubebootError:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RequestReboot(Step):
-    """The machine needs a reboot until it has had one."""
+    """Marks the machine as needing a reboot. The mark disappears with the next boot."""
 
     def check(self, view: View, values: Values) -> Check:
         return Ok() if view.host.stat(REBOOT_REQUEST) else Drift("request a reboot")
@@ -77,14 +79,14 @@ class Reboot(Step):
     converges: ClassVar[bool] = False
 
     def is_current(self, host: HostView) -> bool:
-        """Whether the machine has booted since the request."""
+        """Return whether the machine has booted since the request."""
         return host.stat(REBOOT_REQUEST) is None
 
     def check(self, view: View, values: Values) -> Check:
         return Ok() if self.is_current(view.host) else Drift("reboot", "change")
 
     def apply(self, target: Target, values: Values) -> None:
-        with contextlib.suppress(errors.Unreachable):  # it may go down before it answers
+        with contextlib.suppress(errors.Unreachable):  # the machine may go down before it responds
             target.host.reboot()
 
 
@@ -106,7 +108,7 @@ class AddressReleased:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReleaseVirtualIp(waits.Await):
-    """Another machine takes the virtual IP at once: keepalived announces its end, and restarts as backup."""
+    """Hands the virtual IP to another machine: keepalived announces its exit and restarts as a backup."""
 
     def apply(self, target: Target, values: Values) -> None:
         for pid in api_server_pause.static_pod_pids(target.host, {"keepalived"}):
@@ -140,7 +142,7 @@ def _container_ids(pod: Object) -> list[str]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReturnToService(Step):
-    """The Node takes pods again if the maintenance has cordoned it, and says whether it needs a reboot."""
+    """Uncordons the Node if the maintenance cordoned it, and records whether it needs a reboot."""
 
     node: str
 

@@ -20,13 +20,13 @@ _OPTIONAL_STEPS = (
     "control-plane/admission-config",
     "control-plane/authentication-config",
 )
-"""Prefixes of the ids of steps that write a file only while a setting asks for it."""
+"""The id prefixes of the steps that write a file only while a setting requires it."""
 _MACHINE_WORKS = ("node/ready", "load-balancer/serves", "etcd/ready")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveUnusedFiles(Step):
-    """Optional steps that are no longer `planned` are undone. The journal tells which files are theirs."""
+    """Undoes optional steps that are no longer `planned`. The journal records which files they wrote."""
 
     planned: frozenset[str]
 
@@ -35,7 +35,7 @@ class RemoveUnusedFiles(Step):
         return Drift(f"remove {paths}, which no setting needs any more", "remove") if paths else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """An empty directory goes too: that of a registry would hide containerd's `_default`."""
+        """Also remove empty directories: a registry's directory would hide containerd's `_default`."""
         recorded = [undo for _, undo in journal.read_undos(target.host)]
         for undo in self._unused(target.view):
             undo_change(undo, target)
@@ -59,13 +59,13 @@ class RemoveUnusedFiles(Step):
 
 
 def _was_given_back(undo: RemovePath | RestoreFile, written: journal.Written) -> bool:
-    """Whether an earlier run has undone the file. What is at its path now belongs to somebody else."""
+    """Return whether an earlier run has undone the file, so that whatever is at its path is not ours."""
     original = [undo.sha256] if isinstance(undo, RestoreFile) else []
     return undo.path in written and [version.fingerprint for version in written[undo.path]] == original
 
 
 def steps(others: Sequence[Step]) -> tuple[Step, ...]:
-    """The step for a machine's plan. It runs once no rollback can need the files any more."""
+    """Return the step for a machine's plan. It runs once no rollback can need the files any more."""
     works = next((step for step in others if step.id in _MACHINE_WORKS), None)
     if works is None:
         return ()

@@ -28,8 +28,8 @@ from kubeboot.steps import files as file_steps
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 SHUTDOWN = "/etc/systemd/system/cri-containerd-.scope.d/10-kubeboot.conf"
 SHUTDOWN_TEXT = "[Scope]\nTimeoutStopSec=30s\n"
-"""At a shutdown systemd stops all containers at once, and an API server without etcd waits for it until it is
-killed: after 90 s by default. 30 s is the default of pods (terminationGracePeriodSeconds)."""
+"""At shutdown, systemd stops all containers at once, and an API server waits for etcd until it is killed,
+by default after 90 s. 30 s is the default for pods (terminationGracePeriodSeconds)."""
 BINARIES = ("containerd", "containerd-shim-runc-v2", "ctr", "runc")
 PLUGINS = ("bridge", "loopback", "portmap", "host-local", "flannel")
 SERVICE = "runtime/service"
@@ -44,7 +44,7 @@ _KEPT_TEXT = """\
 
 
 def config(node: NodeSettings, catalog: Catalog) -> str:
-    """containerd's config.toml; containerd has defaults for everything else."""
+    """Return config.toml. containerd uses its defaults for everything else."""
     return render.template(
         "containerd/config.toml.j2",
         sandbox=catalog.image("pause").name,
@@ -54,7 +54,7 @@ def config(node: NodeSettings, catalog: Catalog) -> str:
 
 
 def unit(node: NodeSettings, catalog: Catalog) -> str:
-    """containerd.service; in /etc it takes precedence over the distribution's.
+    """Return containerd.service, which is written to /etc and takes precedence over the distribution's.
 
     The proxies are in the unit itself: a drop-in would stay when they are removed from the configuration.
     """
@@ -67,7 +67,7 @@ def unit(node: NodeSettings, catalog: Catalog) -> str:
 
 
 def input_digest(node: NodeSettings, catalog: Catalog) -> str:
-    """The digest of containerd's inputs. Shims and runc are no part of it: every pod starts them again."""
+    """Return the digest of containerd's inputs. Shims and runc are excluded: each pod starts its own."""
     settings = "" if node.keeps_containerd_config else config(node, catalog)
     return file_steps.digest(settings, unit(node, catalog), catalog.binary("containerd").sha256)
 
@@ -75,7 +75,7 @@ def input_digest(node: NodeSettings, catalog: Catalog) -> str:
 def _plugin_steps(
     spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source
 ) -> tuple[Step, ...]:
-    """The CNI plugins. Other pod networks install most of them too, in versions of their own."""
+    """Return the steps for the CNI plugins. Other pod networks install their own versions of most."""
     is_shared = node.keeps_containerd or not spec.networking.has_flannel
     unused = endpoint.unused_components(spec)
     return tuple(
@@ -86,7 +86,7 @@ def _plugin_steps(
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
-    """Binaries, files, service. The service does not wait for the CNI plugins, which only pods need."""
+    """Return the steps for the binaries, files and service. The service does not wait for CNI plugins."""
     plugins = _plugin_steps(spec, node, catalog, source)
     if node.cri_socket:
         return (*plugins, *external_service.steps(spec, node))
@@ -113,7 +113,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Sourc
 
 
 def _kept_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
-    """containerd of the machine's owner. The client is kubeboot's: older ones lack options that it uses."""
+    """Return the steps for a user-managed containerd. kubeboot adds its ctr: older ones lack flags."""
     service = units.EnsureRunning(
         id=SERVICE, title="Run containerd", on=node.name, requires=frozenset({CLIENT, KEPT_STEP}), unit=UNIT
     )
@@ -129,7 +129,7 @@ def _kept_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source:
 def _kept_file(node: NodeSettings, until: str, requires: str) -> Step:
     return file_steps.EnsureFile(
         id=KEPT_STEP,
-        title="Record what is kept of containerd",
+        title="Record which parts of containerd are user-managed",
         on=node.name,
         requires=frozenset({requires}),
         path=KEPT,
@@ -197,7 +197,7 @@ MODE = 0o600
 
 
 def hosts_toml(registry: Registry) -> str:
-    """A registry's hosts.toml: its mirrors in order, then the registry or the server that replaces it."""
+    """Return a registry's hosts.toml: its mirrors in order, then the registry or its replacement."""
     lines = ["# Written by kubeboot, from `registries` in the cluster's configuration."]
     if registry.server is not None:
         lines += [f"server = {toml_string(_api(registry.server))}", "override_path = true"]
@@ -217,7 +217,7 @@ def _host(mirror: str, ca_file: str | None) -> Iterator[str]:
 
 
 def _api(url: str) -> str:
-    """The URL of the registry API, with the mirror's path after /v2."""
+    """Return the URL of the registry API, with the mirror's path after /v2."""
     return mirrors.registry_api_url(url).rstrip("/")
 
 
@@ -232,7 +232,7 @@ class EnsureCredentials(Step):
         credentials, stat = view.host.read(self.source), view.host.stat(self.path)
         if credentials is None and stat is None:
             hint = "copy it to this machine, or change registryCredentialsFile"
-            return Blocked(f"the file of registry credentials {self.source} does not exist", hint)
+            return Blocked(f"the registry credentials file {self.source} does not exist", hint)
         if credentials is not None and (problem := registry.kubelet_problem(credentials)):
             return Blocked(f"registry credentials {self.source} {problem}", registry.PODMAN_LOGIN)
         if stat is None:
@@ -253,7 +253,7 @@ class EnsureCredentials(Step):
 
 
 def registry_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """One hosts.toml for each registry, and the credentials if there are any."""
+    """Return the steps for each registry's hosts.toml, and for the credentials if there are any."""
     files = tuple(
         file_steps.EnsureFile(
             id=f"runtime/registry-{registry.host.replace(':', '_')}",
@@ -301,7 +301,7 @@ EXTRA_IMAGES = ("httpd",)
 """Imported if the source has them, and not pinned: the kubelet may remove them."""
 
 PARALLEL_IMPORTS = 2
-"""Imports at a time. With all at once, the image that is needed first takes 8.3 s instead of 3.7 s."""
+"""Concurrent imports. With all at once, the image that is needed first takes 8.3 s instead of 3.7 s."""
 BYTES_PER_SECOND = 100e6
 
 _BY_ROLE: Mapping[Role, tuple[str, ...]] = {
@@ -317,11 +317,11 @@ _SETTINGS: Mapping[str, str] = {
     "flannel": "`networking: {podNetwork: flannel}`",
     "kube-proxy": "`networking: {kubeProxy: true}`",
 }
-"""The settings with which a bundle has images that not every cluster needs."""
+"""The settings that add an optional image to a bundle."""
 
 
 def runs_image(spec: ClusterSpec, role: Role, component: str) -> bool:
-    """Whether a machine of this role gets the image of a component."""
+    """Return whether a machine of this role gets the image of a component."""
     return component in _components(spec, role) or _is_extra(role, component)
 
 
@@ -343,7 +343,7 @@ def _is_extra(role: Role, component: str) -> bool:
 
 
 def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Image, ...]:
-    """The images for a machine of this role; KeyError for a required one that the source lacks."""
+    """Return the images for a machine of this role. Raises an error if the source lacks a required one."""
     components = [
         name for name in _components(spec, role) if name not in LATER_IMAGES or catalog.has_image(name)
     ]
@@ -351,7 +351,7 @@ def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Im
         if name in _SETTINGS and not catalog.has_image(name):
             raise errors.ConfigInvalid(
                 f"the source of binaries and images has no image for {name}",
-                hint=f"`kubeboot bundle create --config FILE`, with {_SETTINGS[name]} in FILE, includes it",
+                hint=f"set {_SETTINGS[name]} in FILE and run `kubeboot bundle create --config FILE`",
                 reason="KB_ARTIFACT",
             )
     extra_images = (image for image in catalog.images if _is_extra(role, image.component))
@@ -359,7 +359,7 @@ def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Im
 
 
 def image_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
-    """A step that lists the images, and one for each import: first those that most steps wait for."""
+    """Return a step that lists the images and one for each import, the most urgently needed first."""
     images = required_images(spec, node.role, catalog)
     if node.cri_socket:
         return external_image_steps(images, node.name, source, spec, node.cri_socket)
@@ -369,13 +369,13 @@ def image_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source:
 def external_image_steps(
     images: Iterable[Image], on: str, source: Source, spec: ClusterSpec, cri_socket: str
 ) -> tuple[Step, ...]:
-    """The steps that provide these images in an external runtime."""
+    """Return the steps that provide these images in an external runtime."""
     images, credentials = tuple(images), spec.registry_credentials_file
     slots = assign_lanes(images)
     return tuple(
         EnsureExternalImage(
             id=f"images/{image.component}",
-            title=f"Provide {image.name}",
+            title=f"Pull or load {image.name}",
             on=on,
             requires=frozenset({SERVICE, artifacts.VERIFY_STEP}),
             semaphores=frozenset({slots[image.component]}),
@@ -392,7 +392,7 @@ def external_image_steps(
 
 
 def import_steps(images: Iterable[Image], on: str, source: Source) -> tuple[Step, ...]:
-    """The steps that import these images on a machine."""
+    """Return the steps that import these images on a machine."""
     images = tuple(images)
     slots = assign_lanes(images)
     lookup = artifacts.ListImages(
@@ -416,7 +416,7 @@ def import_steps(images: Iterable[Image], on: str, source: Source) -> tuple[Step
 
 
 def assign_lanes(images: Iterable[Image]) -> Mapping[str, Semaphore]:
-    """Each component's slot among the parallel imports, so that all slots have about the same load."""
+    """Assign each component a slot among the parallel imports, balancing the load across the slots."""
     loads = dict.fromkeys(
         (Semaphore("host", f"import-{number}") for number in range(1, PARALLEL_IMPORTS + 1)), 0.0
     )

@@ -1,1 +1,1 @@
-"""Steps for a machine whose container runtime belongs to its owner: kubeboot only uses it."""
+"""Steps for a machine with a user-managed container runtime, which kubeboot uses but does not change."""

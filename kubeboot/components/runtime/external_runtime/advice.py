@@ -1,4 +1,4 @@
-"""How the owner of a runtime corrects what kubeboot does not change."""
+"""Hints for fixing a user-managed container runtime, which kubeboot does not change."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kubeboot.config import containerd, cri
 class Advice:
     """The fixes for one runtime. `sandbox_image` has the placeholder {image}."""
 
-    cgroup_driver: str = "configure the runtime for the cgroup driver systemd, and restart it"
+    cgroup_driver: str = "configure the runtime to use the systemd cgroup driver, and restart it"
     sandbox_image: str = "configure {image} as the runtime's sandbox image, and restart it"
 
 
@@ -40,23 +40,23 @@ _START = {
 
 
 def for_runtime(name: str) -> Advice:
-    """The fixes for a runtime, by the name that it reports."""
+    """Return the fixes for a runtime, by the name that it reports."""
     return _BY_NAME.get(name, Advice())
 
 
 def start_hint(endpoint: str) -> str:
-    """The fix for a runtime that does not answer."""
+    """Return the fix for a runtime that does not respond."""
     if endpoint.endswith("/docker.sock"):
         return f"Docker's own socket has no CRI: install cri-dockerd, and use {cri.DOCKER_ENDPOINT}"
     return _START.get(endpoint, "start the runtime; `ss -lxp` shows the socket on which it listens")
 
 
 def pull_command(endpoint: str) -> str:
-    """The command by which a user pulls an image; without an endpoint, into kubeboot's containerd."""
+    """Return the command that pulls an image. Without an endpoint, it uses kubeboot's containerd."""
     commands = {"": f"{containerd.CTR} images pull", cri.DOCKER_ENDPOINT: "docker pull"}
     return commands.get(endpoint, f"crictl --runtime-endpoint {endpoint} pull")
 
 
 def describe_problem(endpoint: str, problem: str) -> str:
-    """The message for a runtime that does not answer."""
+    """Return the message for a runtime that does not respond."""
     return f"the container runtime at {endpoint} is not usable: {problem}"

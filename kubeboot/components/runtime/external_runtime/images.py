@@ -14,12 +14,12 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.steps.artifacts import EnsureImage
 
 RUNTIME = "the container runtime"
-"""What an image's step waits for while the runtime does not answer."""
+"""What an image step waits for while the runtime is not responding."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureExternalImage(EnsureImage):
-    """The runtime has an image of this name. Its owner may use it too, so it is never replaced or removed."""
+    """The runtime has an image of this name. It is never replaced or removed, as others may use it too."""
 
     endpoint: str
     is_offline: bool = False

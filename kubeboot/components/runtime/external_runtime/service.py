@@ -1,4 +1,4 @@
-"""The steps that replace those of containerd: the runtime is recorded and checked, and never changed."""
+"""The steps that replace containerd's for an external runtime, which is checked but never changed."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _KUBELET_STOPPED = f"{journal.STATE_DIR}/kubelet-stopped"
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class UseRuntime(Step):
-    """The runtime answers, and its endpoint is on record.
+    """The runtime responds, and its endpoint is recorded.
 
-    There is no undo, because a reset needs the record to its end. It goes with the journal's directory.
+    There is no undo: a reset needs the record until it finishes, and removes it with the journal's directory.
     """
 
     endpoint: str
@@ -44,7 +44,7 @@ class UseRuntime(Step):
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """The first step has the id of containerd's service, which the kubelet and the images wait for."""
+    """Return the steps. The first has the id of containerd's service step, which other steps require."""
     use = UseRuntime(
         id="runtime/service",
         title=f"Use the container runtime at {node.cri_socket}",
@@ -60,7 +60,7 @@ def _forwarding_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Docker sets the policy of the chain FORWARD to DROP, which flannel's own table cannot override."""
     script = files.EnsureFile(
         id="runtime/forwarding-script",
-        title="Install the script that lets pod traffic pass Docker's rules",
+        title="Install the script that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=FORWARDING_SCRIPT,
         data=render.template("firewall/docker-forwarding.sh.j2", links=POD_LINKS).encode(),
@@ -68,7 +68,7 @@ def _forwarding_steps(node: NodeSettings) -> tuple[Step, ...]:
     )
     unit = files.EnsureUnitFile(
         id="runtime/forwarding-unit",
-        title="Write the service that lets pod traffic pass Docker's rules",
+        title="Write the service that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=f"/etc/systemd/system/{FORWARDING_UNIT}",
         data=render.template(f"systemd/{FORWARDING_UNIT}.j2", script=FORWARDING_SCRIPT).encode(),
@@ -76,7 +76,7 @@ def _forwarding_steps(node: NodeSettings) -> tuple[Step, ...]:
     )
     active = units.EnsureActive(
         id="runtime/forwarding",
-        title="Let pod traffic pass Docker's rules",
+        title="Allow pod traffic through Docker's firewall rules",
         on=node.name,
         requires=frozenset({script.id, unit.id, "runtime/service"}),
         unit=FORWARDING_UNIT,

@@ -1,1 +1,1 @@
-"""The containerd of an adopted machine, which the first upgrade to another minor replaces."""
+"""The containerd of an adopted machine, which the first upgrade to another minor version replaces."""

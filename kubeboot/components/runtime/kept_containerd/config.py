@@ -1,4 +1,4 @@
-"""The owner's config.toml, as the containerd that kubeboot installs will read it."""
+"""A user-managed config.toml, as the containerd that kubeboot installs will read it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 
 DEFAULT_SANDBOX = "registry.k8s.io/pause:3.10.2"
-"""That of containerd 2.3."""
+"""The default sandbox image of containerd 2.3."""
 _FORMER_PLUGIN, _RUNTIME_PLUGIN = "io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime"
 _RUNC = 'use runtime_type = "io.containerd.runc.v2"'
 _REMOVED_VALUES = {
@@ -31,14 +31,14 @@ _REMOVED_KEYS = {
     "runtime_engine": "use BinaryName in the options of the runtime",
     "runtime_root": "use Root in the options of the runtime",
 }
-"""What containerd 2.0 has removed, by its RELEASES.md, and what takes its place."""
+"""The settings that containerd 2.0 removed, according to its RELEASES.md, and their replacements."""
 
 Settings = Mapping[tuple[str, ...], object]
 """The values that are not empty, by their keys."""
 
 
 def read_settings(host: HostView, path: str) -> Settings:
-    """The plugins' settings in a file and in those that it imports; ValueError if one is not valid."""
+    """Return the plugin settings in a file and its imports. Raises ValueError if a file is invalid."""
     pending, merged = [path], dict[str, Any]()
     for file in pending:
         document = tomllib.loads((host.read(file) or b"").decode("utf-8-sig"))
@@ -61,7 +61,7 @@ def _flatten(value: object, keys: tuple[str, ...] = ()) -> Iterator[tuple[tuple[
 
 
 def sandbox_image(settings: Settings) -> str | None:
-    """The image of pods' sandboxes; None if containerd's default applies."""
+    """Return the sandbox image, or None if containerd's default applies."""
     is_named = (
         keys for keys in settings if "sandbox_image" in keys or keys[-2:] == ("pinned_images", "sandbox")
     )
@@ -69,7 +69,7 @@ def sandbox_image(settings: Settings) -> str | None:
 
 
 def removed_settings(settings: Settings) -> dict[str, str]:
-    """The CRI's settings that containerd 2 refuses or ignores, each with what takes its place."""
+    """Return the CRI settings that containerd 2 rejects or ignores, each with its replacement."""
     found: dict[str, str] = {}
     for keys, value in settings.items():
         if keys and "cri" in keys[0].split("."):
@@ -95,8 +95,8 @@ class RequireReadableConfig(Step):
         if found is None:
             return Ok()
         hint = (
-            f"correct it until `{self.executable} --config {found.config} config dump` shows your settings, "
-            "then run the same command again; nothing was restarted"
+            f"correct the file until `{self.executable} --config {found.config} config dump` shows your "
+            "settings, then run the same command again; nothing was restarted"
         )
         try:
             written = read_settings(view.host, found.config)
@@ -107,7 +107,7 @@ class RequireReadableConfig(Step):
         lost = ", ".join(sorted(_runtimes(written) - _runtimes(effective)))
         if dumped and lost:
             return Blocked(
-                f"the new containerd ignores runtimes of {found.config}: {lost}", hint, "KB_UPGRADE"
+                f"the new containerd ignores these runtimes in {found.config}: {lost}", hint, "KB_UPGRADE"
             )
         return Ok()
 

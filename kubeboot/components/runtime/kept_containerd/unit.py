@@ -1,4 +1,4 @@
-"""What the owner's containerd unit has beyond kubeboot's. It is kept in a drop-in."""
+"""The settings of a user-managed containerd unit that kubeboot's unit lacks. They are kept in a drop-in."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kubeboot.steps.files import EnsureUnitFile
 STEP = "runtime/kept-unit"
 _UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 DROP_IN = f"{_UNIT_FILE}.d/00-adopted.conf"
-"""It is read first, so the owner's drop-ins go on overruling it."""
+"""This drop-in is read first, so the user's own drop-ins still override it."""
 INTENDED = {
     "Description": "it has no effect",
     "Documentation": "it has no effect",
@@ -42,7 +42,7 @@ class Replacement:
 
     @property
     def kept(self) -> tuple[tuple[str, str, str], ...]:
-        """Section, name and value of each line of the drop-in."""
+        """The section, name and value of each line of the drop-in."""
         return tuple(
             (section, name, value)
             for (section, name), assignments in self.before.directives.items()
@@ -66,12 +66,12 @@ class Replacement:
 
     @property
     def runs_containerd(self) -> bool:
-        """Whether the unit starts containerd itself, and not a program around it."""
+        """Whether the unit starts containerd directly, and not through a wrapper."""
         return [posixpath.basename(word) for word in self.before.command[:1]] == ["containerd"]
 
     @property
     def command_file(self) -> str:
-        """The file that has `ExecStart` now."""
+        """The file that currently sets `ExecStart`."""
         return self.before.directives[_START][-1].path
 
     @property
@@ -82,7 +82,7 @@ class Replacement:
         return next((path for flag, path in pairs if flag in ("--config", "-config", "-c")), CONFIG)
 
     def drop_in(self) -> str:
-        """The text of the drop-in."""
+        """Return the text of the drop-in."""
         sections: dict[str, str] = {}
         for section, name, value in self.kept:
             sections[section] = sections.get(section, f"[{section}]\n") + f"{name}={value}\n"
@@ -90,7 +90,7 @@ class Replacement:
 
 
 def read_replacement(host: HostView, unit: bytes) -> Replacement | None:
-    """What kubeboot's unit file would change; None if the machine has no unit of its owner's."""
+    """Return what kubeboot's unit file would change, or None if there is no user-managed unit."""
     if (host.read(_UNIT_FILE) or b"").startswith(b"# Written by kubeboot"):
         return None
     before = unit_files.read_unit(host, UNIT, {DROP_IN: b""})
@@ -100,12 +100,12 @@ def read_replacement(host: HostView, unit: bytes) -> Replacement | None:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepUnitSettings(Step):
-    """The drop-in has what would be lost with the owner's unit file. `unit` is the one that replaces it."""
+    """The drop-in keeps the settings of the user-managed unit file. `unit` is the file that replaces it."""
 
     unit: bytes = dataclasses.field(repr=False)
 
     def _file(self, host: HostView) -> Step | None:
-        """Its content is secret: the URL of a proxy may have a password."""
+        """Return the step for the drop-in, if needed. It is secret: a proxy URL may contain a password."""
         found = read_replacement(host, self.unit)
         if found is None or not found.kept:
             return None
