@@ -39,10 +39,10 @@ class RunResult:
 
 @dataclasses.dataclass(frozen=True)
 class InitOptions(RunOptions):
-    """`token` None: create one. `token_ttl` zero: it does not expire.
+    """Options of `init`. A token is created if `token` is None; it never expires if `token_ttl` is zero.
 
-    `etcd`: the client certificate for an external etcd, whose endpoints are in `spec`. `doubts`: mistakes in
-    `spec` that count only for a new cluster.
+    `etcd`: the client certificate for an external etcd, whose endpoints are in `spec`. `doubts`: problems in
+    `spec` that are errors only for a new cluster.
     """
 
     spec: ClusterSpec
@@ -55,9 +55,9 @@ class InitOptions(RunOptions):
 
 @dataclasses.dataclass(frozen=True)
 class InitResult(RunResult):
-    """`join_command` is None if no token was created: in a dry run, or with `token` skipped.
+    """The result of `init`. `join_command` is None in a dry run, or if `token` was skipped.
 
-    `lacks_pod_network`: the Node becomes Ready when somebody installs one.
+    `lacks_pod_network`: the Node becomes Ready only after the user installs a pod network.
     """
 
     kubeconfig: str = ADMIN_CONF
@@ -72,7 +72,7 @@ class InitResult(RunResult):
 
 @dataclasses.dataclass(frozen=True)
 class JoinOptions(RunOptions):
-    """`spec` has only this machine's settings: node options and artifact sources."""
+    """Options of `join`. `spec` has only this machine's settings: node options and artifact sources."""
 
     host: str
     port: int
@@ -85,9 +85,9 @@ class JoinOptions(RunOptions):
 
 @dataclasses.dataclass(frozen=True)
 class JoinResult(RunResult):
-    """`voters`: etcd's voting members, if this machine became one.
+    """The result of `join`. `voters`: the number of voting etcd members, if this machine became one.
 
-    `lacks_pod_network`: the Node becomes Ready when somebody installs one.
+    `lacks_pod_network`: the Node becomes Ready only after the user installs a pod network.
     """
 
     node: str = ""
@@ -99,7 +99,7 @@ class JoinResult(RunResult):
 
 @dataclasses.dataclass(frozen=True)
 class ResetOptions:
-    """`force`: reset even if the cluster cannot be updated, or would lose etcd's quorum."""
+    """Options of `reset`. `force`: reset even if the cluster cannot be updated or etcd would lose quorum."""
 
     dry_run: bool = False
     timeout_scale: float = 1.0
@@ -108,11 +108,11 @@ class ResetOptions:
 
 @dataclasses.dataclass(frozen=True)
 class ResetResult(RunResult):
-    """`failures`: the steps that failed; if there are any, the exit code is 1."""
+    """The result of `reset`. `failures`: the steps that failed; if there are any, the exit code is 1."""
 
     failures: tuple[str, ...] = ()
     kept: tuple[str, ...] = ()
-    """What stays because other software owns or uses it."""
+    """The things that were kept because other software owns or uses them."""
 
 
 # Commands that use the cluster's API.
@@ -120,7 +120,11 @@ class ResetResult(RunResult):
 
 @dataclasses.dataclass(frozen=True)
 class TokenCreateOptions:
-    """`token` None: create one. `ttl` zero: no expiry. Empty `usages` and `groups`: kubeadm's defaults."""
+    """Options of `token create`.
+
+    A token is generated if `token` is None, and never expires if `ttl` is zero. Empty `usages` and `groups`
+    select kubeadm's defaults.
+    """
 
     token: Secret[str] | None = None
     ttl: datetime.timedelta = datetime.timedelta(hours=24)
@@ -134,7 +138,7 @@ class TokenCreateOptions:
 
 @dataclasses.dataclass(frozen=True)
 class TokenCreateResult:
-    """`join_command` is None unless it was requested."""
+    """The result of `token create`. `join_command` is None unless it was requested."""
 
     token: Secret[str]
     expires: datetime.datetime | None = None
@@ -143,7 +147,7 @@ class TokenCreateResult:
 
 @dataclasses.dataclass(frozen=True)
 class NodeRemoveOptions:
-    """`force`: do not drain the node first."""
+    """Options of `node remove`. `force`: do not drain the node first."""
 
     node: str
     kubeconfig: str = ADMIN_CONF
@@ -154,7 +158,7 @@ class NodeRemoveOptions:
 
 @dataclasses.dataclass(frozen=True)
 class NodeRemoveResult(RunResult):
-    """`voters`: etcd's remaining voting members; 0 if etcd does not run on control planes."""
+    """The result of `node remove`. `voters`: the remaining voting etcd members; 0 with an external etcd."""
 
     voters: int
 
@@ -164,7 +168,7 @@ class NodeRemoveResult(RunResult):
 
 @dataclasses.dataclass(frozen=True)
 class EtcdSnapshotSaveOptions:
-    """`force`: overwrite an existing file."""
+    """Options of `etcd snapshot save`. `force`: overwrite an existing file."""
 
     path: str
     force: bool = False
@@ -184,7 +188,7 @@ class EtcdSnapshot:
 
 @dataclasses.dataclass(frozen=True)
 class EtcdRestoreOptions:
-    """The snapshot file, and how to run."""
+    """Options of `etcd snapshot restore`."""
 
     path: str
     dry_run: bool = False
@@ -193,7 +197,7 @@ class EtcdRestoreOptions:
 
 @dataclasses.dataclass(frozen=True)
 class EtcdRecoverOptions:
-    """How to run."""
+    """Options of `etcd recover`."""
 
     dry_run: bool = False
     timeout_scale: float = 1.0
@@ -201,10 +205,11 @@ class EtcdRecoverOptions:
 
 @dataclasses.dataclass(frozen=True)
 class EtcdRepairResult(RunResult):
-    """`backup`: the directory with the old data; `removed_members`: machines that are no longer etcd members.
+    """The result of an etcd recovery or restore.
 
-    `control_plane`: False on a dedicated etcd machine. `lost`, `workers`: the other Nodes of a snapshot that
-    does not know this machine; none of them finds it.
+    `backup`: the directory with the old data. `removed_members`: machines that are no longer etcd members.
+    `control_plane`: False on a dedicated etcd machine. `lost`, `workers`: the other control planes and the
+    workers, if the snapshot does not know this machine, so that none of them can reach it.
     """
 
     backup: str
@@ -216,7 +221,7 @@ class EtcdRepairResult(RunResult):
 
 @dataclasses.dataclass(frozen=True)
 class EtcdMachineOptions(RunOptions):
-    """`invitation` None: this is the first member. `spec` has this machine's settings."""
+    """Options of `etcd init` and, with an `invitation`, `etcd join`. `spec` has this machine's settings."""
 
     spec: ClusterSpec
     invitation: EtcdInvitation | None = None
@@ -224,7 +229,7 @@ class EtcdMachineOptions(RunOptions):
 
 @dataclasses.dataclass(frozen=True)
 class EtcdMachineResult(RunResult):
-    """`voters`: the number of voting members now."""
+    """The result of `etcd init`, `join` or `remove`. `voters`: the current number of voting members."""
 
     name: str
     voters: int = 0
@@ -232,7 +237,7 @@ class EtcdMachineResult(RunResult):
 
 @dataclasses.dataclass(frozen=True)
 class EtcdRemoveOptions:
-    """The name or address of the member to remove."""
+    """Options of `etcd remove`. `name` is the name or address of the member to remove."""
 
     name: str
     dry_run: bool = False
@@ -240,7 +245,7 @@ class EtcdRemoveOptions:
 
 @dataclasses.dataclass(frozen=True)
 class RenewOptions:
-    """`names` empty: all certificates. `ca_keys`: a directory with keys of authorities, as in the PKI's."""
+    """Options of `certs renew`. Empty `names` selects all. `ca_keys`: a PKI directory with CA keys."""
 
     names: tuple[str, ...] = ()
     ca_keys: str | None = None

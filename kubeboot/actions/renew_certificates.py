@@ -1,4 +1,4 @@
-"""`kubeboot certs renew`: renews certificates on this machine, whenever they expire."""
+"""`kubeboot certs renew`: renews certificates on this machine, regardless of their expiry dates."""
 
 from __future__ import annotations
 
@@ -29,14 +29,12 @@ MAX_KEY = 1 << 16
 
 
 def renew(options: RenewOptions, emit: Emit) -> RenewResult:
-    """Renew the named certificates, or all whose authority's key is at hand. It needs no API and no etcd."""
+    """Renew the given certificates, or all whose CA key is available. This needs neither the API nor etcd."""
     host = LocalView()
     facts = host.facts()
     if facts.uid != 0:
-        raise errors.PreflightFailed(
-            "only root can read the authorities' keys", hint="run the same command with sudo"
-        )
-    foreign_cluster.require_none(host, hint="`kubeadm certs renew all` renews them there")
+        raise errors.PreflightFailed("only root can read the CA keys", hint="run the same command with sudo")
+    foreign_cluster.require_none(host, hint="on a kubeadm cluster, use `kubeadm certs renew all`")
     if problem := clock.find_problem(host, facts, haproxy.read_api_servers(host)):
         raise errors.PreflightFailed(f"{problem}; nothing was changed", hint=clock.FIX)
     chosen = choose(renewal.read_certificates(host), options.names)
@@ -45,7 +43,7 @@ def renew(options: RenewOptions, emit: Emit) -> RenewResult:
     if unsigned and (options.names or len(unsigned) == len(chosen)):
         raise _no_key(unsigned)
     for certificate in unsigned:
-        emit(Notice("warning", f"{certificate.path} is not renewed: its authority's key is not at hand"))
+        emit(Notice("warning", f"{certificate.path} is not renewed: the key of its CA is not available"))
     renewed = tuple(certificate for certificate in chosen if certificate.signer in signers)
     steps = _steps(host, renewed, signers)
     plan = Plan("certs-renew", f"{host.name}: renew its certificates", steps, {host.name: "control_plane"})
@@ -57,29 +55,29 @@ def renew(options: RenewOptions, emit: Emit) -> RenewResult:
 
 
 def choose(present: Iterable[MachineCertificate], names: tuple[str, ...]) -> tuple[MachineCertificate, ...]:
-    """The certificates with these names, or all that kubeboot renews; UsageProblem for an unknown name.
+    """Return the named certificates, or all that kubeboot renews. Raise UsageProblem for an unknown name.
 
-    `scheduler.conf` stands for the scheduler's own certificate too, as in kubeadm.
+    `scheduler.conf` also selects the scheduler's own certificate, as in kubeadm.
     """
     known = {c.name: c for c in present if not c.is_authority and c.renewer != "kubelet"}
     if not known:
         raise errors.UsageProblem(
             "there is no certificate on this machine that kubeboot renews",
-            hint="run it on a control plane or a dedicated etcd machine; kubelets renew their own",
+            hint="run this on a control plane or a dedicated etcd machine; kubelets renew automatically",
         )
     if not names or ALL in names:
         return tuple(known.values())
     found = {name: known.get(name) or known.get(name.removesuffix(".conf")) for name in names}
     for name, certificate in found.items():
         if certificate is None:
-            hint = did_you_mean(name, known) or f"there are {', '.join(known)}"
+            hint = did_you_mean(name, known) or f"the available certificates are {', '.join(known)}"
             raise errors.UsageProblem(f"there is no certificate `{name}` to renew on this machine", hint=hint)
     own = (known.get(name.removesuffix(".conf")) for name in names)
     return tuple(dict.fromkeys(certificate for certificate in (*found.values(), *own) if certificate))
 
 
 def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.KeyPair]:
-    """The authorities whose keys are on this machine or in `directory`, by name."""
+    """Return the CAs whose keys are on this machine or in `directory`, by name."""
     signers = {}
     for row in profiles.AUTHORITIES:
         path = f"{profiles.PKI_DIRECTORY}/{row.file}"
@@ -90,7 +88,7 @@ def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.Ke
             if problems := inspect.authority_problems(certificate, key, at=build.utc_now()):
                 raise errors.KubebootError(
                     f"{path}.crt {' and '.join(problems)}",
-                    hint="give the key that belongs to this certificate",
+                    hint="provide the key that belongs to this certificate",
                     reason="KB_PKI",
                 )
             signers[row.name] = build.KeyPair(certificate, key)
@@ -109,8 +107,8 @@ def _read_key(path: str) -> bytes | None:
 def _no_key(unsigned: Iterable[MachineCertificate]) -> errors.KubebootError:
     paths = ", ".join(certificate.path for certificate in unsigned)
     return errors.PreflightFailed(
-        f"the authority's key for {paths} is not on this machine; nothing was changed",
-        hint="name a directory that has it, as ca.key, front-proxy-ca.key or etcd/ca.key, with --ca-keys",
+        f"the CA key for {paths} is not on this machine; nothing was changed",
+        hint="use --ca-keys to specify a directory that contains ca.key, front-proxy-ca.key or etcd/ca.key",
         reason="KB_CA_KEY_MISSING",
     )
 

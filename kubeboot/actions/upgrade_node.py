@@ -1,4 +1,4 @@
-"""`kubeboot upgrade node` on a machine that was joined by hand: it gets the version of its cluster."""
+"""`kubeboot upgrade node`: upgrades a manually joined machine to the version of its cluster."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class NodeUpgradeResult:
 
 
 def control_plane_version() -> str | None:
-    """The version that this control plane is to have; None on another machine."""
+    """Return the version that this control plane should run; None if this is not a control plane."""
     host = LocalView()
     member = membership.find(host) if host.facts().uid == 0 else None
     if member is None or member.role != "control_plane":
@@ -55,7 +55,7 @@ def control_plane_version() -> str | None:
 def upgrade_worker(
     spec: ClusterSpec, emit: Emit, *, drain_seconds: float | None, timeout_scale: float = 1.0
 ) -> NodeUpgradeResult:
-    """All phases, in order, with the kubelet's own credentials. `drain_seconds` None: its pods stay."""
+    """Upgrade this worker with the kubelet's credentials. It is not drained if `drain_seconds` is None."""
     host = LocalView(timeout_scale=timeout_scale)
     api, cluster = _read_cluster(host)
     unfinished_changes.require_allowed("upgrade node", cluster.changes)
@@ -74,17 +74,17 @@ def upgrade_worker(
     if drained or outcome.ok:
         run_plan(plans.plan_uncordon(node.name, node.name, version), target, api, emit)
     if others := upgrade_steps.describe_other_pods(api, node.name):
-        emit(Notice("warning", f"not kubeboot's, so nobody waited until they are Ready: {others}"))
+        emit(Notice("warning", f"kubeboot did not wait for these user-managed pods to be Ready: {others}"))
     return NodeUpgradeResult(node.name, version, outcome.changed, outcome.ok)
 
 
 def _read_cluster(host: LocalView) -> tuple[Client, ClusterFacts]:
-    """The cluster as this worker's kubelet sees it; PreflightFailed on any other machine."""
+    """Read the cluster with this worker's kubelet credentials. Raise PreflightFailed on other machines."""
     member = membership.find(host) if host.facts().uid == 0 else None
     kubeconfig = host.read(PATH)
     if member is None or member.role != "worker" or kubeconfig is None:
         raise errors.PreflightFailed(
-            "this machine is no Node of a cluster, or this command does not run as root",
+            "this machine is not a Node of a cluster, or the command is not running as root",
             hint="run it with sudo on a control plane or a worker; `kubeboot upgrade apply -i INVENTORY`"
             " upgrades load balancers and etcd machines",
             reason="KB_MEMBER",
@@ -94,7 +94,7 @@ def _read_cluster(host: LocalView) -> tuple[Client, ClusterFacts]:
 
 
 def _require_version(host: LocalView, cluster: ClusterFacts) -> str:
-    """The version to install; Occupied (KB_UPGRADE) while an API server is older than that."""
+    """Return the version to install. Raise Occupied (KB_UPGRADE) while an API server is older than that."""
     record = cluster.upgrade
     if record is None or record.finished:
         return cluster.spec.kubernetes_version
@@ -105,7 +105,7 @@ def _require_version(host: LocalView, cluster: ClusterFacts) -> str:
         kubelet, api_server = versions.parse(target), versions.parse(running)
         if kubelet and api_server and versions.kubelet_skew(api_server, kubelet):
             raise errors.Occupied(
-                f"the API server at {address} has {running}, and no kubelet may be newer",
+                f"the API server at {address} runs {running}, and a kubelet must not be newer than it",
                 hint="upgrade the control planes first: `sudo kubeboot upgrade node` on each of them",
                 reason="KB_UPGRADE",
             )

@@ -1,1 +1,1 @@
-"""What must happen: pure functions from a spec and facts to a Plan, one module per intent."""
+"""Pure functions that build a Plan from a spec and facts, with one module per operation."""

@@ -16,16 +16,16 @@ from kubeboot.steps import artifacts
 
 _NO_CATALOG = Catalog("", "", (), ())
 _PRESENT = frozenset({containerd.SERVICE, artifacts.VERIFY_STEP})
-"""Steps of other plans that are done on a control plane."""
+"""Steps of other plans that have already run on a control plane."""
 
 
 def plan_enable(
     host: str, node: str, addon: Addon, spec: ClusterSpec, source: Source | None, cri_socket: str = ""
 ) -> Plan:
-    """Apply the addon's objects, and ask whether it works.
+    """Apply the addon's objects, and run its health check.
 
-    `source`: the bundle or directory whose images this machine, the Node `node`, gets; None: machines pull
-    them. `cri_socket`: the endpoint of this machine's external runtime.
+    `source`: the bundle or directory from which this machine, the Node `node`, imports the images; if None,
+    machines pull them. `cri_socket`: the endpoint of this machine's external runtime.
     """
     only = spec.model_copy(update={"addons": {addon.name: spec.addons[addon.name]}})
     catalog = source.catalog() if source else _NO_CATALOG

@@ -1,4 +1,4 @@
-"""The stages of an adoption, cut from the plans with which `up` changes a machine, and the way back.
+"""The stages of an adoption, selected from the plans of `up`, and the rollback of an adoption.
 
 The machine runs the same version of Kubernetes before and after it, so no container of a workload restarts.
 """
@@ -57,13 +57,13 @@ DIRECTORIES = frozenset(
         "/var/log/pods",
     }
 )
-"""What kubeadm's cluster has on a machine, besides etcd's data."""
+"""The directories of a kubeadm cluster on a machine, apart from the etcd data."""
 _ADMIN = "kubeconfig/admin"
 _CLUSTER_INFO = ("v1", "ConfigMap", configmaps.CLUSTER_INFO, KUBE_PUBLIC)
-"""Its step has no object before the run. It gets the address of haproxy."""
+"""The key of cluster-info, whose step builds its object only at run time. It gets haproxy's address."""
 _KUBECONFIGS = ("kubeconfig/controller-manager", "kubeconfig/scheduler")
 _RIGHTS = ("clusterrole", "clusterrolebinding", "namespace", "role", "rolebinding")
-"""Kinds of objects without which a machine of kubeboot could not do its work."""
+"""The kinds of objects that a machine managed by kubeboot needs in order to work."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -75,7 +75,7 @@ class AdoptedMachine:
     spec: ClusterSpec
     founded: bool = False
     first_steps: tuple[Step, ...] = ()
-    """Those of `adopted_machine`, which come before the kubelet changes."""
+    """The steps from `adopted_machine`, which run before the kubelet changes."""
 
     def prepare(self, source: Source) -> Plan:
         """Copy images and executables; nothing is restarted."""
@@ -84,14 +84,14 @@ class AdoptedMachine:
         return self._adopt(upgrade.plan_preparation(self.plan, self.node, source, also))
 
     def approve_kubelets(self) -> Plan:
-        """Run what approves kubelets' certificates, before the first kubelet asks for one."""
+        """Start the kubelet certificate approver, before the first kubelet requests a certificate."""
         kept = self.plan.only(lambda step: step.id.startswith(("approver/", "pki/")) or step.id == _ADMIN)
         return self._adopt(kept)
 
     def replace_kubelet(self) -> Plan:
         """Replace the kubelet under running pods, and everything else but the static pods.
 
-        A failure puts kubelet.conf back with the unit: the new one leads to a haproxy that may not run.
+        A failure rolls back kubelet.conf with the unit: the new file points to a haproxy that may not run.
         """
         version, port = self.spec.kubernetes_version, self._port
         controllers = (step.id for step in self.plan.steps if step.part is Part.CONTROLLERS)
@@ -111,7 +111,7 @@ class AdoptedMachine:
     def replace_pods(self) -> Plan:
         """Replace the API server, the controller manager and the scheduler.
 
-        A failure puts the kubeconfigs back with the manifests: kubeadm's pods cannot see the new ones' files.
+        A failure rolls back the kubeconfigs with the manifests: kubeadm's pods cannot see the new files.
         """
         part = upgrade.plan_control_plane(self.plan, self.node, self._port, phase=PHASE)
         server = self.plan.only(lambda step: step.id == haproxy_kubeadm_nodes.SERVER)
@@ -129,7 +129,7 @@ class AdoptedMachine:
         part = upgrade.plan_etcd(self.plan, self.node, self._port, phase=PHASE)
         seen = waits.Await(
             id=f"{PHASE}/etcd-pod",
-            title="Wait for etcd's pod",
+            title="Wait for the etcd pod",
             on=self.node.name,
             requires=frozenset({control_plane_pods.READY}),
             condition=restarts.StaticPodReady(self.node.name, "etcd"),
@@ -141,21 +141,21 @@ class AdoptedMachine:
         return self.spec.api_server.bind_port
 
     def _adopt(self, part: Plan) -> Plan:
-        """The part as one of `kubeboot init` or `join`: the journal knows the machine by these."""
+        """Label a partial plan as `init` or `join`, the commands by which the journal knows a machine."""
         adopted = DIRECTORIES | {self.spec.etcd.data_dir, KUBELET_UNIT}
         return dataclasses.replace(part, command="init" if self.founded else "join", adopted=adopted)
 
 
 def plan_record(host: str, plan: Plan, record: Adoption) -> Plan:
-    """Keep the cluster's objects as they are, and record the adoption. `plan`: that of the lead.
+    """Save the cluster's objects and record the adoption. `plan` is that of the primary control plane.
 
-    The record has the configuration from which later runs go on, and a Secret has its variables' values.
+    The record has the configuration with which later runs resume, and a Secret has its variables' values.
     """
     steps = tuple(_object_steps(plan))
     description = next(step.obj for step in steps if step.obj["metadata"]["name"] == configmaps.KUBEBOOT)
     keep = KeepObjects(
         id=f"{PHASE}/objects",
-        title="Keep the cluster's objects as they are",
+        title="Save a copy of the cluster's objects",
         on=CLUSTER,
         objects=(*(object_key(step.obj) for step in steps), _CLUSTER_INFO),
     )
@@ -176,10 +176,10 @@ def plan_record(host: str, plan: Plan, record: Adoption) -> Plan:
 
 
 def plan_endpoints(host: str, services: frozenset[str]) -> Plan:
-    """Let these Services, and no others, keep their endpoints while a kubelet starts."""
+    """Freeze the endpoints of exactly these Services while a kubelet starts."""
     step = held_endpoints.HoldEndpoints(
         id=f"{PHASE}/endpoints",
-        title="Keep the endpoints of Services" if services else "Let Services follow their pods again",
+        title="Freeze the endpoints of Services" if services else "Unfreeze the endpoints of Services",
         on=CLUSTER,
         services=services,
     )
@@ -206,7 +206,7 @@ def plan_cluster_objects(plan: Plan) -> Plan:
     owned = tuple(
         OwnFields(
             id=f"{PHASE}/own-{step_id.replace('/', '-')}",
-            title=f"Own the fields of {describe_object(obj)}",
+            title=f"Take ownership of the fields of {describe_object(obj)}",
             on=CLUSTER,
             obj=obj,
         )
@@ -221,9 +221,9 @@ def plan_cluster_objects(plan: Plan) -> Plan:
 
 
 def plan_former_objects(host: str, former: FormerObjects) -> Plan:
-    """Give the cluster's objects back as they were, and delete those that the adoption created.
+    """Roll back the cluster's objects, and delete those that the adoption created.
 
-    The record stays to the end: without it no other run would know that this one has begun.
+    The record is kept until the end, so that other runs know that a rollback is in progress.
     """
     restored = tuple(
         EnsureObject(
@@ -253,25 +253,25 @@ def plan_former_objects(host: str, former: FormerObjects) -> Plan:
         condition=upgrade_steps.DaemonSetsRolledOut(),
     )
     steps = (*restored, *deleted, rolled_out)
-    return Plan(PHASE, "the cluster's objects as they were", steps, {host: "control_plane"})
+    return Plan(PHASE, "restore the cluster's original objects", steps, {host: "control_plane"})
 
 
 def _object_steps(plan: Plan) -> Iterable[EnsureObject]:
     return (step for step in plan.steps if isinstance(step, EnsureObject) and step.obj)
 
 
-# The way back.
+# Rollback.
 
 
 def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple[str, Undo], ...]) -> Plan:
-    """Give a machine back to kubeadm: each change from the newest, then the services as they were started.
+    """Roll a machine back to kubeadm: undo each change, newest first, then restart the original services.
 
-    What the adoption has not reached is not restarted.
+    Services that the adoption has not changed yet are not restarted.
     """
-    title, changed = f"{host}: give it back to kubeadm", {step for step, _ in undo_list}
+    title, changed = f"{host}: roll it back to kubeadm", {step for step, _ in undo_list}
     pause, adopted, ended = Pause(PHASE, node, port), _Adopted(), tuple[Step, ...]()
     if node.role == "control_plane" and has_own_kubelet(undo_list):
-        # else kubeadm's static pods start beside these, which have the ports
+        # otherwise kubeadm's static pods start while these still hold the ports
         stop, end = pause.stop(adopted, after=(), kubelet_stays=False)
         ended = (stop, end, pause.end_pods(adopted, end))
     changes = undo.undo_steps(host, undo_list, frozenset(step.id for step in ended))
@@ -300,7 +300,7 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
 
 
 def has_own_kubelet(undo_list: Iterable[tuple[str, Undo]]) -> bool:
-    """Whether the adoption has come to the kubelet of the machine with this journal."""
+    """Return whether the adoption has changed the kubelet of the machine with this journal."""
     return any(step.startswith("kubelet/") for step, _ in undo_list)
 
 
@@ -308,7 +308,7 @@ def _restart(host: str, unit: str, after: Iterable[Step]) -> Step:
     name = unit.removesuffix(".service")
     return RestartUnit(
         id=f"{PHASE}/{name}",
-        title=f"Run the {name} that was here before",
+        title=f"Start the original {name}",
         on=host,
         requires=frozenset({"undo/", *(step.id for step in after)}),
         unit=unit,
@@ -317,14 +317,14 @@ def _restart(host: str, unit: str, after: Iterable[Step]) -> Step:
 
 @dataclasses.dataclass(frozen=True)
 class _Adopted:
-    """The manifests are kubeboot's, for as long as there is a journal."""
+    """The manifests count as kubeboot's for as long as the machine has a journal."""
 
     def is_current(self, host: HostView) -> bool:
         return host.stat(journal.PATH) is None
 
 
 def plan_end_of_return(host: str, nodes: Iterable[str]) -> Plan:
-    """Remove what only kubeboot reads: the labels of Nodes, and its objects, the record last."""
+    """Remove kubeboot's Node labels and its own objects. The record is removed last."""
     labels = (
         RemoveOwnLabels(
             id=f"{PHASE}/labels-{node}", title=f"Remove kubeboot's labels from {node}", on=CLUSTER, node=node
@@ -346,4 +346,4 @@ def plan_end_of_return(host: str, nodes: Iterable[str]) -> Plan:
     )
     before = (*labels, fleet, kept)
     last = dataclasses.replace(record, requires=frozenset(step.id for step in before))
-    return Plan(PHASE, "kubeboot's records in the cluster", (*before, last), {host: "control_plane"})
+    return Plan(PHASE, "remove kubeboot's records from the cluster", (*before, last), {host: "control_plane"})

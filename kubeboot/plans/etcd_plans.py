@@ -44,13 +44,13 @@ _BEFORE_ETCD = frozenset(
     {"images/", "runtime/", "kernel/", "etcd/description", "kubelet/binary", "kubelet/inputs",
      "kubelet/config"}
 )  # fmt: skip
-"""Steps that can fail on this machine alone come before etcd's members are changed."""
+"""Steps that can fail locally. They run before the etcd membership is changed."""
 
 
 def plan(
     spec: ClusterSpec, node: NodeSettings, source: Source, invited: EtcdInvitation | None = None
 ) -> Plan:
-    """All phases of `kubeboot etcd init`, or of `etcd join` with an invitation, up to a voting member.
+    """Plan `kubeboot etcd init`, or `etcd join` with an invitation, up to a voting member.
 
     `spec` is the result of `config.etcd_access.joined` if there is an invitation.
     """
@@ -77,9 +77,9 @@ def plan(
 
 
 def of_member(plan: Plan) -> Plan:
-    """The plan of a machine that is a member of etcd already, without the steps that would make it one.
+    """Return the plan without the joining steps, for a machine that is already an etcd member.
 
-    These ask the other members, and there may be none while this one restarts.
+    Those steps query the other members, and none may be available while this one restarts.
     """
     steps = (
         dataclasses.replace(step, requires=step.requires - joining_member.JOINING, consumes=frozenset())
@@ -91,7 +91,7 @@ def of_member(plan: Plan) -> Plan:
 
 
 def plan_removal(host: str, name: str, machine: MachineIdentity) -> Plan:
-    """Remove a machine's member; `name`: what people call it. `host` is any etcd machine that remains."""
+    """Remove a machine's member. `name` is its display name, and `host` is any remaining etcd machine."""
     steps = (leave.leave_etcd("remove", name, machine),)
     return Plan("etcd-remove", f"{name}: remove it from etcd", steps, {host: "etcd"})
 
@@ -101,11 +101,11 @@ def plan_removal(host: str, name: str, machine: MachineIdentity) -> Plan:
 
 @dataclasses.dataclass(frozen=True)
 class RestoredControlPlane:
-    """What this control plane needs so that the cluster of a snapshot works on it.
+    """The settings that this control plane needs to run the cluster of a snapshot.
 
-    `encryption`: the keys that encryption.yaml lacks. The rest is unknown for a cluster that kubeboot has not
-    made: `spec` is the snapshot's, `authority` this machine's CA (PEM), and `others` are the addresses of
-    other control planes, at which the cluster's endpoint cannot stay.
+    `encryption`: the keys that encryption.yaml lacks. The rest is unknown for a cluster that kubeboot did not
+    create: `spec` is the snapshot's, `authority` is this machine's CA (PEM), and `others` are the addresses
+    of other control planes, away from which the cluster's endpoint must move.
     """
 
     encryption: Use | None = None
@@ -126,9 +126,9 @@ def plan_restore(
     nodes: Mapping[str, bytes | None] = MappingProxyType({}),
     control_plane: RestoredControlPlane | None = None,
 ) -> Plan:
-    """All phases of `kubeboot etcd snapshot restore`, in order.
+    """Plan all phases of `kubeboot etcd snapshot restore`, in order.
 
-    `has_leader`: etcd has a leader, so the other members can be removed. `nodes`: those that the snapshot
+    `has_leader`: etcd has a leader, so the other members can be removed. `nodes`: the Nodes that the snapshot
     lacks (`components.etcd.nodes`).
     """
     tool = EtcdRestore(member.image, member.name, member.peer_url, token, revision_bump)
@@ -143,7 +143,7 @@ def plan_restore(
         _record_repair(host, note, f"{CLUSTER}:restore/others"),
         _stop(host, member, note),
         repair.RestoreData(
-            id="restore/data", title="Create etcd's data from the snapshot", on=host,
+            id="restore/data", title="Restore the etcd data from the snapshot", on=host,
             requires=frozenset({"restore/stopped"}),
             data_dir=member.data_dir, snapshot=note.source, note=note, tool=tool, cost=3.0,
         ),
@@ -188,7 +188,7 @@ def _encryption(host: str, control_plane: RestoredControlPlane | None) -> tuple[
 def _join_cluster(
     host: str, member: LocalMember, control_plane: RestoredControlPlane | None
 ) -> tuple[Step, ...]:
-    """The cluster names this control plane, and has its Node."""
+    """Return the steps that point the cluster's settings to this control plane and register its Node."""
     if control_plane is None or control_plane.spec is None or control_plane.node is None:
         return ()
     spec, requires = control_plane.spec, frozenset({f"{host}:restore/finished"})
@@ -226,7 +226,7 @@ def plan_recovery(
     authority: bytes = b"",
     former_address: str | None = None,
 ) -> Plan:
-    """All phases of `kubeboot etcd recover`, in order.
+    """Plan all phases of `kubeboot etcd recover`, in order.
 
     `lost`: addresses of the control planes that are lost; the cluster's endpoint moves away from them.
     `authority`: the cluster's CA certificate (PEM). `former_address`: the machine's, if it has moved since.
@@ -237,18 +237,18 @@ def plan_recovery(
         _record_repair(host, note),
         _stop(host, member, note, moved),
         repair.BackUpData(
-            id="recover/copy", title="Copy etcd's data", on=host, requires=frozenset({"recover/stopped"}),
+            id="recover/copy", title="Back up etcd data", on=host, requires=frozenset({"recover/stopped"}),
             data_dir=member.data_dir, kept=note.kept,
         ),
         data.mark_step(host, member.data_dir, {"recover/copy"}, "recover/data-marker"),
         repair.ForceSingleMember(
-            id="recover/alone", title="Make this machine etcd's only member", on=host,
+            id="recover/alone", title="Make this machine the only etcd member", on=host,
             requires=frozenset({"recover/data-marker"}), condition=forced, settle=forced, cost=5.0,
         ),
         *_start(host, member, note, "recover/alone"),
         *(_move_endpoint(host, member, lost, authority) if member.control_plane else ()),
     )  # fmt: skip
-    title = f"{host}: etcd continues on this machine alone"
+    title = f"{host}: recover etcd with this machine as its only member"
     return Plan("etcd-recover", title, _with_cleanup(host, note, steps), {host: _role(member)})
 
 
@@ -274,7 +274,7 @@ def _move_endpoint(
 def _record_repair(host: str, note: Note, *requires: str) -> Step:
     return files.EnsureFile(
         id=f"{note.verb}/note",
-        title="Record the repair, so that a rerun continues it",
+        title="Record the repair, so that it can be resumed",
         on=host,
         requires=frozenset(requires),
         path=NOTE_FILE,
@@ -286,7 +286,7 @@ def _record_repair(host: str, note: Note, *requires: str) -> Step:
 def _stop(host: str, member: LocalMember, note: Note, moved: tuple[str, str] | None = None) -> Step:
     return repair.StopStaticPods(
         id=f"{note.verb}/stopped",
-        title="Stop the control plane here" if member.control_plane else "Stop etcd here",
+        title="Stop the local control plane" if member.control_plane else "Stop the local etcd member",
         on=host,
         requires=frozenset({f"{note.verb}/note"}),
         settle=repair.PodsEnded(),
@@ -320,7 +320,7 @@ def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[S
 
 
 def _with_cleanup(host: str, note: Note, steps: tuple[Step, ...]) -> tuple[Step, ...]:
-    """The steps, and the removal of the record of this repair as the last one."""
+    """Append a final step that removes the record of this repair."""
     last = steps[-1]
     finished = cleanup.EnsureAbsent(
         id=f"{note.verb}/finished",

@@ -13,7 +13,7 @@ from kubeboot.steps import artifacts, files, selinux
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, ...]:
-    """Directories, binaries, kernel settings, firewall, containerd and images."""
+    """Return the steps for directories, binaries, kernel settings, firewall, containerd and images."""
     catalog = source.catalog()
     images = containerd.image_steps(spec, node, catalog, source)
     unused: tuple[str, ...] = () if spec.networking.has_flannel else (cni_config.RUN_DIR,)

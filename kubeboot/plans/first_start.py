@@ -1,6 +1,6 @@
-"""The order of `init` on a machine that has never run an API server: its first seconds are short of cores.
+"""Reorders `init` for a machine that has never run an API server, where CPU is scarce in the first seconds.
 
-A new API server does nothing for a second between making its namespaces and its RBAC roles. After that it
+A new API server is idle for a second between creating its namespaces and its RBAC roles. After that it
 competes with the controller manager's start, and later with the first pods.
 """
 
@@ -20,22 +20,22 @@ SERVING = "control-plane/serving"
 _STORED_ONLY = frozenset(
     {"Namespace", "ConfigMap", "ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"}
 )
-"""Kinds that need nothing of the API server but its storage; a Service needs its allocator."""
+"""Kinds that need only the API server's storage. A Service also needs its IP allocator."""
 _FIRST_WORKLOADS = frozenset({"proxy/daemonset-kube-proxy", "dns/deployment-coredns"})
-"""No wait for the CA that their pods mount: the controller manager publishes it faster than a pod."""
+"""Workloads that need not wait for the CA ConfigMap: it is published before their pods start."""
 _AFTER_DNS = frozenset({certificate_approver.SERVICE_STEP, snapshots.TIMER_STEP, defragmentation.TIMER_STEP})
 """Units that no pod waits for."""
 
 
 def reorder(plan: Plan) -> Plan:
-    """The plan with objects applied in the idle second, and all that can wait after DNS answers."""
+    """Apply objects during the idle second, and postpone everything that can wait until DNS responds."""
     steps = {step.id: step for step in plan.steps}
     if not {control_plane_pods.READY, coredns.ANSWERS} <= steps.keys():
         return plan
     ready = steps[control_plane_pods.READY]
     serving = waits.Await(
         id=SERVING,
-        title="Wait for the API server's first answer",
+        title="Wait for the API server's first response",
         on=ready.on,
         requires=ready.requires,
         condition=control_plane_pods.ApiServerServes(ready.on),

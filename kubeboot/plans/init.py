@@ -44,9 +44,9 @@ def plan(
     token_steps: tuple[Step, ...],
     etcd_files: Mapping[str, bytes] = MappingProxyType({}),
 ) -> Plan:
-    """All phases of `kubeboot init`, in order, from an empty machine to DNS and a join token.
+    """Plan all phases of `kubeboot init`, in order, from an empty machine to DNS and a join token.
 
-    Their steps run at the same time as far as each step's `requires` allows. `token_steps` are those of
+    Steps run concurrently as far as each step's `requires` allows. `token_steps` are the steps from
     `components.bootstrap_token`; `etcd_files` are the client files to install for an external etcd.
     """
     catalog = source.catalog()
@@ -71,9 +71,9 @@ def plan(
 
 
 def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_pods.READY) -> Plan:
-    """The plan for a machine that is a member of etcd already: its address may have changed since.
+    """Extend the plan for a machine that is already an etcd member, whose address may have changed.
 
-    `ready`: the step after which etcd answers.
+    `ready`: the step after which etcd responds.
     """
     member = next((step for step in plan.steps if isinstance(step, stacked_etcd.EnsureEtcd)), None)
     if member is None:
@@ -89,7 +89,7 @@ def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_p
 
 
 def _certificates(spec: ClusterSpec, node: NodeSettings, etcd_files: Mapping[str, bytes]) -> tuple[Step, ...]:
-    """Certificates and their renewal, the encryption key for Secrets, and kubeconfigs."""
+    """Return the steps for certificates and their renewal, the Secret encryption key, and kubeconfigs."""
     return (
         *certificates.init_steps(spec, node),
         *shared_certs.encryption_steps(spec, node),
@@ -100,7 +100,7 @@ def _certificates(spec: ClusterSpec, node: NodeSettings, etcd_files: Mapping[str
 
 
 def _control_plane(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
-    """Static pods of etcd, the API server, the controller manager and the scheduler; etcd's snapshots."""
+    """Return the steps for the static pods of etcd and the control plane, and for etcd snapshots."""
     return (
         *stacked_etcd.steps(spec, node, catalog),
         cluster_description.step(spec, node, endpoint.control_plane_endpoint(spec, node.address)),
@@ -113,7 +113,7 @@ def _control_plane(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> t
 
 
 def _load_balancer(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> Iterator[Step]:
-    """Static pods of haproxy and keepalived."""
+    """Yield the steps for the static pods of haproxy and keepalived."""
     backends = ((node.name, node.address, spec.api_server.bind_port),)
     for step in haproxy.steps(spec, node, backends, catalog):
         if step.id == haproxy.MANIFEST:
@@ -126,10 +126,10 @@ def _load_balancer(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> I
 
 
 def _kubelet(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source) -> tuple[Step, ...]:
-    """The kubelet, which starts the static pods.
+    """Return the steps for the kubelet, which starts the static pods.
 
-    It starts after their manifests are written: without any it looks again only after 20 s, and waits longer
-    and longer for an API server that does not run. Everything after it may use the API, which authorises only
+    The kubelet starts after their manifests are written: otherwise it checks again only after 20 s, and backs
+    off from an API server that is not running. All later steps may use the API, which authorises only
     super-admin.conf at first.
     """
     pod_network = flannel.api_kubeconfig_steps(spec, node)
@@ -140,7 +140,7 @@ def _kubelet(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: So
 
 
 def _cluster_info(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """RBAC and the ConfigMaps that joining machines read."""
+    """Return the steps for RBAC and for the ConfigMaps that joining machines read."""
     server, kubelet_config = endpoint.control_plane_endpoint(spec, node.address), config.kubelet_config(spec)
     return cluster_info.steps(spec, server, kubelet_config, proven=cluster_info.PROVEN)
 

@@ -1,4 +1,4 @@
-"""The stages in which a running IPv4 cluster gets IPv6, cut from the plans of `up`."""
+"""The stages that add IPv6 to a running IPv4 cluster, selected from the plans of `up`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COMMAND = "up"
 
 
 def plan_record(host: str, record: Ipv6Addition) -> Plan:
-    """Record that IPv6 is being added, or has been."""
+    """Record that IPv6 is being added or has been added."""
     step = RecordChange(id="ipv6/record", title="Record the addition of IPv6", on=CLUSTER, record=record)
     return Plan(COMMAND, record.sentence, (step,), {host: "control_plane"})
 
@@ -32,16 +32,16 @@ def plan_range(host: str, node: str, ranges: PodRanges) -> Plan:
     """Give a Node its IPv6 range, from a control plane."""
     step = AddRange(
         id=f"ipv6/range-{node}",
-        title=f"Give the pods of {node} an IPv6 range",
+        title=f"Assign an IPv6 pod range to {node}",
         on=host,
         node=node,
         ranges=ranges,
     )
-    return Plan(COMMAND, f"{node}: an IPv6 range for its pods", (step,), {host: "control_plane"})
+    return Plan(COMMAND, f"{node}: assign an IPv6 pod range", (step,), {host: "control_plane"})
 
 
 def with_ranges(plan: Plan, steps: Iterable[Step]) -> Plan:
-    """A control plane's plan with these steps, for a dry run."""
+    """Add these steps to a control plane's plan, for a dry run."""
     return dataclasses.replace(plan, steps=(*plan.steps, *steps))
 
 
@@ -59,8 +59,8 @@ def plan_cluster_objects(plan: Plan) -> Plan:
 
 
 def plan_routes(host: str, node: str, role: str) -> Plan:
-    """Let flannel know the IPv6 ranges of all Nodes."""
+    """Update flannel with the IPv6 ranges of all Nodes."""
     step = LearnIpv6Ranges(
-        id="ipv6/routes", title="Let flannel know the IPv6 ranges of all Nodes", on=host, node=node
+        id="ipv6/routes", title="Update flannel with the IPv6 ranges of all Nodes", on=host, node=node
     )
-    return Plan(COMMAND, f"{node}: routes to all pods", (step,), {host: role})
+    return Plan(COMMAND, f"{node}: add routes to all pods", (step,), {host: role})

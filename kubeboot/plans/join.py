@@ -42,12 +42,12 @@ _IMAGES = frozenset({"images/"})
 
 
 def cluster_spec(machine_spec: ClusterSpec, cluster: ClusterFacts) -> ClusterSpec:
-    """The cluster's spec with the settings of this machine."""
+    """Return the cluster's spec with the settings of this machine."""
     return existing_cluster.joining_spec(cluster.spec, machine_spec)
 
 
 def known_backends(cluster: ClusterFacts) -> tuple[Backend, ...]:
-    """The cluster's API servers as haproxy backends, named by their address."""
+    """Return the cluster's API servers as haproxy backends, named by their address."""
     return tuple((f"api-{address}", address, port) for address, port in cluster.control_planes)
 
 
@@ -58,7 +58,7 @@ def _load_balancer_steps(
     catalog: Catalog,
     requires: frozenset[StepRef] = frozenset(),
 ) -> Iterator[Step]:
-    """Steps by which a joining machine reaches the API. haproxy and its stand-in start after `requires`."""
+    """Yield the load balancer steps of a joining machine. haproxy and its stand-in wait for `requires`."""
     for step in haproxy.steps(spec, node, backends, catalog):
         if step.id == MANIFEST and node.cri_socket:  # the stand-in needs kubeboot's containerd
             yield dataclasses.replace(step, requires=step.requires | requires)
@@ -73,7 +73,7 @@ def _load_balancer_steps(
 
 
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
-    """All phases of `kubeboot join`, in order, from an empty machine to a Ready Node.
+    """Plan all phases of `kubeboot join`, in order, from an empty machine to a Ready Node.
 
     `spec` is the result of `cluster_spec`.
     """
@@ -105,7 +105,7 @@ def plan_control_plane(
     cluster: ClusterFacts,
     shared_files: Mapping[str, bytes],
 ) -> Plan:
-    """All phases of `kubeboot join --control-plane`, in order, up to a voting etcd member and a ready Node.
+    """Plan all phases of `kubeboot join --control-plane`, up to a voting etcd member and a Ready Node.
 
     `shared_files` are the certificates and keys that all control planes share, by name.
     """
@@ -147,13 +147,13 @@ _BEFORE_ETCD = frozenset(
     {"images/etcd", "images/pause", "runtime/", "kernel/", "kubeconfig/", "kubelet/binary", "kubelet/flags",
      "kubelet/inputs", "kubelet/client-certificate"}
 )  # fmt: skip
-"""Steps that can fail on this machine alone come before etcd's members are changed."""
+"""Steps that can fail locally. They run before the etcd membership is changed."""
 _HAPROXY_SERVERS = frozenset({"load-balancer/servers"})
 """A reset finds the other control planes by haproxy's servers, and removes a learner that never started."""
 
 
 def control_plane_endpoint(spec: ClusterSpec, node: NodeSettings, cluster: ClusterFacts) -> str:
-    """The server in this machine's admin.conf: the cluster's endpoint, or its own haproxy.
+    """Return the server for this machine's admin.conf: the cluster's endpoint, or its own haproxy.
 
     The address of another control plane is not used, because that machine can be removed.
     """
@@ -166,16 +166,16 @@ def control_plane_endpoint(spec: ClusterSpec, node: NodeSettings, cluster: Clust
 def control_plane_backends(
     spec: ClusterSpec, node: NodeSettings, cluster: ClusterFacts
 ) -> tuple[Backend, ...]:
-    """The cluster's API servers and this machine's, which the cluster does not list yet."""
+    """Return the cluster's API servers and this machine's, which the cluster does not list yet."""
     own = (node.name, node.address, spec.api_server.bind_port)
     others = (backend for backend in known_backends(cluster) if backend[1:] != own[1:])
     return (own, *others)
 
 
 def _after_promotion(spec: ClusterSpec, steps: tuple[Step, ...]) -> Iterator[Step]:
-    """The API server starts when this machine's etcd member votes: a learner refuses most requests.
+    """Start the API server only after the local etcd member is promoted: a learner rejects most requests.
 
-    The RBAC roles are in etcd already, so what waits for them in `init` waits for the API server here.
+    The RBAC roles are already in etcd, so steps that wait for them in `init` wait for the API server here.
     """
     promoted = frozenset({joining_member.PROMOTED} if spec.etcd.external is None else ())
     for step in steps:
@@ -191,7 +191,7 @@ def _after_promotion(spec: ClusterSpec, steps: tuple[Step, ...]) -> Iterator[Ste
 
 
 def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
-    """All phases of `kubeboot join --role lb`, in order, up to an API server's answer through haproxy."""
+    """Plan all phases of `kubeboot join --role lb`, up to an API server responding through haproxy."""
     catalog = source.catalog()
     steps: tuple[Step, ...] = (
         *every_machine.steps(spec, node, source),
@@ -203,7 +203,7 @@ def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cl
         *standalone.steps(node, catalog, source, requires=_IMAGES | {MANIFEST}),
         waits.Await(
             id="load-balancer/serves",
-            title="Wait for an API server's answer through haproxy",
+            title="Wait for an API server to respond through haproxy",
             on=node.name,
             requires=frozenset({"kubelet/service"}),
             condition=haproxy.ApiServerAnswers("127.0.0.1", spec.load_balancer.port),

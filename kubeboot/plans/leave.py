@@ -70,7 +70,7 @@ def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
 
 
 def leave_etcd(prefix: str, name: str, machine: MachineIdentity) -> Step:
-    """Remove a machine's member from etcd. `name`: what people call the machine."""
+    """Remove a machine's member from etcd. `name` is the machine's display name."""
     return leave_component.LeaveEtcd(
         id=f"{prefix}/etcd",
         title=f"Remove {name} from etcd",
@@ -80,7 +80,7 @@ def leave_etcd(prefix: str, name: str, machine: MachineIdentity) -> Step:
 
 
 def plan_removal(host: str, leaving: LeavingMachine, drain_seconds: float | None) -> Plan:
-    """All phases of `kubeboot node remove`, in order; it runs on a control plane, `host`.
+    """Plan all phases of `kubeboot node remove`, which runs on the control plane `host`.
 
     `drain_seconds`: the time that pods have to move to other nodes; None: the node is not drained.
     """
@@ -105,10 +105,10 @@ def plan_removal(host: str, leaving: LeavingMachine, drain_seconds: float | None
 
 
 def _refuse_kubelet(node: str, requires: frozenset[StepRef]) -> tuple[Step, ...]:
-    """The Node need not exist any more: deleting it with kubectl does not keep its machine out."""
+    """Block the kubelet, even if its Node is gone: deleting a Node does not stop it from re-registering."""
     if syntax.check_subdomain(node):
         return ()
-    title = f"Keep {node} out until it joins again"
+    title = f"Block the kubelet of {node} until it joins again"
     return (
         leave_component.RefuseKubelet(
             id="remove/access", title=title, on=CLUSTER, requires=requires, node=node
@@ -117,9 +117,9 @@ def _refuse_kubelet(node: str, requires: frozenset[StepRef]) -> tuple[Step, ...]
 
 
 def _drain(node: str, seconds: float) -> tuple[Step, ...]:
-    """Cordon the node, evict its pods and detach its volumes, unless it alone has some that are in use."""
+    """Cordon the node, evict its pods and detach its volumes, unless it has local volumes in use."""
     volumes = RequireNoLocalVolumes(
-        id=LOCAL_VOLUMES, title=f"Look for volumes that {node} alone has", on=CLUSTER, node=node
+        id=LOCAL_VOLUMES, title=f"Check for local volumes on {node}", on=CLUSTER, node=node
     )
     return (
         volumes,
@@ -155,7 +155,7 @@ ETCD = "leave/etcd"
 
 
 def has_kubeboot_files(host: HostView) -> bool:
-    """Whether kubeboot's journal or lock is on this machine, if only from a reset that was killed."""
+    """Return whether kubeboot's journal or lock is on this machine, even if only from a killed reset."""
     return any(cleanup.paths_to_remove(host, path) for path in (journal.STATE_DIR, journal.LOCK))
 
 
@@ -166,15 +166,15 @@ def plan_reset(
     leave: tuple[Step, ...] = (),
     force: bool = False,
 ) -> Plan:
-    """All phases of `kubeboot reset`, in order: leave, clean up, undo each change from the newest, forget.
+    """Plan `kubeboot reset`: leave the cluster, clean up, undo all changes, and remove the journal.
 
-    `leave` are the steps by which the machine leaves its cluster. If etcd cannot do without it, nothing is
-    changed, unless by `force`. `has_leftovers`: the journal is empty, but a killed reset has left files.
+    `leave` has the steps by which the machine leaves its cluster. If etcd would lose quorum, nothing is
+    changed unless `force` is set. `has_leftovers`: the journal is empty, but a killed reset has left files.
     """
     title = f"{host}: remove kubeboot from this machine"
     if not scope.undo_list and not has_leftovers:
         return Plan("reset", title, (), {host: "worker"})
-    # Without a journal, what runs here is not kubeboot's.
+    # Without a journal, nothing that runs here is managed by kubeboot.
     clean_up = _clean_up(host, scope) if scope.undo_list else ()
     undo_changes = undo.undo_steps(host, scope.undo_list, frozenset({step.id for step in clean_up[-1:]}))
     remove_journal = cleanup.EnsureAbsent(
@@ -186,7 +186,7 @@ def plan_reset(
     )
     remove_lock = cleanup.EnsureAbsent(
         id="reset/lock",
-        title="Remove the lock, which this run holds to its end",
+        title="Remove the lock file",
         on=host,
         requires=frozenset({remove_journal.id}),
         path=journal.LOCK,
@@ -207,7 +207,7 @@ def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
         )
     )
     for path, source in scope.declined_files.items():
-        title, after = f"Install the package's {path}", frozenset({steps[-1].id})
+        title, after = f"Install the package's version of {path}", frozenset({steps[-1].id})
         steps.append(
             InstallDeclined(
                 id=f"sweep/package{path}", title=title, on=host, after=after, path=path, source=source
@@ -217,7 +217,7 @@ def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
 
 
 def _after_leaving(step: Step, leave: tuple[Step, ...], force: bool) -> Step:
-    """The step after all steps of `leave`; unless by force, only if the machine has left etcd.
+    """Order the step after all steps of `leave`. Without `force`, it also requires that etcd was left.
 
     A control plane deletes its Node before its kubelet stops, because its API server stops with the kubelet.
     """

@@ -31,14 +31,14 @@ def plan_record(host: str, record: Maintenance) -> Plan:
 
 
 def plan_request(node: NodeSettings) -> Plan:
-    """Note on the machine that it needs a reboot."""
+    """Record on the machine that it needs a reboot."""
     step = os_update_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
     return _in_order(node, "request a reboot", step)
 
 
 def plan_drain(node: NodeSettings, seconds: float) -> Plan:
     """Cordon the Node, and move its pods."""
-    name, bypass = node.name, "use --no-drain to update and reboot machines under running pods"
+    name, bypass = node.name, "use --no-drain to update and reboot machines without evicting their pods"
     cordon = drain.Cordon(id="os/cordon", title=f"Cordon {name}", on=CLUSTER, node=name, mark=CORDONED)
     move = drain.Drain(
         id="os/drain",
@@ -49,7 +49,7 @@ def plan_drain(node: NodeSettings, seconds: float) -> Plan:
         mark=CORDONED,
         bypass=bypass,
     )
-    return _in_order(node, "move its pods", cordon, move)
+    return _in_order(node, "drain it", cordon, move)
 
 
 def plan_packages(
@@ -63,10 +63,10 @@ def plan_packages(
 
 
 def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: bool) -> Plan:
-    """Hand over what the machine serves, and begin its reboot.
+    """Hand over the machine's virtual IP and etcd leadership, and begin its reboot.
 
-    The API server ends before its etcd does. It gets its manifest back at the last moment, so that it starts
-    with the machine even if this run is killed.
+    The API server stops before its etcd member does. Its manifest is restored at the last moment, so that it
+    starts with the machine even if this run is killed.
     """
     reboot = os_update_steps.Reboot(id="os/reboot", title=f"Reboot {node.name}", on=node.name)
     pause, steps = Pause(PHASE, node, spec.api_server.bind_port), list(plan_request(node).steps)
@@ -85,7 +85,7 @@ def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: boo
 
 
 def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
-    """Wait until everything on the machine works; then its Node takes pods again."""
+    """Wait until everything on the machine is healthy, then uncordon its Node."""
     name, is_node = node.name, node.role in NODE_ROLES
     balancer = haproxy.ApiServerAnswers(addresses.loopback(node.address), spec.load_balancer.port)
     table: tuple[tuple[bool, str, str, Condition], ...] = (
@@ -111,12 +111,12 @@ def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
 
 
 def runs_etcd(spec: ClusterSpec, node: NodeSettings) -> bool:
-    """Whether the machine has a member of etcd."""
+    """Return whether the machine runs an etcd member."""
     return node.role == "etcd" or (node.role == "control_plane" and spec.etcd.external is None)
 
 
 def _in_order(node: NodeSettings, title: str, first: Step, *others: Step) -> Plan:
-    """Each step requires the one before it."""
+    """Build a plan in which each step requires the one before it."""
     steps = [first]
     for step in others:
         steps.append(dataclasses.replace(step, requires=frozenset({steps[-1].id})))

@@ -1,4 +1,4 @@
-"""The plans for etcd's members that have got other addresses together; `up` corrects the rest later."""
+"""The plans for etcd members whose addresses have changed at the same time. `up` corrects the rest later."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def plan_start(
     signer = certificates.pair_files(certificates.ETCD_AUTHORITY.file)
     manifest = moved_members.EnsureManifestAddress(
         id="moved/manifest",
-        title="Let etcd listen at this machine's current address",
+        title="Configure etcd to listen on this machine's current address",
         on=host,
         requires=frozenset(
             {"moved/stopped", "moved/translation", *(f"moved/{name}" for name in _CERTIFICATES)}
@@ -64,7 +64,7 @@ def plan_start(
         kubelet,
         waits.Await(
             id="moved/quorum",
-            title="Wait until etcd's members have found each other",
+            title="Wait for the etcd members to reach each other",
             on=host,
             requires=frozenset({manifest.id, kubelet.id}),
             condition=etcd_machine.MemberReady(member.name, address),
@@ -75,23 +75,23 @@ def plan_start(
 
 
 def plan_record(host: str, urls: Mapping[str, str]) -> Plan:
-    """Record the members at these peer URLs; `urls` by ID. It runs on any machine with a member."""
+    """Record the members' peer URLs, given by ID in `urls`. This runs on any machine with a member."""
     step = moved_members.SetPeerUrls(
-        id="moved/members", title="Correct the addresses of etcd's members", on=host, urls=tuple(urls.items())
+        id="moved/members", title="Update the etcd member addresses", on=host, urls=tuple(urls.items())
     )
     return _plan(host, (step,))
 
 
 def plan_translation(host: str, own: str, translations: Iterable[Translation], link: str = "") -> Plan:
-    """Translate other addresses than before."""
+    """Replace the address translations with new ones."""
     return _plan(host, moved_members.translation_steps(host, own, translations, link))
 
 
 def plan_client(host: str, urls: Iterable[str]) -> Plan:
-    """Let a control plane's API server connect to etcd at these URLs."""
+    """Point a control plane's API server to etcd at these URLs."""
     manifest = external_etcd.EnsureEtcdServers(
         id="moved/etcd-servers",
-        title="Let the API server connect to etcd's current addresses",
+        title="Point the API server to the current etcd addresses",
         on=host,
         requires=frozenset({"moved/stopped"}),
         urls=tuple(urls),
@@ -110,7 +110,7 @@ def plan_client(host: str, urls: Iterable[str]) -> Plan:
 
 
 def plan_end(host: str) -> Plan:
-    """Translate nothing any more."""
+    """Remove all address translations."""
     step = moved_members.RemoveTranslation(
         id="moved/end", title="Remove the translation of etcd's former addresses", on=host
     )
@@ -119,5 +119,5 @@ def plan_end(host: str) -> Plan:
 
 def _plan(host: str, steps: tuple[Step, ...]) -> Plan:
     return Plan(
-        _COMMAND, f"{host}: etcd's members at their current addresses", steps, {host: "control_plane"}
+        _COMMAND, f"{host}: move the etcd members to their current addresses", steps, {host: "control_plane"}
     )

@@ -31,7 +31,7 @@ def derive(
     address: str | None = None,
     timeout_scale: float = 1.0,
 ) -> NodeSettings:
-    """The settings of one machine. `address`: the one from which a joining machine reaches the cluster."""
+    """Derive one machine's settings. `address` is the one from which it reaches the cluster to join."""
     chosen = spec.node.advertise_address or _own(spec, facts, address) or _default(spec, facts)
     ipv6_address = _second(spec, facts, chosen)
     resolv_conf, nameservers = choose_resolv_conf(facts, chosen)
@@ -66,7 +66,7 @@ def derive(
 
 
 def _cri_socket(spec: ClusterSpec, facts: Facts) -> str:
-    """A machine keeps its runtime until it is reset, because its pods would go on running in the old one."""
+    """Return the CRI socket. Only a reset changes it, because pods would keep running in the old runtime."""
     wanted = cri.external_endpoint(spec.node.cri_socket or facts.cri_socket)
     if facts.cri_socket and wanted != cri.external_endpoint(facts.cri_socket):
         raise errors.ConfigInvalid(
@@ -80,35 +80,35 @@ def _cri_socket(spec: ClusterSpec, facts: Facts) -> str:
 
 
 def _keeps_containerd(spec: ClusterSpec, facts: Facts) -> bool:
-    """Until the next minor: only then is the machine drained."""
+    """Return whether an adopted containerd is kept: until the next minor upgrade drains the machine."""
     adopted_with = facts.kept_containerd
     is_version = versions.parse(adopted_with) is not None
     return is_version and not versions.is_other_minor(adopted_with, spec.kubernetes_version)
 
 
 def _has_default_route(spec: ClusterSpec, facts: Facts, address: str) -> bool:
-    """Whether connections to Services have a source address that pods can answer.
+    """Return whether connections to Services have a source address that pods can reply to.
 
-    kube-proxy replaces that of another interface only if it knows the pods' range.
+    kube-proxy masquerades the address of another interface only if it knows the pod range.
     """
     source = facts.default_route(ipaddress.ip_address(address).version)[1]
     return bool(source) and (source == address or bool(spec.networking.pod_subnet))
 
 
 def _own(spec: ClusterSpec, facts: Facts, address: str | None) -> str | None:
-    """`address`, unless it is the virtual IP, which moves: then another address of the same interface."""
+    """Return `address`, or another address of the same interface if it is the virtual IP, which moves."""
     if address is None or address != endpoint.virtual_ip(spec):
         return address
     return next((host for host in _beside(facts, address) if host != address), None)
 
 
 def _beside(facts: Facts, address: str) -> tuple[str, ...]:
-    """All addresses of the interface that has this one."""
+    """Return all addresses of the interface that has this address."""
     return next((_hosts(nic) for nic in facts.nics if address in _hosts(nic)), ())
 
 
 def _second(spec: ClusterSpec, facts: Facts, first: str) -> str:
-    """The IPv6 address beside an IPv4 one in a dual-stack cluster; empty if there is none."""
+    """Return the IPv6 address next to an IPv4 address in a dual-stack cluster; empty if there is none."""
     if not node_cidrs.is_dual_stack(spec) or ":" in first:
         return ""
     if spec.node.ipv6_address:
@@ -119,7 +119,7 @@ def _second(spec: ClusterSpec, facts: Facts, first: str) -> str:
 
 
 def _default(spec: ClusterSpec, facts: Facts) -> str:
-    """The default address, without those of an old pod network that is still configured."""
+    """Return the default address, ignoring those of an old pod network that is still configured."""
     subnets = (*spec.networking.pod_ranges, *spec.networking.service_ranges)
     cluster_networks = [ipaddress.ip_network(text) for text in subnets]
     nics = (nic for nic in facts.nics if not any(_within(nic, network) for network in cluster_networks))
@@ -135,20 +135,20 @@ def _within(nic: Nic, network: ipaddress.IPv4Network | ipaddress.IPv6Network) ->
 
 
 def valid_node_name(requested: str) -> str:
-    """A valid Node name: lower case, RFC 1123; ConfigInvalid with a suggestion otherwise."""
+    """Return a lower-case RFC 1123 Node name. Raise ConfigInvalid with a suggestion if it is invalid."""
     name = requested.lower()
     if _NAME.match(name) and len(name) <= 253:
         return name
     suggestion = re.sub(r"[^a-z0-9.]+", "-", name).strip("-.") or "node-1"
     raise errors.ConfigInvalid(
-        f"{requested!r} cannot be a node's name: only lower-case letters, digits, `-` and `.` can",
-        hint=f"set one with --node-name {suggestion}",
+        f"{requested!r} is not a valid node name: use only lower-case letters, digits, `-` and `.`",
+        hint=f"set a valid name with --node-name {suggestion}",
         reason="KB_NODE_NAME",
     )
 
 
 def default_address(facts: Facts, version: int = 4) -> str:
-    """The default route's source address; if that is a hypervisor's NAT network, the only other address.
+    """Return the default route's source address or, on a hypervisor's NAT network, the only other address.
 
     `version`: the IP version of the services' addresses, which the API server's address must have as well.
     """
@@ -186,7 +186,7 @@ def _candidates(facts: Facts, excluded: str, version: int) -> tuple[tuple[str, s
 
 
 def _hosts(nic: Nic) -> tuple[str, ...]:
-    """An interface's addresses, IPv4 before IPv6."""
+    """Return an interface's addresses, IPv4 before IPv6."""
     ips = [ipaddress.ip_interface(address).ip for address in nic.addresses]
     return tuple(str(ip) for ip in sorted(ips, key=lambda ip: ip.version))
 
@@ -197,7 +197,7 @@ def _nat(address: str) -> str | None:
 
 
 def choose_resolv_conf(facts: Facts, address: str) -> tuple[str, tuple[str, ...]]:
-    """The kubelet's resolvConf, and the name servers to write into it if it is kubeboot's own file.
+    """Return the kubelet's resolvConf, and the name servers to write to it if it is kubeboot's own file.
 
     Pods cannot use a loopback or link-local name server: with a loopback one CoreDNS would query itself. If
     there is no other, the machine's own address is used. Nothing listens there, so queries for names outside

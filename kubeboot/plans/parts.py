@@ -1,4 +1,4 @@
-"""The part of a member that each step belongs to. Staged runs select their steps by it."""
+"""The part of a machine that each step belongs to. Staged runs select their steps by part."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ GROUPS: Mapping[str, Part] = {
     "defrag": Part.PREREQUISITES,
     "etcd": Part.ETCD,
 }
-"""The part of the steps that declare none. There is no default: a new group needs its row."""
+"""The part for steps that declare none, by step group. There is no default: a new group needs an entry."""
 
 
 def part_of(step: Step) -> Part:
-    """The part that the step declares, or else that of its group."""
+    """Return the part that the step declares, or else the part of its group."""
     return step.part or GROUPS[step.id.partition("/")[0]]
 
 
 def is_cluster_object(step: Step) -> bool:
-    """Whether the step changes, or waits for, something that all Nodes share."""
+    """Return whether the step changes, or waits for, something that all Nodes share."""
     return step.on == CLUSTER or part_of(step) is Part.CLUSTER_OBJECTS

@@ -1,6 +1,6 @@
-"""The steps around a restart of etcd on a control plane: its API server is away meanwhile.
+"""The steps that pause a control plane's API server while its etcd member restarts.
 
-An API server whose etcd ends answers requests with errors. One that has ended is left out by haproxy.
+An API server whose etcd stops responds with errors, whereas haproxy simply skips a stopped API server.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ class Pause:
     phase: str
     node: NodeSettings
     port: int = 0
-    """The API server's."""
+    """The API server's port."""
 
     def move_leader(self, *replaced: Replaced, requires: Iterable[StepRef] = ()) -> Step:
-        """Before whatever restarts etcd: a new manifest, or a kubelet of another minor."""
+        """Move the etcd leadership before a new manifest or a new kubelet minor version restarts etcd."""
         return etcd_version.MoveLeader(
             id=f"{self.phase}/leader",
-            title="Let another member lead etcd",
+            title="Transfer the etcd leadership to another member",
             on=self.node.name,
             requires=frozenset(requires),
             replaced=replaced,
@@ -40,7 +40,7 @@ class Pause:
     def stop(
         self, *replaced: Replaced, after: Iterable[StepRef], kubelet_stays: bool = True
     ) -> tuple[Step, Step]:
-        """End this machine's API server before the replacements; `resume` starts it again."""
+        """Stop this machine's API server before the replacements; `resume` starts it again."""
         stop = api_server_pause.StopApiServer(
             id=f"{self.phase}/api-server-stopped",
             title="Stop the API server",
@@ -50,7 +50,7 @@ class Pause:
         )
         end = api_server_pause.EndApiServer(
             id=f"{self.phase}/api-server-ended",
-            title="Let the API server end",
+            title="Wait for the API server to exit",
             on=self.node.name,
             requires=frozenset({stop.id}),
             address=self.node.address,
@@ -63,10 +63,10 @@ class Pause:
     def end_pods(
         self, replaced: Replaced, *requires: Step, names: frozenset[str] = api_server_pause.OTHERS
     ) -> Step:
-        """Stop the kubelet, and end static pods that it would start a second time."""
+        """Stop the kubelet, and stop the static pods that it would otherwise start a second time."""
         return api_server_pause.EndStaticPods(
             id=f"{self.phase}/pods-ended",
-            title="End the static pods that the kubelet starts again",
+            title="Stop the static pods that the kubelet will recreate",
             on=self.node.name,
             requires=frozenset(step.id for step in requires),
             replaced=replaced,
@@ -74,7 +74,7 @@ class Pause:
         )
 
     def start_kubelet(self, *after: StepRef) -> Step:
-        """Also where a step before it has failed: the old kubelet starts again."""
+        """Start the kubelet. This also runs after a failed step, in which case the old kubelet starts."""
         return api_server_pause.StartKubelet(
             id=f"{self.phase}/kubelet",
             title="Start the kubelet again",
@@ -83,7 +83,7 @@ class Pause:
         )
 
     def etcd_runs(self, *requires: StepRef, restores: bool = True) -> Step:
-        """`restores`: the old manifest is put back if etcd does not work."""
+        """Wait for etcd. With `restores`, the old manifest is restored if etcd is unhealthy."""
         return waits.Await(
             id=f"{self.phase}/etcd",
             title="Wait for etcd",
@@ -95,7 +95,7 @@ class Pause:
         )
 
     def resume(self, *after: StepRef) -> Step:
-        """The end of the pause."""
+        """End the pause by starting the API server again."""
         return api_server_pause.ResumeApiServer(
             id=f"{self.phase}/api-server-resumed",
             title="Start the API server again",
@@ -105,12 +105,12 @@ class Pause:
 
 
 def static_pod(plan: Plan, step_id: StepRef) -> EnsureStaticPod:
-    """The plan's step for the manifest of a static pod."""
+    """Return the plan's step for the manifest of a static pod."""
     return next(step for step in plan.steps if isinstance(step, EnsureStaticPod) and step.id == step_id)
 
 
 def with_order(steps: Iterable[Step], before: Mapping[str, Iterable[Step]]) -> tuple[Step, ...]:
-    """The steps, of which some come after others that a pause adds."""
+    """Make the steps with the ids in `before` require the given steps of a pause."""
     return tuple(
         dataclasses.replace(step, requires=step.requires | {first.id for first in before.get(step.id, ())})
         for step in steps
@@ -118,7 +118,7 @@ def with_order(steps: Iterable[Step], before: Mapping[str, Iterable[Step]]) -> t
 
 
 def restored_on_failure(steps: Iterable[Step]) -> tuple[Step, ...]:
-    """The steps, of which etcd's manifest is put back if something does not work, and its data allow that."""
+    """Make a failure roll back the etcd manifest, provided that the earlier etcd can read the data."""
     guard = etcd_version.DataFitEarlierEtcd()
     return tuple(
         dataclasses.replace(step, configures=RUNS, rollback_guard=guard)
@@ -129,7 +129,7 @@ def restored_on_failure(steps: Iterable[Step]) -> tuple[Step, ...]:
 
 
 def plan_resumption(host: str, command: str) -> Plan:
-    """Start what an interrupted run left stopped; the API server's manifest is the last sign of it."""
+    """Start what an interrupted run left stopped. The API server is last: its manifest marks the pause."""
     kubelet = api_server_pause.StartKubelet(id="resume/kubelet", title="Start the kubelet again", on=host)
     api_server = api_server_pause.ResumeApiServer(
         id="resume/api-server", title="Start the API server again", on=host, after=frozenset({kubelet.id})

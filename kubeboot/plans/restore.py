@@ -1,4 +1,4 @@
-"""The plans of `kubeboot restore`: those of `up`, with the backup's keys and data before etcd starts."""
+"""The plans of `kubeboot restore`: the plans of `up`, with the backup's keys and data installed first."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _LEADERS = ("control-plane/kube-controller-manager", control_plane_pods.SCHEDULE
 
 @dataclasses.dataclass(frozen=True)
 class Snapshot:
-    """The data that etcd's first member starts with. `leases` are as in `ExpireLeases`."""
+    """The data that the first etcd member starts with. For `leases`, see `ExpireLeases`."""
 
     file: IO[bytes]
     sha256: str
@@ -41,7 +41,7 @@ class Snapshot:
 
 
 def _with_steps(plan: Plan, new: Sequence[Step], before: Iterable[str] = ()) -> Plan:
-    """The plan with new steps, which those with the ids in `before` require."""
+    """Add new steps to the plan, and make the steps with the ids in `before` require them."""
     refs, later = frozenset(f"{step.on}:{step.id}" for step in new), frozenset(before)
     steps = [
         dataclasses.replace(step, requires=step.requires | refs) if step.id in later else step
@@ -52,10 +52,10 @@ def _with_steps(plan: Plan, new: Sequence[Step], before: Iterable[str] = ()) -> 
 
 
 def with_start_record(plan: Plan, host: str, identifier: str) -> Plan:
-    """The plan whose first step lets a later run tell this machine from one of the former cluster."""
+    """Add a first step that lets a later run distinguish this machine from one of the former cluster."""
     step = files.EnsureFile(
         id="restore/started",
-        title="Record the restore, so that a rerun continues it",
+        title="Record the restore, so that it can be resumed",
         on=host,
         path=restore_steps.STARTED,
         data=identifier.encode(),
@@ -78,7 +78,7 @@ def plan_end(host: str, identifier: str) -> Plan:
 
 
 def with_files(plan: Plan, host: str, saved: Mapping[str, SavedFile]) -> Plan:
-    """The plan that writes these files before anything reads them."""
+    """Add steps that write these files before anything reads them."""
     steps = [
         restore_steps.RestoreFile(
             id=f"restore/file{path}",
@@ -96,7 +96,7 @@ def with_files(plan: Plan, host: str, saved: Mapping[str, SavedFile]) -> Plan:
 
 
 def with_keys(plan: Plan, spec: ClusterSpec, node: NodeSettings, shared_files: Mapping[str, bytes]) -> Plan:
-    """The plan of `init`, which installs these keys instead of creating new ones.
+    """Change the plan of `init` to install these keys instead of creating new ones.
 
     It leaves out the waits for pods that may be on machines which have not joined yet.
     """
@@ -113,12 +113,12 @@ def with_keys(plan: Plan, spec: ClusterSpec, node: NodeSettings, shared_files: M
 
 
 def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
-    """The plan of etcd's first member, which starts with the snapshot's data."""
+    """Change the plan of the first etcd member so that it starts with the snapshot's data."""
     etcd = next(step for step in plan.steps if isinstance(step, stacked_etcd.EnsureEtcd))
     token = f"kubeboot-{snapshot.sha256[:16]}-{snapshot.revision_bump}"
     create = restore_steps.CreateData(
         id=DATA,
-        title="Create etcd's data from the backup",
+        title="Restore the etcd data from the backup",
         on=node.name,
         requires=frozenset({data.MARKED, "images/etcd", "runtime/"}),
         data_dir=etcd.data_dir.rstrip("/"),
@@ -158,7 +158,7 @@ def plan_redirection(spec: ClusterSpec, node: NodeSettings, api_servers: Iterabl
 
 
 def with_reconnection(plan: Plan, node: str, revision: int) -> Plan:
-    """The plan of a surviving worker, which ends when its kubelet has reached the restored cluster."""
+    """Make a surviving worker's plan wait until its kubelet has reached the restored cluster."""
     step = waits.Await(
         id="restore/reconnected",
         title=f"Wait for the kubelet of {node} to reconnect",

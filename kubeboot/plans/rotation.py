@@ -1,4 +1,4 @@
-"""The parts of a change of an authority or key. Static pods come from the plan of `up`."""
+"""The stages of a CA or key rotation. The steps for static pods come from the plan of `up`."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ _PODS = frozenset(
         f"{control_plane_pods.SCHEDULER}-ready",
     }
 )
-"""What reads a key only when it starts, and the scheduler: it ends where no API server answers for long."""
+"""Pods that read a key only at startup, and the scheduler, which exits if no API server responds for long."""
 
 
 def plan_pairs(node: NodeSettings, pairs: Pairs) -> Plan:
-    """Give a control plane the old and the new pair, which nothing uses yet."""
+    """Store the old and the new key pair on a control plane. Nothing uses them yet."""
     step = rotation_steps.KeepPairs(
-        id="rotation/pairs", title="Store the old and the new one", on=node.name, pairs=Secret(pairs)
+        id="rotation/pairs", title="Store the old and the new key", on=node.name, pairs=Secret(pairs)
     )
     return _plan(node, (step,))
 
@@ -50,7 +50,7 @@ def plan_key_copy(node: NodeSettings, spec: ClusterSpec) -> Plan:
 
 
 def plan_use(plan: Plan, node: NodeSettings, spec: ClusterSpec, subject: str, use: Use) -> Plan:
-    """Let a control plane sign and accept with these; what reads them only at its start is restarted."""
+    """Make a control plane sign with and trust these keys. Restart pods that read them only at startup."""
     files = install_steps(node, spec, subject, use)
     if subject in certificates.AUTHORITIES:
         return _plan(node, files)
@@ -60,7 +60,7 @@ def plan_use(plan: Plan, node: NodeSettings, spec: ClusterSpec, subject: str, us
 
 
 def install_steps(node: NodeSettings, spec: ClusterSpec, subject: str, use: Use) -> tuple[Step, ...]:
-    """The files of an authority or key, and the certificates by it."""
+    """Return the steps that install a CA or key, and reissue the certificates that it signs."""
     authority = certificates.AUTHORITIES.get(subject)
     install = rotation_steps.InstallShared(
         id=INSTALL,
@@ -87,7 +87,7 @@ def node_ready(node: NodeSettings, *requires: StepRef) -> Step:
 
 
 def _before(step: Step) -> frozenset[StepRef]:
-    """The controller manager gets its tokens from an API server that has the new key."""
+    """Return a step's requirements. The controller manager needs an API server that has the new key."""
     return frozenset({INSTALL, control_plane_pods.READY} if step.id == CONTROLLER_MANAGER else {INSTALL})
 
 
@@ -128,27 +128,27 @@ def plan_secret_tokens(host: str, key_id: str) -> Plan:
 
 
 def plan_secrets(host: str, spec: ClusterSpec, signer: build.KeyPair) -> Plan:
-    """Encrypt all Secrets with this key, and whatever else it is for."""
+    """Re-encrypt all Secrets, and any other encrypted resources, with this key."""
     step = secret_encryption.EncryptAgain(
         id="rotation/encryption",
-        title="Encrypt all Secrets again",
+        title="Re-encrypt all Secrets",
         on=CLUSTER,
         key_name=rotation_steps.encryption_key_name(signer),
         prefix=external_etcd.prefix(spec),
         resources=rotation_steps.encrypted_resources(signer),
         cost=5.0,
     )
-    return Plan(COMMAND, "encrypt all Secrets again", (step,), {host: "control_plane"})
+    return Plan(COMMAND, "re-encrypt all Secrets", (step,), {host: "control_plane"})
 
 
 def plan_record(host: str, record: Rotation) -> Plan:
-    """Record the stage; certificates that were uploaded for a joining control plane are of the one before."""
+    """Record the stage, and delete uploaded certificates, which belong to the previous stage."""
     uploads = rotation_steps.ForgetUploads(
         id="rotation/uploads", title="Delete the uploaded certificates", on=CLUSTER
     )
     step = RecordChange(
         id="rotation/record",
-        title="Record the change",
+        title="Record the rotation",
         on=CLUSTER,
         requires=frozenset({uploads.id}),
         record=record,
@@ -157,12 +157,11 @@ def plan_record(host: str, record: Rotation) -> Plan:
 
 
 def plan_end(node: NodeSettings, kept_key: str) -> Plan:
-    """Remove the copies of both pairs. `kept_key`: where the old encryption key stays."""
-    step = rotation_steps.ForgetPairs(
-        id="rotation/end", title="Remove the copies of both", on=node.name, kept_key=kept_key
-    )
+    """Remove the copies of both key pairs. `kept_key` is the path at which the old encryption key is kept."""
+    title = "Remove the temporary copies of the old and the new key"
+    step = rotation_steps.ForgetPairs(id="rotation/end", title=title, on=node.name, kept_key=kept_key)
     return _plan(node, (step,) if node.role == "control_plane" else ())
 
 
 def _plan(node: NodeSettings, steps: tuple[Step, ...]) -> Plan:
-    return Plan(COMMAND, f"{node.name}: change an authority", steps, {node.name: node.role})
+    return Plan(COMMAND, f"{node.name}: rotate a CA or key", steps, {node.name: node.role})

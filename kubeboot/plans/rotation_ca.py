@@ -1,7 +1,7 @@
-"""The change of Kubernetes' own authority: its files, and parts of the plans of `up` with the new one.
+"""The rotation of the cluster CA: its files, and the parts of the plans of `up` that use the new CA.
 
-An API server shows its certificate with the new authority's own, signed by the old one. So whoever knows only
-the old one still trusts the server, until its certificate is renewed: pods can be restarted any time before.
+An API server presents its certificate with the new CA's certificate, cross-signed by the old CA. A client
+that knows only the old CA trusts the server until that chain is dropped, so pods can restart at any time.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ _CREDENTIALS = {
 def plan_accept(
     plan: Plan, node: NodeSettings, spec: ClusterSpec, use: Use, known: build.KeyPair | None
 ) -> Plan:
-    """Let a control plane accept clients of these authorities, and its certificates be by the first.
+    """Make a control plane trust clients of these CAs, and reissue its certificates with the signing CA.
 
-    `known`: the authority that some clients know alone.
+    `known`: the only CA that some clients still trust.
     """
     install = rotation_steps.InstallShared(
         id=INSTALL,
-        title="Install the files of ca",
+        title="Install the files of the cluster CA",
         on=node.name,
         produces=frozenset({certificates.CA}),
         subject=rotation_steps.CA,
@@ -86,12 +86,12 @@ def plan_accept(
 
 
 def with_signing_certificate(plan: Plan) -> Plan:
-    """The plan of a control plane that is set up while ca.crt has two certificates."""
+    """Adapt the plan of a control plane that is set up while ca.crt has two certificates."""
     return dataclasses.replace(plan, steps=tuple(_signing_alone(plan.steps, alone=True)))
 
 
 def _signing_alone(steps: Sequence[Step], *, alone: bool) -> Iterator[Step]:
-    """The controller manager signs with a file of one certificate, while ca.crt has two."""
+    """Give the controller manager a signing file with a single certificate, while ca.crt has two."""
     for step in steps:
         if alone and isinstance(step, EnsureStaticPod) and step.id == CONTROLLER_MANAGER:
             flag = "--cluster-signing-cert-file="
@@ -105,14 +105,16 @@ def _signing_alone(steps: Sequence[Step], *, alone: bool) -> Iterator[Step]:
 
 
 def plan_kubelet(node: NodeSettings) -> Plan:
-    """Start the kubelet, if a run ended while it was stopped for its new certificate."""
+    """Start the kubelet, in case an interrupted run left it stopped while replacing its certificate."""
     step = Pause("rotation", node).start_kubelet()
-    return Plan(COMMAND, f"{node.name}: kubelet", (step,), {node.name: node.role})
+    return Plan(COMMAND, f"{node.name}: start the kubelet", (step,), {node.name: node.role})
 
 
 def plan_trust(node: NodeSettings, use: Use) -> Plan:
-    """Let a machine without a control plane accept these authorities."""
-    return Plan(COMMAND, f"{node.name}: trust", (_trust_step(node, use),), {node.name: node.role})
+    """Make a machine that is not a control plane trust these CAs."""
+    return Plan(
+        COMMAND, f"{node.name}: update trusted CAs", (_trust_step(node, use),), {node.name: node.role}
+    )
 
 
 def _trust_step(node: NodeSettings, use: Use) -> Step:
@@ -127,16 +129,16 @@ def _trust_step(node: NodeSettings, use: Use) -> Step:
 
 
 def plan_credentials(plan: Plan, node: NodeSettings, signer: build.KeyPair, spec: ClusterSpec) -> Plan:
-    """Give a machine credentials by this authority, and let its clients trust nothing else.
+    """Give a machine credentials signed by this CA, and make its clients trust no other CA.
 
-    `plan` is that of `up` in a cluster with this authority.
+    `plan` is the plan of `up` for a cluster with this CA.
     """
     is_control_plane = node.role == "control_plane"
     wanted = _CREDENTIALS | (_MANIFESTS if is_control_plane else {haproxy.MANIFEST})
     kept = plan.only(lambda step: step.id.startswith("kubeconfig/") or step.id in wanted)
     known = rotation_steps.KnownAuthority(
         id="pki/ca",
-        title="Use the authority that signs",
+        title="Use the current signing CA",
         on=node.name,
         produces=frozenset({certificates.CA}),
         signer=Secret(signer),
@@ -158,7 +160,7 @@ def plan_credentials(plan: Plan, node: NodeSettings, signer: build.KeyPair, spec
 
 
 def _after_restart(steps: Iterable[Step], ready: Step) -> Iterator[Step]:
-    """Static pods change when the new kubelet has seen the old ones.
+    """Change static pods only after the restarted kubelet has seen the old ones.
 
     A kubelet that has just started may wait two minutes for the volumes of a pod that is replaced meanwhile.
     """
@@ -183,17 +185,17 @@ def _serving_certificate(node: NodeSettings, signer: build.KeyPair) -> Step:
 
 
 def plan_restarts(host: str, signer: build.KeyPair, spec: ClusterSpec) -> Plan:
-    """Restart the cluster's own pods, which then know this authority."""
+    """Restart the system pods, so that they load this CA."""
     restart = system_pods.RestartSystemPods(
         id="rotation/pods",
-        title="Restart the cluster's own pods",
+        title="Restart the system pods",
         on=CLUSTER,
         authority=rotation_steps.fingerprint(signer),
         has_flannel=spec.networking.has_flannel,
     )
     held = ReplaceHeldPods(
         id="rotation/held-pods",
-        title="Replace pods that the restart has not reached",
+        title="Replace pods that have not been restarted yet",
         on=CLUSTER,
         requires=frozenset({restart.id}),
         daemon_sets=addons.daemon_sets(),
@@ -207,4 +209,4 @@ def plan_restarts(host: str, signer: build.KeyPair, spec: ClusterSpec) -> Plan:
         cost=30.0,
     )
     steps = (restart, held, replaced)
-    return Plan(COMMAND, "restart the cluster's own pods", steps, {host: "control_plane"})
+    return Plan(COMMAND, "restart the system pods", steps, {host: "control_plane"})

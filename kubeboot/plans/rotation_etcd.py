@@ -1,6 +1,6 @@
-"""The change of the authority of etcd's members and their clients, where etcd runs on control planes.
+"""The rotation of the etcd CA, for clusters where etcd runs on the control planes.
 
-Members and API servers read certificates for each new connection, and authorities only when they start.
+etcd members and API servers read certificates for each new connection, but CAs only when they start.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from kubeboot.plans.rotation import COMMAND, install_steps, node_ready
 
 
 def plan_accept(plan: Plan, node: NodeSettings, spec: ClusterSpec, use: Use) -> Plan:
-    """Let a control plane's etcd accept these authorities, and then its API server."""
+    """Make a control plane's etcd member trust these CAs, and then its API server."""
     installed = install_steps(node, spec, rotation_steps.ETCD, use)
     kept = plan.only(
         lambda step: (

@@ -22,14 +22,14 @@ from kubeboot.plans import node_settings
 
 @dataclasses.dataclass(frozen=True)
 class Request:
-    """What the user asks for. Fields that are not set in `spec` keep their value in an existing cluster."""
+    """The settings that the user requests. Unset fields keep their values in an existing cluster."""
 
     spec: ClusterSpec
     skipped_phases: Collection[str] = ()
     default_conflicts: Sequence[Problem] = ()
     """Conflicts with default values, which are errors only for a new cluster."""
     changes_cluster: bool = True
-    """False for `join`, which sets only what belongs to its machine."""
+    """False for `join`, which sets only the settings of its own machine."""
     has_inferred_endpoint: bool = False
     """The endpoint in `spec` follows from the inventory, so it does not replace a stored one."""
     has_etcd_machines: bool = False
@@ -50,9 +50,9 @@ class ExistingCluster:
     spec: ClusterSpec
     nodes: Sequence[NodeInfo] = ()
     moved: Mapping[str, str | None] = dataclasses.field(default_factory=dict)
-    """The current addresses of control planes by their former ones; None is the local machine's."""
+    """Maps former control plane addresses to current ones. None stands for the local machine's address."""
     primary_address: str | None = None
-    """The address of the control plane that stores the settings; None is the local machine's."""
+    """The address of the primary control plane, which stores the settings; None for the local machine."""
     node_options: NodeOptions | None = None
     """The section `node` that `up` has stored for all machines."""
     with_ipv6: ClusterSpec | None = None
@@ -60,7 +60,7 @@ class ExistingCluster:
 
 
 def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
-    """The settings that the cluster will have; ConfigInvalid if it cannot have them."""
+    """Return the settings that the cluster will have. Raise ConfigInvalid if they are not allowed."""
     if isinstance(cluster, NoCluster):
         existing_cluster.require_no_default_conflicts(request.default_conflicts)
         new_cluster.require_version(request.spec, has_ca=cluster.has_ca)
@@ -83,7 +83,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
 
 
 def with_current_endpoint(existing: ClusterSpec, moved: Mapping[str, str | None]) -> ClusterSpec:
-    """The cluster's spec with a default endpoint that follows its control plane to a new address."""
+    """Return the spec with a default endpoint moved to its control plane's new address."""
     host, port = addresses.split(existing.control_plane_endpoint or "", 0)
     if host not in moved or port != endpoint.default_port(existing):
         return existing
@@ -99,7 +99,7 @@ def _with_endpoint(spec: ClusterSpec, value: str | None) -> ClusterSpec:
 def _choose_endpoint(
     request: Request, stored: ClusterSpec, merged: ClusterSpec, nodes: Sequence[NodeInfo]
 ) -> str | None:
-    """The requested endpoint, else the stored one unless it is taken back; None stands for the default."""
+    """Return the requested endpoint, or else the stored one unless it is removed; None means the default."""
     requested, current = request.spec.control_plane_endpoint, stored.control_plane_endpoint
     if not current or (requested and not request.has_inferred_endpoint):
         return requested
@@ -115,7 +115,7 @@ def _choose_endpoint(
 
 
 def _over_node_options(spec: ClusterSpec, existing: NodeOptions) -> ClusterSpec:
-    """The spec with existing node options where it neither sets nor removes them."""
+    """Fill in the existing node options that the spec neither sets nor removes."""
     kept = removals.apply(ClusterSpec(node=existing), spec.removed, ClusterSpec()).node
     given = {name for name in spec.node.model_fields_set if getattr(spec.node, name) is not None}
     node = existing_cluster.merge(kept, NodeOptions.model_construct(given, **dict(spec.node)))
@@ -125,37 +125,37 @@ def _over_node_options(spec: ClusterSpec, existing: NodeOptions) -> ClusterSpec:
 
 @dataclasses.dataclass(frozen=True)
 class ExistingNode:
-    """The Node that a machine already is."""
+    """The existing Node of a machine."""
 
     name: str
     role: Role
     options: NodeOptions | None
-    """As the kubelet's files have them; None if these are gone, as after a reset."""
+    """The options in the kubelet's files; None if those files are gone, as after a reset."""
     addresses: Sequence[str] = ()
-    """As the Node reports them."""
+    """The addresses that the Node reports."""
     applied: ClusterSpec | None = None
-    """The cluster's settings as this control plane last got them."""
+    """The cluster's settings as they were last applied to this control plane."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """A machine, and the role that it is to have."""
+    """A machine, and the role that it should have."""
 
     facts: Facts
     role: Role
     node: ExistingNode | None = None
     route_source: str | None = None
-    """The address from which it reaches the cluster."""
+    """The address from which the machine reaches the cluster."""
     is_running: bool = False
-    """It is already part of a cluster that answers."""
+    """Whether the machine is already part of a cluster that responds."""
     applied: ClusterSpec | None = None
-    """The settings that a dedicated etcd machine last got."""
+    """The settings that were last applied to a dedicated etcd machine."""
 
 
 def resolve_machine(
     spec: ClusterSpec, machine: Machine, *, stored: ClusterSpec | None = None, timeout_scale: float = 1.0
 ) -> tuple[ClusterSpec, NodeSettings]:
-    """The spec with this machine's node options, and the settings that follow from both.
+    """Return the spec with this machine's node options, and the node settings derived from it.
 
     `spec` is the result of `resolve_cluster`. `stored`: the cluster's settings, if this run may change them.
     """
@@ -198,7 +198,7 @@ def _removed_sans(before: ClusterSpec, after: ClusterSpec) -> tuple[str, ...]:
 def _as_existing_node(
     spec: ClusterSpec, node: ExistingNode, options: NodeOptions, facts: Facts
 ) -> ClusterSpec:
-    """A Node keeps its name, and those of its addresses that the machine still has."""
+    """Keep a Node's name, and those of its addresses that the machine still has."""
     own = machine_addresses(facts)
     address = next((each for each in (options.advertise_address, *node.addresses) if each in own), None)
     reported = (each for each in node.addresses[1:] if ":" in each and node_cidrs.is_dual_stack(spec))

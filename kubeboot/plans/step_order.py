@@ -23,11 +23,11 @@ KUBELET = "kubelet/service"
 HOUSEKEEPING = frozenset(
     {"renewal/timer", "packet-rules/service", "load-balancer/timer", "etcd/data-watch", "node/cni-enabled"}
 )
-"""Units that nothing waits for. Each makes systemd read all its files, and the kubelet's start would wait."""
+"""Units that nothing waits for. Each reloads systemd, which would delay the kubelet's start."""
 
 
 def ids(steps: Iterable[Step]) -> frozenset[StepRef]:
-    """The ids of these steps, for the `requires` of others."""
+    """Return the ids of these steps, for the `requires` of other steps."""
     return frozenset(step.id for step in steps)
 
 

@@ -1,4 +1,4 @@
-"""Plans for the machines of `kubeboot up`: those of init and join, from one spec for all machines."""
+"""Plans for the machines of `kubeboot up`: the plans of init and join, from one spec for all machines."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from kubeboot.plans.parts import part_of
 from kubeboot.steps import artifacts
 
 _VERIFIED_ON_TRANSFER = frozenset({artifacts.VERIFY_STEP})
-"""Skipped: in a fleet, files are verified while they are transferred."""
+"""Steps that `up` skips, because it verifies files while they are transferred."""
 
 
 def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
-    """The spec with the inventory's settings for one machine."""
+    """Return the spec with the inventory's settings for one machine."""
     settings = {"name": machine.node_name or machine.name, "advertise_address": machine.address or None}
     settings |= {"cri_socket": machine.cri_socket} if machine.cri_socket else {}
     labels = {**spec.node.labels, **dict(machine.labels)}
@@ -42,7 +42,7 @@ def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
 def with_requested_spec(
     spec: ClusterSpec, cluster: ClusterFacts, *, signs_kubelets: bool = True
 ) -> ClusterFacts:
-    """The cluster with the requested changes; ConfigInvalid for a field that cannot be changed.
+    """Apply the requested changes to the cluster's facts. Raise ConfigInvalid for an immutable field.
 
     `signs_kubelets`: its control planes approve kubelets' serving certificates, or will after this run.
     """
@@ -56,24 +56,24 @@ def with_requested_spec(
 def plan_first_control_plane(
     spec: ClusterSpec, node: NodeSettings, source: Source, etcd_files: Mapping[str, bytes]
 ) -> Plan:
-    """As `kubeboot init`. `etcd_files`: client files for etcd on dedicated machines."""
+    """Plan a machine like `kubeboot init`. `etcd_files`: client files for etcd on dedicated machines."""
     return init.plan(spec, node, source, (), etcd_files).without(_VERIFIED_ON_TRANSFER)
 
 
 def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
-    """As `kubeboot join --role lb`."""
+    """Plan a machine like `kubeboot join --role lb`."""
     return join.plan_load_balancer(spec, node, source, cluster).without(_VERIFIED_ON_TRANSFER)
 
 
 def plan_etcd_machine(
     spec: ClusterSpec, node: NodeSettings, source: Source, invited: EtcdInvitation | None
 ) -> Plan:
-    """As `kubeboot etcd init`, or with an invitation as `etcd join`."""
+    """Plan a machine like `kubeboot etcd init`, or like `etcd join` if there is an invitation."""
     return etcd_plans.plan(with_local_etcd(spec), node, source, invited).without(_VERIFIED_ON_TRANSFER)
 
 
 def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> Plan:
-    """The steps of a machine that need no cluster yet."""
+    """Plan the steps of a machine that need no cluster yet."""
     steps = step_order.with_common_order(every_machine.steps(spec, node, source))
     title = f"{spec.cluster_name}: prepare {node.name}"
     needs_kubelet = {"firewall/addons"}
@@ -81,19 +81,19 @@ def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> P
 
 
 def plan_images(plan: Plan) -> Plan:
-    """The steps of a member's plan that import its images, which disturbs nothing that runs."""
+    """Select the steps that import a machine's images. They do not disturb anything that is running."""
     return plan.only(lambda step: part_of(step) is Part.PREPARATION)
 
 
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
-    """As `kubeboot join`; it also changes labels and taints, which a joining machine is not authorised to."""
+    """Plan a machine like `kubeboot join`, and set labels and taints, which a joining machine may not do."""
     plan = join.plan_worker(spec, node, source, cluster)
     steps = (*plan.steps, *_label_steps(node), _address_step(node))
     return dataclasses.replace(plan, steps=steps).without(_VERIFIED_ON_TRANSFER)
 
 
 def _address_step(node: NodeSettings) -> Step:
-    """Apart from other labels: whether a Node has those decides about its taints."""
+    """Set the address label separately, because the presence of the other labels decides about taints."""
     return node_registration.MarkNode(
         id="node/address",
         title=f"Record the address of {node.name}",
@@ -132,7 +132,7 @@ def plan_control_plane(
     shared_files: Mapping[str, bytes],
     lead: bool = False,
 ) -> Plan:
-    """As `kubeboot join --control-plane`. `lead`: it also runs the steps that the cluster needs once."""
+    """Plan a machine like `kubeboot join --control-plane`. `lead`: it also runs the cluster-wide steps."""
     plan = join.plan_control_plane(spec, node, source, cluster, shared_files)
     shared = cluster_steps(spec, node, source, plan) if lead else ()
     super_admin = kubeconfigs.super_admin_step(spec, node, endpoint.admin_endpoint(spec, node.address))
@@ -140,7 +140,7 @@ def plan_control_plane(
 
 
 def cluster_steps(spec: ClusterSpec, node: NodeSettings, source: Source, joined: Plan) -> tuple[Step, ...]:
-    """The steps that `init` runs once for the whole cluster: its objects and the addons."""
+    """Return the steps that `init` runs once for the whole cluster: its objects and the addons."""
     addon_ids = {step.id for step in addons.steps(spec, node, source.catalog())}
     addon_ids -= {step.id for step in joined.steps}
     steps = init.plan(spec, node, source, ()).steps

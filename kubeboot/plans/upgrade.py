@@ -1,7 +1,7 @@
-"""The stages of an upgrade, cut from the plans with which `up` changes a machine.
+"""The stages of an upgrade, selected from the plans with which `up` changes a machine.
 
-Each stage's steps are the same as there, so a machine that has passed all of them has nothing left to do for
-`up`, and a stage that is repeated changes nothing.
+The stages use the same steps as `up`. So `up` has nothing left to do on a machine that has passed all stages,
+and repeating a stage changes nothing.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Conta
     kept = plan.only(lambda step: part_of(step) is Part.PREPARATION or step.id in also)
     stage = upgrade_steps.StageBinaries(
         id="upgrade/binaries",
-        title="Copy the executables beside the old ones",
+        title="Copy the new executables next to the old ones",
         on=node.name,
         requires=frozenset({"artifacts/"}),
         binaries=binaries,
@@ -52,7 +52,7 @@ def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Conta
 
 
 def plan_clients(plan: Plan) -> Plan:
-    """Replace the controller manager and the scheduler: in a rollback they come first."""
+    """Replace the controller manager and the scheduler. In a rollback, they are replaced first."""
     return _upgrade(plan.only(lambda step: part_of(step) is Part.CONTROLLERS))
 
 
@@ -103,8 +103,8 @@ def plan_machine(
 ) -> Plan:
     """Replace the kubelet, and everything else on the machine but the control plane's pods.
 
-    `restarts_pods`: a kubelet of another minor version starts all static pods again. So they end before it,
-    all but the API server are replaced too, and it (`port`) comes back when etcd answers.
+    `restarts_pods`: a kubelet of another minor version restarts all static pods. So they are stopped first,
+    all but the API server are replaced too, and the API server (at `port`) restarts once etcd responds.
     """
     kept = plan.only(
         lambda step: (
@@ -119,7 +119,7 @@ def plan_machine(
         steps = _with_pause(plan, steps, Pause(phase, node, port), restarts_pods=restarts_pods)
     ready = waits.Await(
         id=f"{phase}/node",
-        title=f"Wait for {node.name} with {version}",
+        title=f"Wait for {node.name} to run {version}",
         on=node.name,
         requires=frozenset({"kubelet/service"}),
         condition=upgrade_steps.NodeUpgraded(node.name, version=version),
@@ -129,9 +129,9 @@ def plan_machine(
 
 
 def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pods: bool) -> tuple[Step, ...]:
-    """A control plane's steps: those for the kubelet and static pods come while the API server is away.
+    """Order a control plane's kubelet and static pod steps so that they run while the API server is stopped.
 
-    It returns when etcd runs. Controller manager and scheduler do not wait for it: they have run before.
+    The API server restarts once etcd is running. The controller manager and the scheduler do not wait for it.
     """
     has_etcd = any(step.id == stacked_etcd.MANIFEST for step in plan.steps)
     before = _end_pods(plan, pause, has_etcd=has_etcd) if restarts_pods else ()
@@ -154,7 +154,7 @@ def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pod
 
 
 def _end_pods(plan: Plan, pause: Pause, *, has_etcd: bool) -> tuple[Step, ...]:
-    """End a control plane's static pods: the API server first, etcd without an election."""
+    """Stop a control plane's static pods: the API server first, and etcd without causing an election."""
     kubelet = _kubelet_step(plan)
     members = (static_pod(plan, stacked_etcd.MANIFEST),) if has_etcd else ()
     lead = (pause.move_leader(kubelet, *members),) if has_etcd else ()
@@ -168,7 +168,7 @@ def _kubelet_step(plan: Plan) -> EnsureBinary:
 
 
 def _is_machine_step(step: Step) -> bool:
-    """All but etcd and the control plane's pods, for which the machine only waits."""
+    """Return whether a step belongs to the machine stage, which only waits for the control plane's pods."""
     if step.on == CLUSTER or _is_controller_pod(step):
         return False
     part = part_of(step)
@@ -180,7 +180,7 @@ def _is_controller_pod(step: Step) -> bool:
 
 
 def plan_etcd(plan: Plan, node: NodeSettings, port: int, *, phase: str = PHASE) -> Plan:
-    """Replace etcd on a control plane, whose API server ends before and comes back after it."""
+    """Replace etcd on a control plane, whose API server is stopped in the meantime."""
     kept = plan.only(lambda step: part_of(step) is Part.ETCD or step.id == control_plane_pods.READY)
     pause, replaced = Pause(phase, node, port), static_pod(plan, stacked_etcd.MANIFEST)
     lead, back = pause.move_leader(replaced), pause.etcd_runs()
@@ -214,24 +214,24 @@ def plan_drain(host: str, node: str, seconds: float) -> Plan:
         node=node,
         within=seconds,
         mark=mark,
-        bypass="use --no-drain to replace kubelets under running pods",
+        bypass="use --no-drain to replace kubelets without evicting their pods",
     )
-    return Plan("upgrade", f"{node}: move its pods", (cordon, move), {host: "control_plane"})
+    return Plan("upgrade", f"{node}: drain it", (cordon, move), {host: "control_plane"})
 
 
 def plan_hold(host: str, nodes: Iterable[str], version: str) -> Plan:
-    """Let these Nodes take no pods until their machines have this version."""
+    """Cordon these Nodes until their machines have this version."""
     steps = (
         upgrade_steps.HoldPods(
             id=f"upgrade/hold-{node}", title=f"Cordon {node}", on=CLUSTER, node=node, version=version
         )
         for node in nodes
     )
-    return Plan("upgrade", "machines that are off take no pods yet", tuple(steps), {host: "control_plane"})
+    return Plan("upgrade", "cordon the machines that are off", tuple(steps), {host: "control_plane"})
 
 
 def plan_uncordon(host: str, node: str, version: str) -> Plan:
-    """Let the Node take pods again, if the upgrade cordoned it. `version`: what machines have after it."""
+    """Uncordon the Node if the upgrade cordoned it. `version` is the machines' version afterwards."""
     step = upgrade_steps.Uncordon(
         id="upgrade/uncordon", title=f"Uncordon {node}", on=CLUSTER, node=node, version=version
     )
@@ -239,10 +239,10 @@ def plan_uncordon(host: str, node: str, version: str) -> Plan:
 
 
 def plan_record(host: str, record: Upgrade, catalogs: Iterable[Catalog] = ()) -> Plan:
-    """Record the upgrade in the cluster, and with `catalogs` what the machines were made of before it."""
+    """Record the upgrade in the cluster. `catalogs` describes the artifacts that were in use before it."""
     by_arch = {catalog.arch: catalog for catalog in catalogs}
     keep = upgrade_steps.KeepCatalogs(
-        id="upgrade/catalogs", title="Store what the way back needs", on=CLUSTER, catalogs=by_arch
+        id="upgrade/catalogs", title="Store the artifact list for a rollback", on=CLUSTER, catalogs=by_arch
     )
     step = RecordChange(
         id="upgrade/record",
@@ -257,11 +257,11 @@ def plan_record(host: str, record: Upgrade, catalogs: Iterable[Catalog] = ()) ->
 def plan_snapshot(host: str, member: LocalMember, directory: str, version: str) -> Plan:
     """Save this member's data, before an upgrade to `version` changes the first member."""
     create = snapshots.EnsureSnapshotDir(
-        id="snapshots/directory", title="Create the directory of etcd's snapshots", on=host, path=directory
+        id="snapshots/directory", title="Create the etcd snapshot directory", on=host, path=directory
     )
     save = upgrade_snapshot.SaveData(
         id="upgrade/snapshot",
-        title="Save etcd's data",
+        title="Back up the etcd data",
         on=host,
         requires=frozenset({create.id}),
         member=member,
@@ -270,26 +270,26 @@ def plan_snapshot(host: str, member: LocalMember, directory: str, version: str) 
         cost=10.0,
     )
     role = "control_plane" if member.control_plane else "etcd"
-    return Plan("upgrade", f"{host}: save etcd's data", (create, save), {host: role})
+    return Plan("upgrade", f"{host}: back up the etcd data", (create, save), {host: role})
 
 
 def plan_storage(host: str, image: str) -> Plan:
-    """Let etcd write data that this earlier image can read."""
+    """Make etcd write data that this earlier image can read."""
     version = etcd_version.version_of_image(image)
     condition = etcd_version.StorageVersion(version)
     step = etcd_version.DowngradeStorage(
         id="upgrade/storage",
-        title=f"Return etcd's data to the format of {version}",
+        title=f"Downgrade the etcd data to the format of {version}",
         on=CLUSTER,
         condition=condition,
         settle=condition,
         cost=10.0,
     )
-    return Plan("upgrade", f"etcd: back to {version}", (step,), {host: "control_plane"})
+    return Plan("upgrade", f"etcd: downgrade to {version}", (step,), {host: "control_plane"})
 
 
 def plan_end(node: str, role: str, current: Catalog, kept: Iterable[Catalog]) -> Plan:
-    """Unpin the old images, and remove the copies of executables that the way back does not need."""
+    """Unpin the old images, and remove the copies of executables that a rollback does not need."""
     sums = frozenset(binary.sha256 for catalog in kept for binary in catalog.binaries)
     images = upgrade_steps.UnpinImages(
         id="upgrade/images",
@@ -300,7 +300,7 @@ def plan_end(node: str, role: str, current: Catalog, kept: Iterable[Catalog]) ->
     binaries = upgrade_steps.RemoveStagedBinaries(
         id="upgrade/copies", title="Remove copies of executables", on=node, kept=sums
     )
-    return Plan("upgrade", f"{node}: the end of the upgrade", (images, binaries), {node: role})
+    return Plan("upgrade", f"{node}: finish the upgrade", (images, binaries), {node: role})
 
 
 def _upgrade(plan: Plan, steps: tuple[Step, ...] | None = None) -> Plan:

@@ -1,4 +1,4 @@
-"""`kubeboot addon`: what can be enabled, what is, and the change of it."""
+"""`kubeboot addon`: lists, shows, enables and disables addons."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
 
 @dataclasses.dataclass(frozen=True)
 class AddonOptions:
-    """`spec`: this machine's artifact sources and the user's own templates. `values`: the addon's options."""
+    """Options of `addon`. `spec`: artifact sources and the user's templates. `values`: addon options."""
 
     name: str
     spec: ClusterSpec
@@ -48,7 +48,7 @@ class AddonOptions:
 
 @dataclasses.dataclass(frozen=True)
 class AddonResult:
-    """`volumes`: how many volumes stay. `addresses`: where clients outside the cluster reach the addon."""
+    """The result of `addon`. `volumes`: how many volumes were kept. `addresses`: its external addresses."""
 
     name: str
     changed: int
@@ -60,7 +60,7 @@ class AddonResult:
 
 @dataclasses.dataclass(frozen=True)
 class AddonState:
-    """An addon, and the cluster's record if it is enabled; `problem`: why it does not work.
+    """An addon, and the cluster's record of it if it is enabled. `problem`: why it is unhealthy.
 
     `addresses`: where clients outside the cluster reach it.
     """
@@ -72,7 +72,7 @@ class AddonState:
 
 
 def enable(options: AddonOptions, emit: Emit) -> AddonResult:
-    """Give the cluster an addon, or other options to one that it has."""
+    """Enable an addon, or change the options of an enabled one."""
     host, api = LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
     existing = cluster.cluster_spec(api)
     options = _with_full_name(options, existing)
@@ -87,8 +87,8 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
     if _OPTIONS_IN_ANNOTATIONS in addon.template:
-        message = f"an earlier version imported {addon.name}, so its options are in annotations of its pods"
-        emit(Notice("warning", f"{message}: if one is secret, import the chart again with --replace"))
+        message = f"{addon.name} was imported by an earlier kubeboot, so pod annotations expose its options"
+        emit(Notice("warning", f"{message}: if an option is secret, import the chart again with --replace"))
     result = _run(plan, options, host, api, emit)
     return result if options.dry_run else dataclasses.replace(result, addresses=_addresses(api, addon))
 
@@ -98,13 +98,13 @@ def _with_full_name(options: AddonOptions, existing: ClusterSpec) -> AddonOption
 
 
 def _addresses(api: ApiView, addon: Addon) -> tuple[str, ...]:
-    """Where clients outside the cluster reach the addon."""
+    """Return the addresses at which clients outside the cluster reach the addon."""
     namespace, _, name = addon.description.service.partition("/")
     return outside_addresses(api, namespace, name) if name else ()
 
 
 def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
-    """The cluster's spec with the addon; ConfigProblems for what is wrong with its options."""
+    """Return the cluster's spec with the addon. Raise ConfigProblems if its options are invalid."""
     name, requested = options.name, options.spec
     spec = existing_cluster.joining_spec(existing, requested)
     own = {**existing.addon_templates.inline, **requested.addon_templates.inline}
@@ -119,7 +119,7 @@ def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
     spec = spec.model_copy(update={"addons": {**existing.addons, name: given}})
     if missing := [needed for needed in addons.find(spec, name).needs(given) if needed not in spec.addons]:
         raise errors.UsageProblem(
-            f"{name} needs {', '.join(missing)}: nothing was changed",
+            f"{name} requires the addon {', '.join(missing)}: nothing was changed",
             hint=f"first run `kubeboot addon enable {missing[0]}`",
             reason="KB_ADDON",
         )
@@ -131,7 +131,7 @@ def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
 
 
 def disable(options: AddonOptions, emit: Emit) -> AddonResult:
-    """Take an addon out of the cluster. Volumes and their data stay, unless `delete_volumes`."""
+    """Remove an addon from the cluster. Volumes and their data are kept unless `delete_volumes` is set."""
     host, api = LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
     existing = cluster.cluster_spec(api)
     options = _with_full_name(options, existing)
@@ -142,7 +142,7 @@ def disable(options: AddonOptions, emit: Emit) -> AddonResult:
         return AddonResult(options.name, 0, 0, 0.0)
     _require_unused(existing, options.name)
     for key, reason in removal.leftovers(api, record, volumes=options.delete_volumes):
-        emit(Notice("info", f"{key} stays: {reason}"))
+        emit(Notice("info", f"{key} is kept: {reason}"))
     volumes = 0 if options.delete_volumes else removal.count_volumes(api, record)
     plan = plans.plan_disable(host.name, options.name, delete_volumes=options.delete_volumes)
     return dataclasses.replace(_run(plan, options, host, api, emit), volumes=volumes)
@@ -152,7 +152,7 @@ def _require_unused(spec: ClusterSpec, name: str) -> None:
     users = [addon.name for addon in addons.enabled(spec) if name in addon.needs(spec.addons[addon.name])]
     if users:
         raise errors.UsageProblem(
-            f"{', '.join(users)} needs {name}: nothing was changed",
+            f"{name} is required by {', '.join(users)}: nothing was changed",
             hint=f"first run `kubeboot addon disable {users[0]}`",
             reason="KB_ADDON",
         )
@@ -173,7 +173,7 @@ def _run(plan: Plan, options: AddonOptions, host: LocalView, api: Api, emit: Emi
 
 
 def _raise_if_blocked(plan: Plan, view: View) -> None:
-    """Raise before any change what would keep the addon from running, or its volumes from being deleted."""
+    """Raise, before any change, if the addon could not run or its volumes could not be deleted."""
     for step in plan.steps:
         if isinstance(step, enabled_addons.RequireImages | apply.RequireApplicable | removal.DeleteVolumes):
             check = step.check(view, Values())
@@ -184,7 +184,7 @@ def _raise_if_blocked(plan: Plan, view: View) -> None:
 
 
 def list_addons(spec: ClusterSpec, kubeconfig: str) -> tuple[AddonState, ...]:
-    """All addons, with their records if the cluster can be asked."""
+    """List all addons, with their records if the cluster is reachable."""
     api = _connect_if_possible(kubeconfig)
     found = {record.name: record for record in addon_records.read_all(api) if record.enabled} if api else {}
     known = addons.available(_with_own(spec, found))
@@ -192,7 +192,7 @@ def list_addons(spec: ClusterSpec, kubeconfig: str) -> tuple[AddonState, ...]:
 
 
 def show(spec: ClusterSpec, name: str, kubeconfig: str) -> AddonState:
-    """An addon, and whether it works where it is enabled."""
+    """Return an addon, and its health if it is enabled."""
     api = _connect_if_possible(kubeconfig)
     existing = addon_records.with_enabled(spec, api) if api else spec
     name = addons.resolve_alias(name, existing, spec)
@@ -205,7 +205,7 @@ def show(spec: ClusterSpec, name: str, kubeconfig: str) -> AddonState:
 
 
 def _with_own(spec: ClusterSpec, found: Mapping[str, Record]) -> ClusterSpec:
-    """The spec with the templates that the cluster has; those given now take precedence."""
+    """Add the templates stored in the cluster to the spec. Templates given now take precedence."""
     stored = {name: record.own for name, record in found.items() if record.own is not None}
     templates = spec.addon_templates
     own = {**stored, **templates.inline}
@@ -213,7 +213,7 @@ def _with_own(spec: ClusterSpec, found: Mapping[str, Record]) -> ClusterSpec:
 
 
 def _connect_if_possible(kubeconfig: str) -> ApiView | None:
-    """None on a machine without the default kubeconfig: addons can be looked at without a cluster."""
+    """Connect, or return None without the default kubeconfig: addons can be listed without a cluster."""
     try:
         return _connect(kubeconfig)
     except errors.ConfigInvalid:

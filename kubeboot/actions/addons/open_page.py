@@ -1,7 +1,7 @@
-"""`kubeboot open`: an addon's page in the browser, through the API server and with its credentials.
+"""`kubeboot open`: shows an addon's web page in the browser, proxied through the API server.
 
-A server on the loopback address passes requests on to the Service, and answers only the browser with the key
-of this run. A page with a login of its own gets whole connections. Nothing is published to the network.
+A server on the loopback address forwards requests to the Service, but only for a browser that has the key of
+this run. For a page with its own login, it forwards whole connections. Nothing is exposed to the network.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ COOKIE = "kubeboot-open"
 ENTRANCE = "/kubeboot-open/"
 LOGIN_HOURS = 8
 _PASSED_ON = ("accept", "accept-language", "content-type", "range", "if-none-match", "if-modified-since")
-"""Headers of a request that reach the addon. Its cookies would show the key."""
+"""The request headers that are forwarded to the addon. Cookies are not, because they contain the key."""
 _RETURNED = (
     "content-type",
     "content-length",
@@ -51,7 +51,7 @@ _MAX_BODY = 16 << 20
 
 
 class Forwarder(Protocol):
-    """Sends a request to the API server, whose answer is for `reader`."""
+    """Forwards a request to the API server; the response is meant for `reader`."""
 
     def forward(
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], reader: socket.socket
@@ -60,21 +60,21 @@ class Forwarder(Protocol):
 
 @dataclasses.dataclass(frozen=True)
 class Page:
-    """`path`: the page's path on the API server, of which `root` is the Service's own root."""
+    """An addon's web page. `path` is its path on the API server, and `root` is the Service's root path."""
 
     path: str
     root: str
 
     @classmethod
     def of(cls, path: str) -> Page:
-        """A page from the path in an addon's description."""
+        """Create a page from the path in an addon's description."""
         root, proxy, _ = path.partition("/proxy/")
         return cls(path, f"{root}{proxy.rstrip('/')}")
 
     def target(self, path: str) -> str:
-        """Where a request for `path` goes: the API server writes its own paths into a page's links.
+        """Return the API server path for a request. The API server writes its own paths into a page's links.
 
-        ValueError for a path that would lead out of the Service, to the API with an administrator's rights.
+        Raise ValueError for a path that would leave the Service and reach the API with admin permissions.
         """
         if ".." in unquote(path.partition("?")[0]).split("/") or not path.startswith("/"):
             raise ValueError(path)
@@ -82,7 +82,7 @@ class Page:
 
     @property
     def service(self) -> tuple[str, str, str]:
-        """Its namespace, its name and its port."""
+        """The namespace, name and port of the page's Service."""
         parts = self.root.split("/")
         name, _, port = parts[parts.index("services") + 1].partition(":")
         return parts[parts.index("namespaces") + 1], name, port
@@ -94,7 +94,7 @@ class Page:
 
 
 class PageServer(http.server.ThreadingHTTPServer):
-    """Answers the one browser that has come through `url`."""
+    """Serves only the browser that has opened `url`."""
 
     daemon_threads = True
 
@@ -104,7 +104,7 @@ class PageServer(http.server.ThreadingHTTPServer):
 
     @property
     def url(self) -> str:
-        """The address to open. It gives access until the server ends."""
+        """The address to open. It grants access until the server stops."""
         return f"http://127.0.0.1:{self.server_port}{ENTRANCE}{self.key}"
 
 
@@ -113,7 +113,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def handle(self) -> None:
-        """A browser may leave at any time."""
+        """Handle a connection, which the browser may close at any time."""
         with contextlib.suppress(ConnectionError):
             super().handle()
 
@@ -127,7 +127,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self._answer()
 
     def log_message(self, format: str, *args: object) -> None:
-        """Requests are not logged: their queries are the user's own."""
+        """Do not log requests: their queries are private to the user."""
 
     def _answer(self) -> None:
         if self.headers.get("Host") != f"127.0.0.1:{self.server.server_port}":
@@ -171,7 +171,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             self._send(HTTPStatus.BAD_GATEWAY, f"{error.message}\n".encode())
 
     def _pass_on(self, answer: Stream) -> None:
-        """Each part as it arrives. If the answer breaks off, so does the connection: the browser sees it."""
+        """Stream the response. If it is truncated, close the connection so that the browser notices."""
         headers = {name.decode().lower(): value.decode("latin-1") for name, value in answer.headers}
         has_body = self.command != "HEAD" and answer.status not in _WITHOUT_BODY
         chunked = has_body and "content-length" not in headers
@@ -201,7 +201,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
 
 class PortServer(socketserver.ThreadingTCPServer):
-    """Passes whole connections on to a pod of the Service, whose page has a login of its own."""
+    """Forwards whole connections to a pod of the Service, for a page that has its own login."""
 
     daemon_threads = True
     allow_reuse_address = True  # as an HTTPServer: the next run may want the same --port
@@ -234,7 +234,7 @@ class _Connection(socketserver.BaseRequestHandler):
 def open_page(
     name: str, spec: ClusterSpec, kubeconfig: str, show: Callable[[str, str], None], port: int = 0
 ) -> None:
-    """Serve an addon's page until the user stops this; `show` gets its address, and a token for its login."""
+    """Serve an addon's page until interrupted. `show` receives its address and a login token."""
     api = cluster_access.connect_with_kubeconfig(kubeconfig)
     enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
     addon = find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
@@ -247,19 +247,20 @@ def open_page(
 
 
 def _new_token(api: Api, account: str) -> str:
-    """A token of a ServiceAccount, for a page that has its own login."""
+    """Create a ServiceAccount token for a page that has its own login."""
     namespace, _, name = account.partition("/")
     request = rbac.token_request(name, namespace, seconds=LOGIN_HOURS * 3600)
     return str(api.create(request)["status"]["token"])
 
 
 def find_page(known: Mapping[str, Addon], enabled: Collection[str], name: str) -> Addon:
-    """The enabled addon with a page and this name or alias; UsageProblem if there is none."""
+    """Return the enabled addon with a page and this name or alias. Raise UsageProblem if there is none."""
     with_page = [addon for addon in known.values() if addon.description.page]
     found = [addon for addon in with_page if name in (addon.name, addon.description.alias)]
     if not found:
         pages = ", ".join(addon.description.alias or addon.name for addon in with_page)
-        raise errors.UsageProblem(f"{name} has no page", hint=f"these have one: {pages}", reason="KB_ADDON")
+        hint = f"these addons have a web page: {pages}"
+        raise errors.UsageProblem(f"{name} has no web page", hint=hint, reason="KB_ADDON")
     for addon in found:
         if addon.name in enabled:
             return addon

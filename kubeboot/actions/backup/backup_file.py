@@ -23,7 +23,7 @@ _ON_DISK = "/var/tmp"  # noqa: S108 - /tmp is in memory on many systems
 
 @dataclasses.dataclass(frozen=True)
 class Credentials:
-    """What decrypts a backup: private keys, or else a passphrase."""
+    """The credentials that decrypt a backup: private keys, or else a passphrase."""
 
     identities: tuple[age.Identity, ...]
     ask_passphrase: Callable[[], str]
@@ -31,7 +31,7 @@ class Credentials:
 
 @contextlib.contextmanager
 def open_backup(path: str, credentials: Credentials) -> Iterator[Backup]:
-    """Decrypt and verify the whole file; KB_BACKUP_KEY or KB_BACKUP if that fails."""
+    """Decrypt and verify the whole file. Raise KB_BACKUP_KEY or KB_BACKUP if that fails."""
 
     def decrypt(source: IO[bytes], plain: IO[bytes]) -> archive.Archive:
         age.decrypt(source, plain, credentials.identities, credentials.ask_passphrase)
@@ -45,7 +45,7 @@ def open_backup(path: str, credentials: Credentials) -> Iterator[Backup]:
         except age.WrongKey as error:
             raise errors.KubebootError(
                 f"{path} cannot be decrypted: {error}",
-                hint="give its passphrase with --passphrase-file, or a private key with --identity",
+                hint="provide its passphrase with --passphrase-file, or a private key with --identity",
                 reason="KB_BACKUP_KEY",
             ) from None
         except (ValueError, OSError) as error:
@@ -61,7 +61,7 @@ def _open_source(path: str) -> IO[bytes]:
     except (OSError, ValueError) as error:
         raise errors.KubebootError(
             f"{path} cannot be read: {_describe(error)}",
-            hint="name a backup file that this user may read",
+            hint="specify a backup file that this user can read",
             reason="KB_BACKUP",
         ) from None
 
@@ -89,7 +89,7 @@ def _scratch_directory() -> str:
 
 @contextlib.contextmanager
 def scratch_file() -> Iterator[IO[bytes]]:
-    """A file that disappears with this process, even if that is killed."""
+    """Open a temporary file that disappears with this process, even if the process is killed."""
     with scratch_errors():
         file = tempfile.TemporaryFile(dir=_scratch_directory())  # noqa: SIM115 - closed below
     try:
@@ -101,29 +101,29 @@ def scratch_file() -> Iterator[IO[bytes]]:
 
 @contextlib.contextmanager
 def scratch_errors() -> Iterator[None]:
-    """Report a full disk as that of the scratch file."""
+    """Report a full disk as a lack of space for the scratch file."""
     try:
         yield
     except OSError as error:
         if not _is_full(error):
             raise
         raise errors.KubebootError(
-            f"{_scratch_directory()} has no room for a temporary copy of etcd's snapshot",
-            hint="make room there, or set TMPDIR to a directory on a larger disk",
+            f"{_scratch_directory()} does not have enough space for a temporary copy of the etcd snapshot",
+            hint="free some space there, or set TMPDIR to a directory on a larger disk",
             reason="KB_DISK",
         ) from None
 
 
 @contextlib.contextmanager
 def writing(path: str) -> Iterator[IO[bytes]]:
-    """A file that only its owner can read, and that appears only when it is complete."""
+    """Open a file that only its owner can read, and that appears only when it is complete."""
     try:
         with user_files.replacing(path, 0o600) as file:
             yield file
     except OSError as error:
         raise errors.KubebootError(
             f"{path} cannot be written: {_describe(error)}",
-            hint="name a file in a directory that has room, and that this user may write to",
+            hint="specify a file in a directory that has enough space and that this user can write to",
             reason="KB_DISK" if _is_full(error) else "KB_OUTPUT",
         ) from None
 

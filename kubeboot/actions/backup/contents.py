@@ -1,6 +1,6 @@
-"""What a backup says about its cluster, and the checks that it is complete.
+"""Reads the description of a cluster from a backup, and checks that the backup is complete.
 
-The configuration, the addons and the inventory are read from the snapshot, so they are always of its time.
+The configuration, the addons and the inventory are read from the snapshot, so they always match it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _LEASES = re.compile(rf"/masterleases/|/leases/{KUBE_SYSTEM}/kube-(controller-ma
 _READ = re.compile(
     rf"{stored_api.KEYS.pattern}|{_LEASES.pattern}|/secrets/|/{stored_objects.NAMESPACE}$|/configmaps/kube-"
 )
-"""Memory grows with the number of keys that are read, so those of all other objects are skipped."""
+"""The keys that are read. All others are skipped, because memory use grows with the number of keys."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -66,10 +66,10 @@ class Backup:
 
 
 def examine(content: Archive, open_key_copy: Callable[[bytes], Archive] | None = None) -> Backup:
-    """Read the archive's cluster; ValueError says why it cannot be restored."""
+    """Read the archive's cluster. Raise ValueError with the reason if it cannot be restored."""
     snapshot, files = content.snapshot, dict(content.files)
     if snapshot is None:
-        raise ValueError("it holds no snapshot")
+        raise ValueError("it contains no etcd snapshot")
     sha256 = _verify_checksum(snapshot)
     stored, values = _read_objects(snapshot)
     copy = key_copy.read(StoredApi(values, stored.prefix))
@@ -122,7 +122,7 @@ def _read_objects(snapshot: IO[bytes]) -> tuple[StoredCluster, dict[str, bytes]]
 
 
 def _with_former_keys(files: Mapping[str, SavedFile], stored: StoredCluster) -> dict[str, SavedFile]:
-    """encryption.yaml with the key that a rotation has retired while the snapshot was being saved."""
+    """Return encryption.yaml with any key that a rotation retired while the snapshot was being saved."""
     current = files.get(ENCRYPTION_CONFIG)
     if current is None:
         return {}
@@ -139,12 +139,12 @@ def _with_former_keys(files: Mapping[str, SavedFile], stored: StoredCluster) -> 
 
 
 def _read_spec(api: ApiView, files: Mapping[str, SavedFile]) -> ClusterSpec:
-    """The control plane's copy stands in for objects that a provider other than secretbox has encrypted."""
+    """Read the spec. The control plane's copy is used if objects are encrypted, but not with secretbox."""
     copy = files.get(cluster_description.PATH)
     described = cluster.parse_spec(copy.data.decode(), cluster_description.PATH) if copy else None
     if api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM) is None:
         if described is None:
-            raise ValueError("it holds no configuration of a cluster that kubeboot manages")
+            raise ValueError("it contains no configuration of a cluster that kubeboot manages")
         return described
     spec = cluster.cluster_spec(api)
     if described is None or api.get("v1", "Secret", environment.ENVIRONMENT_SECRET, KUBE_SYSTEM):
@@ -160,7 +160,7 @@ def _require_keys(backup: Backup, stored: StoredCluster) -> None:
         raise ValueError(f"these files do not match their private keys: {', '.join(mismatched)}")
     own = set(pem.certificates(shared["ca.crt"] + shared["front-proxy-ca.crt"]))
     if stored.authorities and own.isdisjoint(pem.certificates(stored.authorities)):
-        raise ValueError("its keys belong to another cluster than its snapshot")
+        raise ValueError("its keys and its snapshot belong to different clusters")
     if backup.spec.api_server.encrypt_secrets and not all(
         stored_secret.can_decrypt(backup.files[ENCRYPTION_CONFIG].data, value) for value in stored.encrypted
     ):

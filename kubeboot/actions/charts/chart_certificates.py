@@ -1,4 +1,4 @@
-"""The certificates and private keys in what a chart generates."""
+"""Finds certificates and private keys in the values that a chart generates."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ def _decode(block: str) -> bytes:
 
 
 def find(text: str) -> Iterator[x509.Certificate]:
-    """The certificates in a text."""
+    """Yield the certificates in a text."""
     for block in PEM.findall(text):
         with contextlib.suppress(ValueError):
             yield from x509.load_pem_x509_certificates(_decode(block))
 
 
 def names(text: str) -> list[object]:
-    """The subjects and alternative names of the certificates in a text."""
+    """Return the subjects and alternative names of the certificates in a text."""
     return [
         (each.subject, [e.value for e in each.extensions if isinstance(e.value, x509.SubjectAlternativeName)])
         for each in find(text)
@@ -35,7 +35,7 @@ def names(text: str) -> list[object]:
 
 
 def is_separate_key(block: str, certificates: Iterable[x509.Certificate]) -> bool:
-    """Whether this is a private key that belongs to none of the certificates, such as a signing key."""
+    """Return whether this is a private key that belongs to none of the certificates, like a signing key."""
     try:
         key = serialization.load_pem_private_key(_decode(block), None, unsafe_skip_rsa_key_validation=True)
     except (ValueError, TypeError, UnsupportedAlgorithm):

@@ -1,4 +1,4 @@
-"""The annotations by which charts restart pods when their configuration changes."""
+"""The checksum annotations that charts use to restart pods when their configuration changes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SHORT_DIGEST = re.compile("[0-9a-f]{6,}")
 
 
 def find(obj: Object) -> Iterator[tuple[Place, str]]:
-    """The checksums of an object and of its pods."""
+    """Yield the checksums of an object and of its pods."""
     for path in _ANNOTATIONS:
         found: object = obj
         for name in path:
@@ -34,15 +34,15 @@ def find(obj: Object) -> Iterator[tuple[Place, str]]:
 
 
 def replace(obj: Object, checksums: Mapping[Place, str]) -> Object:
-    """The object with other values for some of its checksums."""
+    """Return the object with some of its checksums replaced."""
     changed: Object = with_values(obj, {at[1:]: checksums[at] for at, _ in find(obj) if at in checksums})
     return changed
 
 
 def recompute(objects: Sequence[Object], generated: Collection[Place]) -> Sequence[Object]:
-    """Replace the checksums of generated values, which Helm has computed before these were replaced.
+    """Recompute the checksums that Helm computed from generated values before those were replaced.
 
-    The new one covers the ConfigMaps and Secrets that the object names, or else all of them.
+    A new checksum covers the ConfigMaps and Secrets that the object refers to, or else all of them.
     """
     settings = [obj for obj in objects if obj["kind"] in ("ConfigMap", "Secret")]
     checksums = {}

@@ -1,4 +1,4 @@
-"""Makes the lines of a template conditional that a chart renders only for some values of an option."""
+"""Adds conditions to the template lines that a chart renders only for some values of an option."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Edit:
 
 
 def compare(lines: Sequence[str], others: Sequence[str]) -> Iterator[Edit]:
-    """The edits that turn these lines into the others."""
+    """Yield the edits that turn `lines` into `others`."""
     matcher = difflib.SequenceMatcher(None, lines, others, autojunk=False)
     for tag, start, end, first, last in matcher.get_opcodes():
         if tag != "equal":
@@ -28,7 +28,7 @@ def compare(lines: Sequence[str], others: Sequence[str]) -> Iterator[Edit]:
 
 
 def with_conditions(lines: Sequence[str], edits: Iterable[Edit]) -> Iterator[str]:
-    """The object's lines, some of which depend on an option, and of these some on another."""
+    """Return the object's lines with conditions on options. Conditions may be nested."""
     ordered = sorted(edits, key=lambda edit: (edit.start, -edit.end))
     return _conditional(lines, ordered, 0, len(lines))
 
@@ -39,7 +39,7 @@ def _conditional(lines: Sequence[str], edits: Sequence[Edit], start: int, end: i
         inner = [each for each in edits if each.start < edit.end]
         edits = edits[len(inner) :]
         if any(each.end > edit.end for each in inner):
-            raise NotAnOption("several conditions decide about the same lines")
+            raise NotAnOption("several conditions apply to the same lines")
         yield from lines[start : edit.start]
         with_it = tuple(_conditional(lines, inner, edit.start, edit.end))
         yield f"{{% if {'' if with_it else 'not '}{edit.condition} %}}\n"

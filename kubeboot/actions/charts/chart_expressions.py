@@ -1,4 +1,4 @@
-"""Writes objects as lines of a template, with an expression wherever the mark of an option occurs."""
+"""Writes objects as template lines, with an expression wherever the marker of an option occurs."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from kubeboot.kube.clients.api import Object
 
 _JINJA = re.compile(r"\{+[{%#]|\{(?=kubeboot-)")
 _MAX_ESCAPES = 20
-"""An object with more, such as a dashboard, is easier to read and faster to compile in a raw block."""
+"""An object with more escapes, such as a dashboard, is more readable and compiles faster in a raw block."""
 _TOKEN = re.compile(r"kubeboot-expression-(\d+)-x")
 _ITEM = re.compile(r"(?P<indent> *)(?:- (?P<item>\S+)|(?P<pair>\S+): (?P=pair))\n")
-"""The line of an option's mark in a list, or in a mapping."""
+"""A line that has an option's marker as an item of a list or a mapping."""
 
 
 def constant(obj: Object) -> str:
-    """The document of an object that depends on no option."""
+    """Return the document for an object that depends on no option."""
     text = kubernetes_yaml.dump(obj)
     if text.count("{{") > _MAX_ESCAPES and "kubeboot-image-" not in text and "endraw" not in text:
         return f"---\n{{% raw %}}\n{text}{{% endraw %}}\n"
@@ -52,17 +52,17 @@ class Expressions:
         self._mark = re.compile("|".join(marks) or r"(?!)")
 
     def is_mark(self, text: str) -> bool:
-        """Whether an expression gives exactly this text."""
+        """Return whether an expression produces exactly this text."""
         return text in self._by_mark
 
     def token(self, expression: str) -> str:
-        """A string that `insert` replaces by this expression."""
+        """Return a string that `insert` replaces with this expression."""
         if expression not in self._expressions:
             self._expressions.append(expression)
         return f"kubeboot-expression-{self._expressions.index(expression)}-x"
 
     def lines(self, obj: Object | None) -> list[str]:
-        """The lines of an object's document, with tokens."""
+        """Return the lines of an object's document, with tokens."""
         return _escaped(kubernetes_yaml.dump(self._tokenized(obj))).splitlines(keepends=True) if obj else []
 
     def _tokenized(self, value: Any) -> Any:  # noqa: ANN401 - YAML's
@@ -92,7 +92,7 @@ class Expressions:
             yield self._by_mark.get(part) or json.dumps(part, ensure_ascii=False)
 
     def insert(self, line: str) -> str:
-        """A line of the template. In a text of several lines, an option's value is indented like the text."""
+        """Return a template line. In a multi-line text, an option's value is indented like the text."""
         if line.startswith("{%"):
             return line
         item = _ITEM.fullmatch(line)
@@ -104,7 +104,7 @@ class Expressions:
 
 
 def _loop(option: str, indent: str, *, is_pair: bool) -> str:
-    """The items of an option, among others that the chart has."""
+    """Return a loop that adds the items of an option to the chart's own items."""
     items, line = f"item in {option}", "- {{ item | tojson }}"
     if is_pair:
         items, line = f"key, value in {option}.items()", "{{ key | tojson }}: {{ value | tojson }}"
@@ -112,5 +112,5 @@ def _loop(option: str, indent: str, *, is_pair: bool) -> str:
 
 
 def _is_block(text: str) -> bool:
-    """Whether YAML has this text line by line, as it is."""
+    """Return whether YAML writes this text as a literal block."""
     return kubernetes_yaml.dump({"": text}).startswith("'': |")

@@ -1,4 +1,4 @@
-"""Finds the images in a chart's objects, also those of the pods that an operator starts later."""
+"""Finds the images in a chart's objects, including those of pods that an operator starts later."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _REFERENCE = re.compile(rf"(?P<registry>{_REGISTRY}/)?(?P<path>{_PATH})(?P<versi
 _IN_TEXT = re.compile(rf"(?<![\w./:@-])(?:{_REGISTRY}/{_PATH}{_VERSION})(?![\w/])")
 _FLAG = re.compile(r"(--?[\w.-]+=)(\S+)")
 _LINE = re.compile(r"^([ -]*image: *[\"']?)([\w./:@-]+)(?=[\"']?$)", re.MULTILINE)
-"""The image of a pod in a text of several lines."""
+"""The image of a pod inside a multi-line text."""
 _SETTING = re.compile(r"""(?i:image)["']?(?: *[:=] *| +)["']?([\w.-]+/[\w./:@-]+|[\w-]+:\w[\w.-]*)""")
 _NAMES_IMAGE = re.compile(r"(?:image|img)(?:s|[_-]?(?:name|ref))?=?$|^(?:related_)?image_", re.IGNORECASE)
 _TOKEN = re.compile(r"kubeboot-image-(\w+)-(\d+)-")
@@ -28,7 +28,7 @@ _MAX_LENGTH = 512
 class Images:
     """Replaces images by tokens, which become expressions of the template.
 
-    `possible` collects what looks like an image, but has no version or may be something else.
+    `possible` collects strings that look like images but have no version or may be something else.
     """
 
     def __init__(self) -> None:
@@ -39,11 +39,11 @@ class Images:
         self._in_containers = set[str]()
 
     def replace(self, obj: Object) -> Object:
-        """The object with a token for each image. Nothing from a Secret may be listed or printed."""
+        """Return the object with a token for each image. Nothing from a Secret may be listed or printed."""
         return obj if obj["kind"] in (CRD, "Secret") else self._mapping(obj, "")
 
     def insert(self, text: str) -> tuple[str, Mapping[str, str]]:
-        """The template with expressions for the tokens, and the references of its images by name."""
+        """Return the template with expressions for the tokens, and its image references by name."""
         used = {}
 
         def expression(token: re.Match[str]) -> str:
@@ -57,7 +57,7 @@ class Images:
         return _TOKEN.sub(expression, text), used
 
     def _value(self, value: Any, name: str) -> Any:  # noqa: ANN401 - YAML's
-        """`name` is the field, variable or flag that has this value."""
+        """Replace the images in a value. `name` is the field, variable or flag that has this value."""
         if isinstance(value, str):
             return self._text(value, name) if ":" in value or "/" in value else value
         if isinstance(value, dict):
@@ -151,12 +151,12 @@ def _is_pinned(image: str) -> bool:
 
 
 def _has_version_number(image: str) -> bool:
-    """A taint such as example.org/role:NoSchedule has none."""
+    """Return whether there is a version number. A taint such as example.org/role:NoSchedule has none."""
     return "@" in image or any(map(str.isdigit, _version(image)))
 
 
 def with_registry(image: str) -> str:
-    """`nginx:1.29` as docker.io/library/nginx:1.29."""
+    """Add the default registry: `nginx:1.29` becomes docker.io/library/nginx:1.29."""
     first, slash, _ = image.partition("/")
     if slash and (first == "localhost" or re.search("[.:]", first)):
         return image

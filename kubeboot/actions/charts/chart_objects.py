@@ -1,4 +1,4 @@
-"""From the manifest that Helm renders to the objects that `helm install` would create."""
+"""Converts the manifest that Helm renders to the objects that `helm install` would create."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _PRIVILEGED = {"pod-security.kubernetes.io/enforce": "privileged"}
 _CLUSTER_SCOPED = frozenset(
     ("ClusterIssuer", "ClusterPolicy", "ClusterSecretStore", "GatewayClass", "VolumeSnapshotClass")
 )
-"""Well-known custom kinds. Unknown ones get a namespace, which the API server drops if they have none."""
+"""Well-known cluster-scoped custom kinds. Unknown kinds get a namespace, which is ignored if not needed."""
 _SEPARATOR = re.compile(rb"\n(?=---\s)")
 _SOURCE = re.compile(rb"---\n# Source: (.+)")
 _REGISTRY_MESSAGES = re.compile(rb"\A(?:(?:Pulled|Digest): .*\n)+")
@@ -40,7 +40,7 @@ class Release:
         self._documents: dict[bytes, list[Object]] = {}
 
     def read(self, manifest: bytes) -> tuple[list[Object], tuple[str, ...]]:
-        """The addon's objects, and the hooks that are left out, except for tests."""
+        """Return the addon's objects, and the hooks that are left out, except for tests."""
         found = list(_with_names(list(self._parse(manifest))))
         hooks = tuple(
             f"{ObjectKey.of(obj)} ({_annotations(obj)[_HOOK]})"
@@ -103,7 +103,7 @@ def _documents(manifest: bytes) -> Iterator[bytes]:
 
 
 def _prepared(obj: Any) -> Object:  # noqa: ANN401 - not validated yet
-    """A valid object. Custom kinds lose the descriptions of their fields, which would fill the record."""
+    """Validate an object. CRDs lose their field descriptions, which would make the record too large."""
     objects.require_object(obj, names=("name", "generateName"))
     if obj["kind"] == CRD:
         for version in obj["spec"].get("versions") or ():
@@ -137,24 +137,24 @@ def _hook_events(obj: Object) -> set[str]:
 
 
 def _is_left_out(obj: Object) -> bool:
-    """Whether only Helm runs it: tests, and what belongs to upgrades and removals."""
+    """Return whether only Helm runs the object: tests, and hooks for upgrades and removals."""
     return _HOOK in _annotations(obj) and (obj["kind"] == "Pod" or not _hook_events(obj) & _INSTALL_HOOKS)
 
 
 def _as_ordinary(obj: Object) -> Object:
-    """The object without what makes it a hook."""
+    """Turn a hook into an ordinary object."""
     if _HOOK in _annotations(obj):
         others = {name: text for name, text in _annotations(obj).items() if not name.startswith(_HOOK)}
         obj = {**obj, "metadata": {**obj["metadata"], "annotations": others}}
     if obj["kind"] == "Job" and isinstance(obj.get("spec"), dict):
-        # A Job that is deleted when it has ended would run again.
+        # A Job that is deleted after it has finished would run again.
         spec = {name: value for name, value in obj["spec"].items() if name != "ttlSecondsAfterFinished"}
         obj = {**obj, "spec": spec}
     return obj
 
 
 def _without_descriptions(schema: Any, *, is_schema: bool = True) -> Any:  # noqa: ANN401 - YAML's
-    """`is_schema`: no mapping of fields, one of which may have this name."""
+    """Remove descriptions. `is_schema` is false for a mapping of fields, where one may be `description`."""
     if isinstance(schema, list):
         return [_without_descriptions(each) for each in schema]
     if not isinstance(schema, dict):

@@ -1,4 +1,4 @@
-"""Values of a Helm chart that become options of an addon: which they are, and their marks."""
+"""Selects the values of a Helm chart that become addon options, and assigns a marker to each."""
 
 from __future__ import annotations
 
@@ -13,35 +13,35 @@ from kubeboot.config.addons import ENABLED
 
 _NAME = re.compile(r"[A-Za-z_]\w*")
 MARK = "kubeboot-Option-"
-"""It has letters of both cases, so that `upper` and `lower` in a chart are noticed."""
+"""The prefix of markers. It has mixed case, so that `upper` and `lower` in a chart are noticed."""
 _CREDENTIAL = re.compile(r"(password|passphrase|token|(api|access|secret|private)_?key)$", re.IGNORECASE)
 _FIRST_NUMBER = 41017
-"""Numbers from here on are marks: ports that nothing uses."""
+"""The first numeric marker. Numbers from here on are valid ports that nothing uses."""
 _TYPES: Mapping[type, str] = {bool: "boolean", int: "number", float: "number", list: "list", dict: "mapping"}
 
 
 class NotAnOption(Exception):
-    """No template gives what the chart renders for every value. The message says why."""
+    """No template reproduces what the chart renders for every value. The message explains why."""
 
 
 @dataclasses.dataclass(frozen=True)
 class ChartOption:
-    """An option, and the chart's value at `path` (names with dots between them) that it sets."""
+    """An option, and the dotted `path` of the chart value that it sets."""
 
     name: str
     path: str
     default: Any
     mark: Any
-    """Of the default's type, and found again in what Helm renders."""
+    """A marker of the default's type, which can be recognized in what Helm renders."""
 
     @property
     def is_credential(self) -> bool:
-        """Whether its name says that the value is secret."""
+        """Whether the option's name suggests that its value is secret."""
         return isinstance(self.default, str) and any(map(_CREDENTIAL.search, (self.name, self.path)))
 
     @property
     def mark_text(self) -> str:
-        """The mark as it occurs in a text."""
+        """The marker as it occurs in a text."""
         return str(next(iter(self.mark)) if isinstance(self.mark, list | dict) else self.mark)
 
     @property
@@ -62,7 +62,7 @@ class ChartOption:
 
 
 def choose(wanted: Iterable[str], values: Mapping[str, Any]) -> tuple[ChartOption, ...]:
-    """The options that are given as PATH or NAME=PATH; UsageProblem if the chart has no such value."""
+    """Return the options given as PATH or NAME=PATH. Raise UsageProblem if the chart has no such value."""
     found = dict[str, ChartOption]()
     for text in wanted:
         given, _, path = text.rpartition("=")
@@ -70,10 +70,10 @@ def choose(wanted: Iterable[str], values: Mapping[str, Any]) -> tuple[ChartOptio
         is_taken = name in found or name == ENABLED or hasattr(found, name)  # as templates find the latter
         if is_taken or not _NAME.fullmatch(name):
             raise errors.UsageProblem(
-                f"--option {text}: `{name}` {'is there already' if is_taken else 'is no name'}",
+                f"--option {text}: the name `{name}` {'is already taken' if is_taken else 'is invalid'}",
                 hint=f"the name comes first: --option {path}={given}"
                 if given and not is_taken and _NAME.fullmatch(path)
-                else f"--option NAME={path} gives it another: letters, digits and underscores",
+                else f"choose another name, of letters, digits and underscores: --option NAME={path}",
                 reason="KB_ADDON",
             )
         default = _look_up(values, path)
@@ -101,14 +101,14 @@ def _look_up(values: Mapping[str, Any], path: str) -> Any:  # noqa: ANN401 - YAM
     except (LookupError, TypeError, ValueError):
         raise errors.UsageProblem(
             f"the chart has no value `{path}`",
-            hint="`helm show values CHART.tgz` lists them, and --values FILE can add one",
+            hint="`helm show values CHART.tgz` lists the chart's values, and --values FILE can add one",
             reason="KB_ADDON",
         ) from None
     return found
 
 
 def overlay(values: Mapping[str, Any], changes: Mapping[str, Any]) -> Mapping[str, Any]:
-    """What Helm must get after `values` to change them at these paths: lists whole, as it replaces them."""
+    """Return the overlay that changes `values` at these paths. It has whole lists: Helm replaces them."""
     changed = copy.deepcopy({top: values[top] for top in {path.partition(".")[0] for path in changes}})
     for path, value in changes.items():
         *parents, last = path.split(".")

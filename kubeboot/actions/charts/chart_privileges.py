@@ -1,4 +1,4 @@
-"""Whether pods of a chart need more of their machine than Pod Security's level `baseline` allows."""
+"""Detects pods of a chart that need more privileges than the Pod Security level `baseline` allows."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ _SAFE_SYSCTL = re.compile(
 
 
 def needs_machine(obj: Object) -> bool:
-    """Whether the pods that this object makes are refused in a namespace of the level `baseline`."""
+    """Return whether a namespace with the level `baseline` would reject the pods of this object."""
     return any(_is_privileged(pod) for pod in _pods(obj.get("spec")))
 
 
 def _pods(spec: Any) -> Iterator[Mapping[str, Any]]:  # noqa: ANN401 - YAML's
-    """The specs of pods in the spec of a workload, a CronJob or a pod."""
+    """Yield the pod specs in the spec of a workload, a CronJob or a pod."""
     while isinstance(spec, dict):
         if isinstance(spec.get("containers"), list):
             yield spec

@@ -1,8 +1,8 @@
-"""Values that a chart generates anew in each rendering: passwords, keys, certificates, and their checksums.
+"""Values that a chart regenerates in each rendering: passwords, keys, certificates, and their checksums.
 
-What differs between two renderings with the same values is generated. Within one import, each such value is
-the same in all renderings. Passwords and keys are also those of the import that is replaced, wherever they
-occur. Certificates are new, because they expire.
+Anything that differs between two renderings with the same values is generated. Within one import, each such
+value is the same in all renderings. Passwords and keys are also carried over from the import that is
+replaced, wherever they occur. Certificates are always new, because they expire.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ class _Field:
 
     @property
     def is_kept(self) -> bool:
-        """Random names and annotations are meant to run Jobs again and to restart pods."""
+        """Whether to keep the value. Random names and annotations exist to rerun Jobs and restart pods."""
         return "metadata" not in self.place and not str(self.place[-1]).endswith(".crt")
 
 
 def decode(text: str) -> str | None:
-    """The text that is encoded in base64; None if it is something else."""
+    """Decode base64 text. Return None if the text is not valid base64."""
     try:
         return base64.b64decode(text.strip(), validate=True).decode()
     except ValueError:
@@ -59,7 +59,7 @@ def decode(text: str) -> str | None:
 
 
 class GeneratedValues:
-    """The generated values of one import. `marks` are those of its options."""
+    """The generated values of one import. `marks` are the markers of its options."""
 
     def __init__(self, read_replaced: Callable[[], Iterable[Object]], marks: Collection[str]) -> None:
         self._read_replaced, self._marks = read_replaced, marks
@@ -81,7 +81,7 @@ class GeneratedValues:
         return {ObjectKey.of(obj): obj for obj in self._read_replaced()}
 
     def stabilize(self, first: Sequence[Object], second: Sequence[Object]) -> list[Object]:
-        """The first of two renderings, with the values that were generated before."""
+        """Return the first of two renderings, with the previously generated values restored."""
         fields = [
             _Field.of(place, one, other, self._earlier(place))
             for obj, again in zip(first, second, strict=False)
@@ -101,7 +101,7 @@ class GeneratedValues:
             if field.place in self.values:
                 text = _as_in_this_import(field, text)
             elif has_certificates and chart_certificates.names(text):
-                raise NotAnOption(f"the chart generates another certificate for it, in {field.place[0]}")
+                raise NotAnOption(f"the chart generates a certificate that depends on it in {field.place[0]}")
             else:
                 keep = functools.partial(chart_certificates.is_separate_key, certificates=certificates)
                 text, again = (
@@ -117,7 +117,7 @@ class GeneratedValues:
     def _note(self, field: _Field, *, is_new: bool) -> None:
         key = field.place[0]
         if any(generated_text.hashed_password(each, self._marks) for each in BCRYPT.findall(field.first)):
-            raise NotAnOption(f"the chart writes a salted hash of it, in {key}")
+            raise NotAnOption(f"the chart writes a salted hash of the value to {key}")
         if key.kind == "Secret":
             for certificate in chart_certificates.find(field.first):
                 end = certificate.not_valid_after_utc
@@ -137,7 +137,7 @@ class GeneratedValues:
 
 
 def _with_both_encodings(secret: Object) -> Object:
-    """A later version of the chart may move a password between `data` and `stringData`."""
+    """Return a Secret with both encodings: a newer chart may move a password to `data` or `stringData`."""
     data, plain = _children(secret.get("data")), _children(secret.get("stringData"))
     encoded = {name: base64.b64encode(str(text).encode()).decode() for name, text in plain.items()}
     decoded = {name: decode(str(text)) for name, text in data.items()}
@@ -146,7 +146,7 @@ def _with_both_encodings(secret: Object) -> Object:
 
 def _as_in_this_import(field: _Field, text: str) -> str:
     if chart_certificates.names(text) != chart_certificates.names(field.earlier):
-        raise NotAnOption(f"it changes the names in a certificate of {field.place[0]}")
+        raise NotAnOption(f"the value changes the names in a certificate of {field.place[0]}")
     hashes = iter(BCRYPT.findall(field.earlier))
     text = BCRYPT.sub(lambda found: next(hashes, found[0]), text)
     return _with_earlier_blocks(text, field.earlier, bool, text)
@@ -184,7 +184,7 @@ def _differences(first: object, second: object, place: Place) -> Iterator[tuple[
 
 
 def with_values(value: Any, changes: Mapping[Place, str]) -> Any:  # noqa: ANN401 - YAML's
-    """A copy of the value with these strings at their paths."""
+    """Return a copy of the value with these strings at their paths."""
     if not changes or () in changes:
         return changes.get((), value)
     below = collections.defaultdict[object, dict[Place, str]](dict)

@@ -1,4 +1,4 @@
-"""Reads a chart's files for what its manifest does not show: questions to the cluster, and randomness."""
+"""Searches a chart's files for what its manifest does not show: cluster queries and random values."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _MAX_BYTES = 32 << 20
 
 
 def may_generate(path: str, values: Iterable[bytes]) -> bool:
-    """False if two renderings must be equal. Values and other files count too, since `tpl` evaluates them."""
+    """Return False if two renderings must be equal. Values and other files count: `tpl` evaluates them."""
     try:
         return any(
             b"{{" in text and _RANDOM.search(text) for text in itertools.chain(values, _files(Path(path)))
@@ -33,7 +33,7 @@ def may_generate(path: str, values: Iterable[bytes]) -> bool:
 
 
 def unanswered_questions(path: str, api_versions: Collection[str]) -> Iterator[str]:
-    """A sentence about APIs that the chart tests for, and one about objects that it looks up."""
+    """Yield a note about APIs that the chart tests for, and one about objects that it looks up."""
     asked, looks_up = set[str](), False
     with contextlib.suppress(*_UNREADABLE):  # only Helm reads a remote chart
         for text in _files(Path(path)):
@@ -43,14 +43,14 @@ def unanswered_questions(path: str, api_versions: Collection[str]) -> Iterator[s
     if missing := sorted(custom.difference(api_versions)):
         yield (
             f"the chart was rendered for a cluster without {', '.join(missing)}:"
-            " name those that yours serves with --api-versions"
+            " if your cluster serves any of these APIs, list them with --api-versions"
         )
     if looks_up:
         yield "the chart uses `lookup`, which finds no objects during an import"
 
 
 def _files(chart: Path) -> Iterator[bytes]:
-    """The content of each file, also of subcharts."""
+    """Yield the content of each file, including the files of subcharts."""
     paths = (Path(home, name) for home, _, names in os.walk(chart, followlinks=True) for name in names)
     for path in filter(Path.is_file, paths) if chart.is_dir() else (chart,):
         with path.open("rb") as file:

@@ -1,8 +1,8 @@
-"""From the objects of a Helm chart to a template with options.
+"""Converts the objects of a Helm chart to a template with options.
 
-Helm renders the chart with a mark instead of each option's value: where a mark is, the template names the
-option. The chart is also rendered with other values of each option, and the lines that differ become
-conditional. At the end, the template's objects are compared with Helm's.
+Helm renders the chart with a marker in place of each option's value, and the template refers to the option
+wherever its marker appears. The chart is also rendered with other values of each option, and the lines that
+differ become conditional. Finally, the template's objects are compared with Helm's.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Template:
 
 
 def write(rendered: Render, options: Sequence[ChartOption]) -> Template:
-    """The template; NotAnOption if it would not give the objects that Helm renders."""
+    """Return the template. Raise NotAnOption if it would not produce the objects that Helm renders."""
     if options:
         return _Writer(rendered, options).write()
     return Template("".join(map(chart_expressions.constant, rendered({}).values())).removeprefix("---\n"))
@@ -66,7 +66,7 @@ class _Writer:
         return Template(text.removeprefix("---\n"), frozenset(self._secret_options()))
 
     def _unmarked(self, option: ChartOption) -> Mapping[str, Any]:
-        """The marks of all other options, and this one's default or false."""
+        """Return the markers of all other options, with this option set to its default or to false."""
         return {**self._marks, option.path: False if isinstance(option.default, bool) else option.default}
 
     def _objects(self, values: Mapping[str, Any]) -> Objects:
@@ -76,7 +76,7 @@ class _Writer:
         return {key: chart_checksums.replace(obj, self._checksums) for key, obj in objects.items()}
 
     def _checksum_tokens(self) -> Iterator[tuple[Place, str]]:
-        """Each checksum that options change becomes a hash of these options, and of no others."""
+        """Replace each checksum that depends on options with a hash of exactly those options."""
 
         def checksums(values: Mapping[str, Any]) -> dict[Place, str]:
             return dict(each for obj in self._rendered(values).values() for each in chart_checksums.find(obj))
@@ -127,7 +127,7 @@ class _Writer:
                 text = render.untrusted_template("".join(variable.values()), options=options)
                 made = {ObjectKey.of(obj): obj for obj in kubernetes_yaml.load_all(text, compatible=True)}
             except (ValueError, KeyError, TypeError):
-                raise NotAnOption("the lines that depend on it do not form valid objects") from None
+                raise NotAnOption("the lines that depend on this value do not form valid objects") from None
             chart_thresholds.require_same(
                 self._objects(values), constant | {**self._with_checksum_tokens(made)}
             )

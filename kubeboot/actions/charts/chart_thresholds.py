@@ -1,4 +1,4 @@
-"""Finds the values of a numeric option at which a chart renders other objects or fields.
+"""Finds the values of a numeric option at which a chart renders different objects or fields.
 
 Many charts add a PodDisruptionBudget above one replica, or leave a field out when it is 0.
 """
@@ -20,7 +20,7 @@ _MAX_SAMPLES = 30
 
 
 def sample(option: ChartOption, rendered: Callable[[int], Objects]) -> Mapping[int, Objects]:
-    """The objects for some numbers, with the mark in place of each; between two of them nothing changes."""
+    """Return the objects for sample numbers, each replaced by the marker. Nothing changes between samples."""
     marked = rendered(option.mark)
 
     def with_mark(number: int) -> Objects:
@@ -51,7 +51,7 @@ def _find_gap(samples: Mapping[int, Objects]) -> tuple[int, int] | None:
 
 
 def condition(option: ChartOption, excluded: Collection[int], samples: Collection[int]) -> str:
-    """An expression that is false in the ranges of the excluded samples."""
+    """Return an expression that is false in the ranges of the excluded samples."""
     value, terms = f"options.{option.name}", []
     for is_excluded, group in itertools.groupby(sorted(samples), excluded.__contains__):
         numbers = list(group)
@@ -63,13 +63,13 @@ def condition(option: ChartOption, excluded: Collection[int], samples: Collectio
 
 
 def require_same(wanted: Objects, made: Objects) -> None:
-    """Raise NotAnOption if these differ: some charts compute with a value."""
+    """Raise NotAnOption if the objects differ, which happens when a chart computes with a value."""
     if different := [str(key) for key in {**wanted, **made} if wanted.get(key) != made.get(key)]:
-        raise NotAnOption(f"the chart does not write it as it is, in {', '.join(different[:3])}")
+        raise NotAnOption(f"the chart does not insert the value unchanged in {', '.join(different[:3])}")
 
 
 def _with_mark(value: Any, marked: Any, mark: int, number: int) -> Any:  # noqa: ANN401 - YAML's
-    """The value with the mark wherever it has the number and `marked` has the mark."""
+    """Return `value` with the marker wherever it has the number and `marked` has the marker."""
     if value == marked or (marked == mark and value == number):
         return marked
     if isinstance(value, dict) and isinstance(marked, dict):

@@ -1,4 +1,4 @@
-"""The values that a user gives a chart, with Helm's own flags."""
+"""The chart values that a user passes with Helm's own flags."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ def _read(name: str) -> bytes:
         reason = f"it is larger than {limit >> 20} MiB"
     raise errors.ConfigInvalid(
         f"--values {name} cannot be read: {reason}",
-        hint="name a YAML file with the chart's values, or `-` for standard input",
+        hint="specify a YAML file with the chart's values, or `-` for standard input",
         reason="KB_ADDON",
     )
 
 
 def set_flags(assignments: Iterable[tuple[str, str]], replaced: Collection[str]) -> Iterator[str]:
-    """--set and its variants, without those for the `replaced` paths: in Helm they override every file."""
+    """Yield --set and its variants, except for the `replaced` paths: these flags override every file."""
     for flag, text in assignments:
         for part in _ASSIGNMENT.findall(text) if replaced and flag not in _UNSPLIT_FLAGS else (text,):
             key = re.sub(r"\[(\d+)\]", r".\1", part.partition("=")[0])

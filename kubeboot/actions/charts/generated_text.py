@@ -22,12 +22,12 @@ _ENCODINGS: tuple[Callable[[str], str], ...] = (
     urllib.parse.quote_plus,
 )
 _BY_CHANCE = 2
-"""So many characters at the ends of two random strings may be equal."""
+"""How many characters at the ends of two random strings may be equal by chance."""
 _MAX_HASH_TRIALS = 20
 
 
 class Replacements:
-    """The earlier value of each random string, which is known by its values in two renderings."""
+    """The previous value of each random string. A string is identified by its values in two renderings."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[str, str], str] = {}
@@ -53,7 +53,7 @@ class Replacements:
             self._known.setdefault((encode(first), encode(second)), encode(earlier))
 
     def apply(self, first: str, second: str) -> tuple[str, str]:
-        """Both renderings with the earlier values. They are equal unless something in them is new."""
+        """Return both renderings with the earlier values. They are equal unless they have a new value."""
         if (whole := self._known.get((first, second))) is not None:
             return whole, whole
         pairs = [pair for pair in self._known if pair[0] in first and pair[1] in second]
@@ -62,7 +62,7 @@ class Replacements:
         return first, second
 
     def rehash(self, text: str, earlier: str) -> str:
-        """The text with bcrypt hashes of the earlier passwords, instead of those of the random ones."""
+        """Replace the bcrypt hashes of the random passwords with hashes of the earlier passwords."""
 
         def replace(found: re.Match[str]) -> str:
             new = hashed_password(found[0], sorted(self._passwords, key=len)[:_MAX_HASH_TRIALS])
@@ -76,7 +76,7 @@ class Replacements:
 
 
 def hashed_password(hashed: str, passwords: Iterable[str]) -> str | None:
-    """The one of these passwords that has this bcrypt hash."""
+    """Return the password that matches this bcrypt hash, if there is one."""
     try:
         return next((each for each in passwords if bcrypt.checkpw(each.encode()[:72], hashed.encode())), None)
     except ValueError:
@@ -84,7 +84,7 @@ def hashed_password(hashed: str, passwords: Iterable[str]) -> str | None:
 
 
 def _replace(first: str, second: str, pair: tuple[str, str], value: str) -> tuple[str, str]:
-    """A short random string can also occur by chance: then only where both renderings have theirs."""
+    """Replace a random string. If it also occurs by chance, replace only where both renderings have it."""
     one, other = pair
     if first.count(one) == second.count(other):
         return first.replace(one, value), second.replace(other, value)
@@ -96,7 +96,7 @@ def _replace(first: str, second: str, pair: tuple[str, str], value: str) -> tupl
 
 
 def _split(first: str, second: str) -> tuple[list[str], list[tuple[str, str]]]:
-    """The fixed parts of a line, and the random parts between them."""
+    """Split a line into its fixed parts and the random parts between them."""
     ones, others = _DELIMITER.split(first), _DELIMITER.split(second)
     if ones[1::2] == others[1::2]:
         fixed, random = [""], []
@@ -122,7 +122,7 @@ def _common_start(ones: Sequence[str], others: Sequence[str]) -> list[str]:
 
 
 def _take_values(fixed: Sequence[str], lines: list[str]) -> Sequence[str]:
-    """What the first matching line has between these fixed parts. That line is removed from `lines`."""
+    """Return the text between the fixed parts in the first matching line, and remove it from `lines`."""
     for pattern in _patterns(fixed):
         for line in lines:
             if found := re.search(pattern, line):
@@ -132,7 +132,7 @@ def _take_values(fixed: Sequence[str], lines: list[str]) -> Sequence[str]:
 
 
 def _patterns(fixed: Sequence[str]) -> Iterator[str]:
-    """The whole line; then only what is next to each random part, as for a URL with another host."""
+    """Yield a pattern for the whole line, then looser ones that also match a URL with another host."""
     yield "^" + "(.+?)".join(map(re.escape, fixed)) + "$"
     before = ["".join(re.split(r"(\w+)", part)[-2:]) for part in fixed[:-1]]
     after = [re.escape(part[:1]) or "$" for part in fixed[1:]]

@@ -1,4 +1,4 @@
-"""Runs `helm`: the description of a chart, its values, and the manifest that it renders."""
+"""Runs `helm` to get the description of a chart, its values, and its rendered manifest."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ from kubeboot.host.local import SEARCH_PATH
 from kubeboot.kube.clients import built_in_kinds
 
 _SKIP_SCHEMA = "--skip-schema-validation"
-_GIVE_VALUES = "--values FILE and --set PATH=VALUE give the chart its values"
+_GIVE_VALUES = "set the chart's values with --values FILE or --set PATH=VALUE"
 LEAVE_PARTS_OUT = "disable parts of the chart with --values, or import them as separate addons"
 _HINTS = (
-    ("kubeVersion", "--kubernetes-version VERSION names the version of your cluster"),
+    ("kubeVersion", "specify the version of your cluster with --kubernetes-version VERSION"),
     ("missing in charts/", "`helm dependency build CHART` downloads the charts that it depends on"),
     (
         r"\.[a-z]+/v\d(\w*\d)?\b(?!\.)|\bCRDs?\b",
-        f"--api-versions GROUP/VERSION tells the chart what your cluster serves; {_GIVE_VALUES}",
+        f"specify the APIs that your cluster serves with --api-versions GROUP/VERSION; {_GIVE_VALUES}",
     ),
     ("", _GIVE_VALUES),
 )
-"""The hint for an error of `helm template` is that of the first pattern which occurs in it."""
+"""Hints for errors of `helm template`. The first pattern that occurs in the error selects the hint."""
 
 
 class HelmFailed(errors.ConfigInvalid):
-    """Helm has ended with an error."""
+    """Helm has exited with an error."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Chart:
-    """A chart's archive or directory, the user's values, and what the chart is told about the cluster."""
+    """A chart's archive or directory, the user's values, and the cluster's version and APIs."""
 
     path: str
     files: tuple[ValuesFile, ...] = ()
@@ -51,11 +51,11 @@ class Chart:
     kubernetes_version: str = versions.RELEASES[versions.NEWEST].version
 
     def about(self) -> Mapping[str, Any]:
-        """Its Chart.yaml."""
+        """Return the chart's Chart.yaml."""
         return self._mapping(_run(("show", "chart", self.path)))
 
     def values(self) -> Mapping[str, Any]:
-        """Its values with the user's. Helm merges them, for a chart that only prints them."""
+        """Return the chart's values merged with the user's. Helm merges them by rendering a stub chart."""
         defaults = _run(("show", "values", self.path))
         with tempfile.TemporaryDirectory(prefix="kubeboot-chart-") as directory:
             Path(directory, "Chart.yaml").write_text("{apiVersion: v2, name: values, version: 1.0.0}")
@@ -66,7 +66,7 @@ class Chart:
         return _with_nulls(merged or {}, self._mapping(defaults))
 
     def render(self, name: str, namespace: str, overlay: Mapping[str, Any], paths: Sequence[str]) -> bytes:
-        """The manifest of a release, with hooks. `overlay` replaces the user's values at these `paths`."""
+        """Return a release's manifest, with hooks. `overlay` replaces the user's values at `paths`."""
         arguments = (
             *(name, self.path, f"--namespace={namespace}", "--include-crds"),
             f"--kube-version={self.kubernetes_version}",
@@ -117,7 +117,7 @@ def _with_nulls(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[
 
 
 def _run(arguments: Sequence[str], names: Mapping[str, str] | None = None) -> bytes:
-    """What `helm` prints. `names`: the user's names of temporary files, for errors."""
+    """Run `helm` and return its output. `names` maps temporary files to the user's names, for errors."""
     # sudo's PATH may lack /usr/local/bin, where Helm's installer puts it.
     helm = shutil.which("helm") or shutil.which("helm", path=SEARCH_PATH) or "helm"
     with tempfile.TemporaryFile() as output:
@@ -131,7 +131,7 @@ def _run(arguments: Sequence[str], names: Mapping[str, str] | None = None) -> by
             )
         except FileNotFoundError:
             raise errors.UsageProblem(
-                "a chart is rendered by `helm`, which is not installed here",
+                "importing a chart requires `helm`, which is not installed on this computer",
                 hint="install it from https://helm.sh/docs/intro/install; only this computer needs it",
                 reason="KB_ADDON",
             ) from None
@@ -163,5 +163,5 @@ def _failure(command: str, messages: str) -> HelmFailed:
 
 
 def unusable(name: str, why: str, hint: str = _GIVE_VALUES) -> errors.ConfigInvalid:
-    """The error for a chart that cannot become an addon."""
-    return errors.ConfigInvalid(f"{name} cannot become an addon: {why}", hint=hint, reason="KB_ADDON")
+    """Return the error for a chart that cannot be imported as an addon."""
+    return errors.ConfigInvalid(f"{name} cannot be imported as an addon: {why}", hint=hint, reason="KB_ADDON")

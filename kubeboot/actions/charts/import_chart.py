@@ -1,6 +1,6 @@
-"""`kubeboot addon import`: a Helm chart becomes an addon's directory, which people read, change and commit.
+"""`kubeboot addon import`: converts a Helm chart to an addon directory that users can edit and commit.
 
-Helm renders the chart with the values of that moment. From then on it is an addon like any other.
+Helm renders the chart once, with the values given for the import. The result is an addon like any other.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _AVAILABLE = {
 
 @dataclasses.dataclass(frozen=True)
 class ImportOptions:
-    """`directory`: of all addons; `replace`: also one that is there.
+    """Options of an import. `directory` holds all addons; `replace` allows overwriting an existing addon.
 
     `values`: files for the chart. `assignments`: Helm's flags such as --set, each with its argument.
     `options`: the chart's values that become options, as PATH or NAME=PATH.
@@ -62,14 +62,14 @@ class Imported:
     addon: Addon
     directory: Path
     hooks: tuple[str, ...]
-    """What only Helm runs."""
+    """The hooks, which only Helm runs."""
     jobs: tuple[str, ...]
     secrets: tuple[str, ...]
-    """Those with content."""
+    """The Secrets that have content."""
     foreign_kinds: tuple[str, ...]
     """The custom kinds that the chart uses and does not define."""
     possible_images: tuple[str, ...]
-    """What looks like an image, and is not among the addon's images."""
+    """Strings that look like images but are not among the addon's images."""
     notes: tuple[str, ...]
 
 
@@ -118,8 +118,8 @@ def _chart(options: ImportOptions) -> Chart:
     version = versions.parse(options.kubernetes_version or Chart.kubernetes_version)
     if version is None:
         raise errors.UsageProblem(
-            f"--kubernetes-version: `{options.kubernetes_version}` is not a version",
-            hint=f"write it like 1.{versions.NEWEST}, or {Chart.kubernetes_version}",
+            f"--kubernetes-version: `{options.kubernetes_version}` is not a valid version",
+            hint=f"use a version such as 1.{versions.NEWEST} or {Chart.kubernetes_version}",
         )
     api_versions = tuple(name for text in options.api_versions for name in text.split(",") if name)
     files = chart_values.read_files(options.values)
@@ -128,20 +128,20 @@ def _chart(options: ImportOptions) -> Chart:
 
 def _require_usable_names(name: str, directory: Path, options: ImportOptions) -> None:
     if not addons.NAME.fullmatch(name):
-        why = "its name must have only small letters, digits and dashes, and 40 at most"
-        raise helm.unusable(name, why, "--name NAME gives the addon another name")
+        why = "its name must consist of at most 40 lowercase letters, digits and dashes"
+        raise helm.unusable(name, why, "choose another name for the addon with --name NAME")
     if options.namespace and (wrong := syntax.check_label(options.namespace)):
         raise errors.UsageProblem(f"--namespace: `{options.namespace}` {wrong}", reason="KB_ADDON")
     if name in addons.shipped():
         raise errors.UsageProblem(
-            f"kubeboot has an addon `{name}` already: nothing was changed",
-            hint="--name gives this one another name",
+            f"kubeboot already has a built-in addon named `{name}`: nothing was changed",
+            hint="choose another name for the imported addon with --name",
             reason="KB_ADDON",
         )
     if directory.exists() and not options.replace:
         raise errors.UsageProblem(
-            f"{directory} exists: nothing was changed",
-            hint="--replace writes the chart over it, and --name gives the addon another name",
+            f"{directory} already exists: nothing was changed",
+            hint="overwrite the directory with --replace, or choose another name for the addon with --name",
             reason="KB_ADDON",
         )
 
@@ -149,7 +149,7 @@ def _require_usable_names(name: str, directory: Path, options: ImportOptions) ->
 def _make_template(
     start: Callable[[Sequence[ChartOption]], Renderings], options: Sequence[ChartOption]
 ) -> tuple[Renderings, Template]:
-    """The template; ConfigInvalid names the value that cannot be an option."""
+    """Build the template. Raise ConfigInvalid for a value that cannot be an option."""
     renderings = start(options)
     try:
         return renderings, chart_template.write(renderings.objects, options)
@@ -165,13 +165,13 @@ def _make_template(
     names = " and ".join(option.path for option in options)
     raise errors.ConfigInvalid(
         f"{names} cannot be {'options together' if options[1:] else 'an option'}: {why}",
-        hint=f"--set {options[0].path}=VALUE gives the chart this value once and for all",
+        hint=f"set a fixed value at import time instead: --set {options[0].path}=VALUE",
         reason="KB_ADDON",
     )
 
 
 def _to_addon(name: str, title: str, template: Template, renderings: Renderings) -> Addon:
-    """The addon; ConfigInvalid if kubeboot could not use it."""
+    """Build the addon. Raise ConfigInvalid if kubeboot could not use it."""
     text, images = renderings.images.insert(template.text)
     made = renderings.objects({}).values()
     description: dict[str, Any] = {"title": title, "images": images}
@@ -189,7 +189,7 @@ def _to_addon(name: str, title: str, template: Template, renderings: Renderings)
 
 
 def _save(addon: Addon, directory: Path, *, is_secret: bool) -> None:
-    """A file with secret values is never readable by others, not even while it is written."""
+    """Write the files. A file with secret values is never readable by others, even while it is written."""
     description = render.dump(addon.own.description if addon.own else {})
     has_secret_default = any(each.secret and each.default for each in addon.description.options.values())
     files = ((OBJECTS, addon.template, is_secret), (DESCRIPTION, description, has_secret_default))
@@ -201,7 +201,7 @@ def _save(addon: Addon, directory: Path, *, is_secret: bool) -> None:
     except OSError as error:
         raise errors.UsageProblem(
             f"{directory} cannot be written: {(error.strerror or str(error)).lower()}",
-            hint="--templates DIR names another directory",
+            hint="specify another directory with --templates DIR",
             reason="KB_ADDON",
         ) from None
 
@@ -210,7 +210,7 @@ def _describe_kinds(kinds: Iterable[Kind], others: OtherAddons) -> Iterator[str]
     for kind in kinds:
         addon = others.definition(kind).addon
         first = f"enable the addon {addon}" if addon else "install its CustomResourceDefinition"
-        yield f"the chart uses the kind {kind} and does not define it: {first} first"
+        yield f"the chart uses the kind {kind} but does not define it: {first} first"
 
 
 def _describe_generated(generated: GeneratedValues) -> Iterator[str]:
@@ -219,7 +219,7 @@ def _describe_generated(generated: GeneratedValues) -> Iterator[str]:
     if generated.expiry:
         yield (
             "to renew the certificates, import the chart with --replace and enable the addon again;"
-            " each import generates a new certificate authority too"
+            " each import also generates a new CA"
         )
     for key in generated.renewed:
         what = "a new certificate and key" if key in generated.expiry else "a newly generated value"
@@ -227,7 +227,7 @@ def _describe_generated(generated: GeneratedValues) -> Iterator[str]:
 
 
 def _question(found: Iterable[Object]) -> Mapping[str, str]:
-    """Whether its first workload runs; the addon's pods are looked at anyway."""
+    """Return a health check for the first workload. The addon's pods are checked in any case."""
     found = tuple(found)
     for obj in filter(objects.is_workload, found):
         kind, name = obj["kind"], obj["metadata"]["name"]

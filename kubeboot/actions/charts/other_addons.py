@@ -1,4 +1,4 @@
-"""Reads the addons in the directory of an import: the one that it replaces, and those that define kinds."""
+"""Reads existing addons during an import: the addon being replaced, and addons that define custom kinds."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ class Definition(NamedTuple):
 
 
 class OtherAddons:
-    """The addons around `directory`, which is that of the imported one."""
+    """The addons next to `directory`, which is the directory of the imported addon."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._groups: dict[str, dict[Kind, Definition]] = {}
 
     def replaced_objects(self) -> tuple[Object, ...]:
-        """The objects of the earlier import, with those that its options can add."""
+        """Return the objects of the previous import, including those that its options can add."""
         if not (self._directory / OBJECTS).exists():
             return ()
         try:
@@ -51,7 +51,7 @@ class OtherAddons:
             ) from None
 
     def definition(self, kind: Kind) -> Definition:
-        """Where a kind is defined that the chart does not define."""
+        """Return the addon that defines a kind which the chart itself does not define."""
         group = group_of(kind.api_version)
         if group not in self._groups:
             self._groups[group] = self._definitions(group)

@@ -21,7 +21,7 @@ from kubeboot.kube.records.addon_records import ObjectKey
 
 @dataclasses.dataclass
 class Renderings:
-    """Renders each set of values once. `values` are the chart's with the user's."""
+    """Renders each set of values once. `values` are the chart's values merged with the user's."""
 
     chart: Chart
     release: Release
@@ -30,11 +30,11 @@ class Renderings:
     generated: GeneratedValues
     images: Images = dataclasses.field(default_factory=Images)
     hooks: tuple[str, ...] = ()
-    """Those that are left out with the default values."""
+    """The hooks that are left out when the chart is rendered with the default values."""
     _known: dict[str, Objects] = dataclasses.field(default_factory=dict)
 
     def objects(self, values: Mapping[str, Any]) -> Objects:
-        """The objects with these values at their paths, and with tokens for images."""
+        """Return the objects for these values, with tokens in place of images."""
         changes = {o.path: values[o.path] for o in self.options if values.get(o.path, o.default) != o.default}
         key = json.dumps(changes)
         if key not in self._known:
@@ -42,7 +42,7 @@ class Renderings:
         return self._known[key]
 
     def all_objects(self) -> Objects:
-        """The objects with the default values, and those that only other values have given."""
+        """Return the objects for the default values, and those that only other values have produced."""
         found = {key: obj for each in reversed(self._known.values()) for key, obj in each.items()}
         return {key: obj for key, obj in found.items() if chart_options.MARK not in str(key)}
 
@@ -52,7 +52,7 @@ class Renderings:
         return chart_sources.may_generate(self.chart.path, given)
 
     def manifest(self, changes: Mapping[str, Any]) -> bytes:
-        """What Helm renders with these values."""
+        """Return the manifest that Helm renders with these values."""
         overlay = chart_options.overlay(self.values, changes)
         return self.chart.render(self.release.name, self.release.namespace, overlay, tuple(changes))
 

@@ -1,4 +1,4 @@
-"""Asks every enabled addon the question that shows whether it works."""
+"""Runs the health check of every enabled addon."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from kubeboot.preflight.model import Finding
 
 
 def enabled_addons(context: DoctorContext) -> Iterable[Finding]:
-    """Addons that do not work. On a worker their records cannot be read, and nothing is asked."""
+    """Report unhealthy addons. A worker cannot read the addon records, so nothing is checked there."""
     found = addon_records.read_all(context.api) if context.api_ready else ()
     known = addons.available(context.spec) if found else {}
     for record in found:
         if not record.enabled:
             continue
         if record.name not in known:
-            hint = "name the directory with its files: addonTemplates.directory, or `kubeboot addon disable`"
-            message = f"this kubeboot does not know the addon {record.name}"
+            hint = "set addonTemplates.directory to the addon's location, or run `kubeboot addon disable`"
+            message = f"the addon {record.name} is enabled, but this kubeboot has no files for it"
             yield Finding(f"Addon-{record.name}", message, hint, "warning")
         elif problem := AddonWorks.of(known[record.name], record.objects).problem(context.api):
-            hint = f"kubectl get pods -A -o wide -l {LABEL}={record.name}, and their logs"
-            yield Finding(f"Addon-{record.name}", f"{record.name} does not work: {problem}", hint)
+            hint = f"run `kubectl get pods -A -o wide -l {LABEL}={record.name}` and read the pods' logs"
+            yield Finding(f"Addon-{record.name}", f"the addon {record.name} is unhealthy: {problem}", hint)

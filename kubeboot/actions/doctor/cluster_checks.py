@@ -37,25 +37,25 @@ RESTARTS = 10
 _NEEDED_FOR_DNS = ("coredns", "kube-dns", "kube-proxy", "kube-flannel-ds")
 _ROTATE = "kubeboot certs rotate-ca {}, with -i INVENTORY if there are more machines"
 _ROTATE_BY_HAND = (
-    "kubeboot cannot rotate this authority; follow "
+    "kubeboot cannot rotate this CA; follow "
     "https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/"
 )
 _RESTORE_CA = "restore it from another control plane, which has the same file, or from a backup"
 _RENEW = "sudo kubeboot certs renew"
-_RENEW_WITH_KEY = f"{_RENEW} {{}} --ca-keys DIR, where DIR has the key of its authority"
+_RENEW_WITH_KEY = f"{_RENEW} {{}} --ca-keys DIR, where DIR contains the key of the certificate's CA"
 _RENEW_ETCD_CLIENT = (
-    f"{_RENEW} apiserver-etcd-client --ca-keys DIR, where DIR/etcd/ca.key is the key of etcd's authority; or "
+    f"{_RENEW} apiserver-etcd-client --ca-keys DIR, where DIR/etcd/ca.key is the key of the etcd CA; or "
     "replace the file with a new one"
 )
 
 
 def units(context: DoctorContext) -> Iterable[Finding]:
-    """containerd and the kubelet."""
+    """Check that containerd and the kubelet are active."""
     return inactive_units(context.host, UNITS)
 
 
 def inactive_units(host: HostView, names: Iterable[str]) -> Iterable[Finding]:
-    """A finding for each of these systemd units that is not active. Preflight checks an external runtime."""
+    """Report each of these systemd units that is not active. Preflight checks an external runtime."""
     for name in names:
         unit = host.unit(name)
         if unit.active != "active" and not (name == containerd.UNIT and host.cri_socket()):
@@ -67,15 +67,15 @@ def inactive_units(host: HostView, names: Iterable[str]) -> Iterable[Finding]:
 
 
 def images(context: DoctorContext) -> Iterable[Finding]:
-    """Images of which containerd has damaged files, so that their containers do not run."""
+    """Report images whose files in containerd are damaged, so that their containers cannot run."""
     for image in context.host.damaged_images():
         name = image.name.rpartition("/")[2].partition("@")[0].partition(":")[0]
-        message = f"the unpacked image {image} is damaged, as by a power loss: its containers cannot run"
-        yield Finding(f"Image-{name}", message, f"{context.rerun_command}: it unpacks the image again")
+        message = f"the unpacked image {image} is damaged, perhaps by a power loss: its containers cannot run"
+        yield Finding(f"Image-{name}", message, f"{context.rerun_command}: this unpacks the image again")
 
 
 def certificates(context: DoctorContext) -> Iterable[Finding]:
-    """This machine's certificates: damaged, not valid yet, expired, or not renewed in time."""
+    """Report certificates that are damaged, not valid yet, expired, or not renewed in time."""
     is_renewing = _is_renewing(context.host)
     for certificate in context.status.certificates:
         path, days = certificate.path, certificate.days_left
@@ -89,15 +89,15 @@ def certificates(context: DoctorContext) -> Iterable[Finding]:
             expiry = f"expires in {math.floor(days)} days" if days >= 0 else "has expired"
             reason, hint = "", _renewal_hint(context, certificate)
             if certificate.renewer == "timer" or (certificate.renewer == "kubelet" and context.control_plane):
-                reason = ", and its renewal fails"
+                reason = ", and its automatic renewal is failing"
                 if is_renewing:
-                    reason = ", and is renewed some minutes after the boot"
-                    hint = f"wait; or at once: sudo systemctl start {certificate_timer.SERVICE}"
+                    reason = ", and will be renewed automatically a few minutes after boot"
+                    hint = f"wait, or renew it now: sudo systemctl start {certificate_timer.SERVICE}"
             yield Finding(name, f"{path} {expiry}{reason}", hint, certificate.level)
 
 
 def _is_renewing(host: HostView) -> bool:
-    """Whether certificates are being renewed, or will be as soon as the machine has run for some minutes."""
+    """Return whether certificates are being renewed, or will be renewed a few minutes after boot."""
     service = host.unit(certificate_timer.SERVICE)
     return service.active == "activating" or (
         service.never_ran and host.unit(certificate_timer.TIMER).active == "active"
@@ -105,17 +105,17 @@ def _is_renewing(host: HostView) -> bool:
 
 
 def _not_valid_yet(context: DoctorContext, certificate: CertificateStatus) -> tuple[str, str]:
-    """The message and the hint. The clock is to blame only if the authority is not valid yet either."""
+    """Return the message and the hint. The local clock is blamed only if a CA is not valid yet either."""
     authorities = (each for each in context.status.certificates if each.authority)
     message = f"{certificate.path} is not valid before {certificate.starts:%Y-%m-%d %H:%M} UTC"
     if any(authority.is_early for authority in authorities):
-        return f"{message}, by this machine's clock", clock.FIX
+        return f"{message}, which is in the future according to this machine's clock", clock.FIX
     hint = {
         "timer": _RENEW,
         "kubelet": _kubelet_hint(context),
         "nobody": _RENEW_WITH_KEY.format(certificate.name) if certificate.signer else context.rerun_command,
     }[certificate.renewer]
-    return f"{message}: a clock was ahead when it was signed", hint
+    return f"{message}: the clock of the machine that signed it was ahead", hint
 
 
 def _renewal_hint(context: DoctorContext, certificate: CertificateStatus) -> str:
@@ -128,21 +128,21 @@ def _renewal_hint(context: DoctorContext, certificate: CertificateStatus) -> str
     if external and certificate.path == external.cert_file:
         return _RENEW_ETCD_CLIENT
     if certificate.renewer == "timer":
-        return f"{_RENEW}; journalctl -u {certificate_timer.SERVICE} says why it was not renewed"
+        return f"{_RENEW}; journalctl -u {certificate_timer.SERVICE} shows why it was not renewed"
     if certificate.renewer == "kubelet":
         return _kubelet_hint(context)
     return _RENEW_WITH_KEY.format(certificate.name) if certificate.signer else context.rerun_command
 
 
 def _kubelet_hint(context: DoctorContext) -> str:
-    """On a control plane the timer renews the kubelet's certificate as well. A worker joins again."""
+    """On a control plane, the timer also renews the kubelet's certificate. A worker must join again."""
     if context.control_plane:
         return f"sudo systemctl start {certificate_timer.SERVICE}"
     return context.rerun_command
 
 
 def certificate_renewal(context: DoctorContext) -> Iterable[Finding]:
-    """The timer that renews this machine's certificates, where it is installed, and its last run."""
+    """Check the certificate renewal timer, if it is installed, and the result of its last run."""
     if context.host.stat(certificate_timer.SCRIPT) is None:
         return
     yield from inactive_units(context.host, (certificate_timer.TIMER,))
@@ -153,43 +153,43 @@ def certificate_renewal(context: DoctorContext) -> Iterable[Finding]:
         yield Finding(
             "CertificateRenewal",
             f"this machine could not renew all of its certificates ({service.result})",
-            f"journalctl -u {service.name} says why; then systemctl start {service.name}",
+            f"journalctl -u {service.name} shows the cause; then run systemctl start {service.name}",
             "warning",
         )
 
 
 def api(context: DoctorContext) -> Iterable[Finding]:
-    """Whether the API is ready."""
+    """Check that the API server is ready."""
     if context.status.problem is not None:
         yield Finding(
             "API",
-            f"cannot reach the API: {context.status.problem}",
+            f"cannot reach the Kubernetes API: {context.status.problem}",
             "see /var/log/pods/kube-system_kube-apiserver-* on the control planes",
         )
 
 
 def unfinished_change(context: DoctorContext) -> Iterable[Finding]:
-    """An upgrade, or the change of an authority, that has not ended."""
+    """Report an upgrade or a CA rotation that is still in progress."""
     change = context.status.change
     if change is not None:
         yield Finding("ChangeUnderWay", change.sentence, change.hint, "warning")
 
 
 def nodes(context: DoctorContext) -> Iterable[Finding]:
-    """Nodes that are not Ready, under pressure, cordoned, or that an upgrade has left out."""
+    """Report Nodes that are not Ready, under pressure, cordoned, or not upgraded yet."""
     behind = {node.name: node for node in context.status.nodes if node.behind}
     for node in context.nodes:
         name = node["metadata"]["name"]
         conditions = {c["type"]: c for c in node.get("status", {}).get("conditions", ())}
         if conditions.get("Ready", {}).get("status") != "True":
-            message = conditions.get("Ready", {}).get("message", "it has not reported")
+            message = conditions.get("Ready", {}).get("message", "its kubelet has not reported a status")
             hint = f"on {name}: journalctl -u kubelet"
             if waits.lacks_network(node) and not context.spec.networking.has_flannel:
-                hint = f"{other_pod_network.INSTALL}; or see why its pod on {name} does not run"
+                hint = f"{other_pod_network.INSTALL}; or check why its pod on {name} is not running"
             yield Finding(f"NodeReady-{name}", f"{name} is not Ready: {message}", hint)
         if name in behind:
-            held = ", and takes no pods until it has it" if held_until(node) else ""
-            message = f"{name} has {behind[name].version}, and the cluster {behind[name].behind}{held}"
+            held = "; it accepts no pods until it is upgraded" if held_until(node) else ""
+            message = f"{name} runs {behind[name].version}, but the cluster runs {behind[name].behind}{held}"
             yield Finding(f"NotUpgraded-{name}", message, f"on {name}: sudo kubeboot upgrade node", "warning")
         if node.get("spec", {}).get("unschedulable") and not held_until(node):
             hint = f"to schedule pods on it again: kubectl uncordon {name}"
@@ -203,7 +203,7 @@ def nodes(context: DoctorContext) -> Iterable[Finding]:
 
 
 def pods(context: DoctorContext) -> Iterable[Finding]:
-    """System pods that are not ready, or restart often."""
+    """Report system pods that are not ready or that restart often."""
     for pod in context.status.pods:
         hint = (
             f"kubectl -n {pod.namespace} logs {pod.name}; kubectl -n {pod.namespace} describe pod {pod.name}"
@@ -220,13 +220,13 @@ def pods(context: DoctorContext) -> Iterable[Finding]:
 
 
 def missing_parts(context: DoctorContext) -> Iterable[Finding]:
-    """Objects and static pods that the configuration describes, and that do not exist."""
+    """Report objects and static pods that the configuration describes but that do not exist."""
     for part in context.status.missing:
         yield Finding(f"Missing-{part.kind}-{part.name}", part.problem, part.hint)
 
 
 def refused_pods(context: DoctorContext) -> Iterable[Finding]:
-    """System components whose pods cannot be created: a webhook, a quota or the like refuses them."""
+    """Report system components whose pods are rejected, for example by a webhook or a quota."""
     failures = [
         failure
         for namespace in SYSTEM_NAMESPACES
@@ -245,11 +245,11 @@ def refused_pods(context: DoctorContext) -> Iterable[Finding]:
 
 
 def skew(context: DoctorContext) -> Iterable[Finding]:
-    """Versions of API servers and kubelets that do not work together."""
+    """Report an unsupported version skew between API servers and kubelets."""
     pods = context.list_objects("Pod", "kube-system", "component=kube-apiserver")
     images = (c["image"] for pod in pods for c in pod.get("spec", {}).get("containers", ()))
     servers = [version for image in images if (version := versions.parse(image.rpartition(":")[2]))]
-    hint = "kubeboot init, or join, with the bundle of the cluster's version on the machine that is behind"
+    hint = "on the outdated machine, run kubeboot init or join with the bundle for the cluster's version"
     if servers and (problem := versions.control_plane_skew(max(servers), min(servers))):
         yield Finding("VersionSkew-apiserver", problem, hint)
     for node in context.status.nodes:
@@ -260,7 +260,7 @@ def skew(context: DoctorContext) -> Iterable[Finding]:
 
 
 def names(context: DoctorContext) -> Iterable[Finding]:
-    """Whether cluster DNS answers."""
+    """Check that cluster DNS responds."""
     spec = context.spec.networking
     server = coredns.service_address(context.spec)
     expected = addresses.first_addresses(spec.service_subnet)[0]
@@ -272,7 +272,7 @@ def names(context: DoctorContext) -> Iterable[Finding]:
         details = "".join(f"; {coredns.describe_pod(pod)}" for pod in pods)
         causes = (part.hint for part in context.status.missing if part.name in _NEEDED_FOR_DNS)
         logs = "kubectl -n kube-system logs -l k8s-app=kube-dns; kubectl -n kube-system get pods -o wide"
-        yield Finding("DNS", f"cluster DNS does not answer: {problem}{details}", next(causes, logs))
+        yield Finding("DNS", f"cluster DNS does not respond: {problem}{details}", next(causes, logs))
 
 
 CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (

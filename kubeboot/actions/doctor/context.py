@@ -1,4 +1,4 @@
-"""What the checks of `kubeboot doctor` read: this machine, and its cluster through the API."""
+"""The input of the `kubeboot doctor` checks: this machine, and its cluster as seen through the API."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ _JOIN = "sudo kubeboot token create --print-join-command"
 RERUN_COMMANDS: Mapping[str, str] = MappingProxyType(
     {
         "init": "sudo kubeboot init",
-        "join": f"run here what `{_JOIN}` on a control plane prints",
-        "join-control-plane": "run here what this prints: sudo kubeboot certs upload | "
+        "join": f"run `{_JOIN}` on a control plane, then run the printed command here",
+        "join-control-plane": "on this machine, run the command printed by: sudo kubeboot certs upload | "
         f"{_JOIN} --certificate-key-file -",
         "etcd-init": "sudo kubeboot etcd init",
         "etcd-join": "sudo kubeboot etcd export --for members - | sudo kubeboot etcd join -",
@@ -50,7 +50,7 @@ class DoctorContext:
 
     @property
     def runs_haproxy(self) -> bool:
-        """Whether this machine runs haproxy."""
+        """Return whether this machine runs haproxy."""
         return endpoint.runs_haproxy(self.spec, "control_plane" if self.control_plane else "worker")
 
     @property
@@ -65,14 +65,14 @@ class DoctorContext:
         keep: Callable[[Object], Object] = whole,
         api_version: str = "v1",
     ) -> Sequence[Object]:
-        """Objects; none if the API is down, or if this machine's credentials may not list them."""
+        """List objects. The list is empty if the API is down or this machine may not list them."""
         try:
             return self.api.list(api_version, kind, namespace, labels, keep=keep) if self.api_ready else ()
         except ApiAccessDenied:
             return ()
 
     def read_failures(self, namespace: str) -> Sequence[Failure]:
-        """The failures that the cluster's events report; none if they cannot be read."""
+        """Return the failures that the cluster's events report; none if they cannot be read."""
         try:
             return tuple(diagnosis.read_failures(self.api, 0.0, namespace)) if self.api_ready else ()
         except ApiAccessDenied:

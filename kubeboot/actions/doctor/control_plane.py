@@ -28,11 +28,11 @@ from kubeboot.preflight import external_etcd
 from kubeboot.preflight.model import Finding
 
 ERROR_SIZE = 0.9
-"""The part of the quota from which on a full etcd is an error."""
+"""The fraction of the quota above which the size of etcd's database is an error."""
 
 
 def etcd(context: DoctorContext) -> Iterable[Finding]:
-    """This machine's etcd member: alarms, size, leader, learners. Preflight checks an external etcd."""
+    """Check the local etcd member: alarms, size, leader and learners. Preflight checks an external etcd."""
     if not context.control_plane or context.spec.etcd.external is not None:
         return
     if missing := context.status.missing_data:
@@ -46,13 +46,13 @@ def etcd(context: DoctorContext) -> Iterable[Finding]:
     except errors.KubebootError as error:
         yield Finding(
             "Etcd",
-            f"this machine's etcd does not answer: {error.message}",
+            f"the etcd member on this machine does not respond: {error.message}",
             f"see /var/log/pods/kube-system_etcd-*; curl http://{loopback(context.address)}:{METRICS_PORT}/readyz",
         )
 
 
 def snapshots(context: DoctorContext) -> Iterable[Finding]:
-    """Scheduled snapshots that fail, are too old or lack the keys, and a failed defragmentation."""
+    """Report scheduled snapshots that fail, are too old or lack the keys, and a failed defragmentation."""
     if context.control_plane and context.host.unit(defragmentation.SERVICE).active == "failed":
         hint = f"`journalctl -u {defragmentation.SERVICE}` shows the cause"
         yield Finding("EtcdDefragmentation", "the last defragmentation of etcd failed", hint, "warning")
@@ -60,24 +60,24 @@ def snapshots(context: DoctorContext) -> Iterable[Finding]:
     if found is not None and not context.spec.etcd.snapshots.recipients:
         yield Finding(
             "BackupKeys",
-            "the cluster's keys have no scheduled copy, and etcd's snapshots cannot restore it without them",
+            "the cluster's keys have no scheduled backup; etcd snapshots alone cannot restore the cluster",
             "add a public key to etcd.snapshots.recipients; until then, use `kubeboot backup create FILE`",
             "warning",
         )
     if found is None or found.problem is None:
         return
-    hint = "to make one now and see what is wrong: sudo kubeboot etcd snapshot save"
+    hint = "to take a snapshot now and see the error, run: sudo kubeboot etcd snapshot save"
     if found.failed:
-        message = f"the last snapshot of etcd by schedule, or its copy, failed: {found.problem}"
+        message = f"the last scheduled etcd snapshot, or copying it, failed: {found.problem}"
         yield Finding("EtcdSnapshot", message, hint)
     else:
-        yield Finding("EtcdSnapshotAge", f"{found.name} is etcd's newest snapshot: {found.problem}", hint)
+        yield Finding("EtcdSnapshotAge", f"{found.name} is the newest etcd snapshot: {found.problem}", hint)
 
 
 def etcd_findings(
     ask: Ask, members: Sequence[Mapping[str, Any]], advice: RoomAdvice, remove_command: str
 ) -> Iterable[Finding]:
-    """Findings from the answers of a member."""
+    """Yield the findings that follow from a member's responses."""
     status = ask("/v3/maintenance/status", {})
     alarms = ask("/v3/maintenance/alarm", {"action": "GET"}).get("alarms", ())
     yield from _leader(status)
@@ -97,7 +97,7 @@ def etcd_findings(
 def _alarm(alarm: Mapping[str, Any], members: Sequence[Mapping[str, Any]], etcdctl_function: str) -> Finding:
     kind, id = str(alarm.get("alarm", "UNKNOWN")), str(alarm.get("memberID", "0"))
     name = next((str(member.get("name")) for member in members if str(member.get("ID")) == id), "")
-    text = f"etcd raises the alarm {kind}"
+    text = f"etcd has raised the alarm {kind}"
     if kind != "CORRUPT":
         return Finding(f"EtcdAlarm-{kind}", text, f"as root: {etcdctl_function}; e alarm disarm")
     if name and len(members) > 2:
@@ -105,17 +105,17 @@ def _alarm(alarm: Mapping[str, Any], members: Sequence[Mapping[str, Any]], etcdc
             f"on another etcd machine, as root: {etcdctl_function}; e member remove {int(id):x} && "
             f"e alarm disarm; then `sudo kubeboot reset --force` on {name}, and join it again"
         )
-        return Finding(f"EtcdAlarm-{kind}", f"{text}: the data of {name} differ from the others'", hint)
+        return Finding(f"EtcdAlarm-{kind}", f"{text}: the data of {name} differs from other members", hint)
     hint = "restore the last good snapshot: sudo kubeboot etcd snapshot restore FILE"
-    return Finding(f"EtcdAlarm-{kind}", f"{text}: its members' data differ", hint)
+    return Finding(f"EtcdAlarm-{kind}", f"{text}: the data differs between its members", hint)
 
 
 def _leader(status: Mapping[str, Any]) -> Iterable[Finding]:
     if str(status.get("leader", "0")) == "0":
         yield Finding(
             "EtcdLeader",
-            "etcd has no leader: most members do not answer",
-            "`sudo kubeboot etcd status` shows which are missing: start them; if most are lost: "
+            "etcd has no leader: a majority of its members does not respond",
+            "start the members that `sudo kubeboot etcd status` reports as missing; if most are lost, run: "
             "sudo kubeboot etcd recover",
         )
 
@@ -174,14 +174,14 @@ def member(context: DoctorContext) -> Ask:
 ENCRYPTED = b"k8s:enc:"
 """The prefix of an encrypted value (k8s.io/apiserver, storage/value)."""
 SAMPLE = 50
-"""How many of the oldest Secrets are read, and how many of the newest."""
+"""How many of the oldest Secrets, and how many of the newest, are read."""
 REWRITE = "kubectl get secrets -A -o json | kubectl replace -f -"
 
 
 def encryption(context: DoctorContext) -> Iterable[Finding]:
-    """With `encryptSecrets`: all Secrets are encrypted in etcd, and every API server can read them.
+    """With `encryptSecrets`, check that Secrets are encrypted in etcd and every API server can read them.
 
-    Only control planes can check this. Other checks report servers that do not answer.
+    Only control planes can check this. Other checks report servers that do not respond.
     """
     if not (context.control_plane and context.spec.api_server.encrypt_secrets):
         return
@@ -195,7 +195,7 @@ def encryption(context: DoctorContext) -> Iterable[Finding]:
 
 
 def unencrypted_secrets(ask: Ask, directory: bytes) -> Iterable[Finding]:
-    """A finding if etcd has unencrypted Secrets. `directory`: how their keys begin."""
+    """Report unencrypted Secrets in etcd. `directory` is the prefix of their keys."""
     rows = [row for order in ("ASCEND", "DESCEND") for row in _rows(ask, directory, order)]
     unencrypted = sorted({key for key, value in rows if not value.startswith(ENCRYPTED)})
     if unencrypted:
@@ -221,7 +221,7 @@ def _base64(data: bytes) -> str:
 
 
 def _unreadable_secrets(admin: bytes, server: str) -> Iterable[Finding]:
-    """A finding if this API server cannot decrypt Secrets: then it cannot list them either."""
+    """Report an API server that cannot decrypt Secrets, which shows as a failure to list them."""
     api = client.from_kubeconfig(admin, server=f"https://{server}")
     try:
         api.version()
@@ -242,7 +242,7 @@ def _unreadable_secrets(admin: bytes, server: str) -> Iterable[Finding]:
 
 
 def signing(context: DoctorContext) -> Iterable[Finding]:
-    """All ready API servers verify ServiceAccount tokens with the same keys (/openid/v1/jwks)."""
+    """Check that all ready API servers verify ServiceAccount tokens with the same keys (/openid/v1/jwks)."""
     admin = context.host.read(ADMIN_CONF)
     keys_by_server = dict(_keys(context, admin)) if admin and context.control_plane else {}
     first_server = next(iter(keys_by_server), "")
@@ -251,7 +251,7 @@ def signing(context: DoctorContext) -> Iterable[Finding]:
             yield Finding(
                 f"ServiceAccountKeys-{server}",
                 f"the API servers at {server} and {first_server} verify ServiceAccount tokens with "
-                "different keys: one of them rejects pods (401)",
+                "different keys: one of them rejects the requests of pods (401)",
                 "compare /etc/kubernetes/pki/sa.* on all control planes (sha256sum) and copy both files "
                 "from a correct one, then repeat the command that set that machine up",
             )

@@ -1,4 +1,4 @@
-"""Compares a machine and its cluster with their description: by a dry run, or else by the journal."""
+"""Detects drift of a machine and its cluster from their configuration, by a dry run or from the journal."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ _IGNORED_STEPS = (
     pod_addresses.STEP_ID,
     *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
 )
-"""Steps whose drift is not reported: join tokens expire, a source is verified by who installs from it, and
-the kubelet may remove images that are not pinned. Leaked pod addresses have a finding of their own."""
+"""Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
+the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding."""
 _OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*")
-"""An administrator may put the first away, and a script moves the others."""
+"""An administrator may move super-admin.conf off the machine, and a script moves the other files."""
 
 
 def by_plan(
     make_plan: Callable[[], tuple[Plan, ClusterAccess]], name: str, host: HostView, api: ApiView, rerun: str
 ) -> Iterator[Finding]:
-    """A finding for each step that a dry run of the plan would change, and for an error that stops it.
+    """Report each step that a dry run of the plan would change, and any error that stops the dry run.
 
-    There are none while etcd's data is missing: no command must be repeated before it is back.
+    Nothing is reported while the etcd data is missing: no command may be repeated until it is restored.
     """
     if data.find_missing(host) is not None:
         return
@@ -45,7 +45,7 @@ def by_plan(
         plan, access = make_plan()
         dry_run(plan, name, host, api, events.append, cluster=access)
     except errors.KubebootError as error:
-        hint = error.hint or f"this shows where: {rerun}"
+        hint = error.hint or f"to see which step fails: {rerun}"
         yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, "warning")
         yield from by_journal(host, rerun)
     steps = (event for event in events if isinstance(event, StepFinished) and event.state != "ok")
@@ -54,7 +54,7 @@ def by_plan(
         if step.reason == ApiAccessDenied.reason:
             refused = step
         elif step.reason != "KB_RUNTIME" and step.summary != f"after {RUNTIME}":  # preflight reports it once
-            hint = step.hint or f"{rerun}: it changes only what is reported as Drift here"
+            hint = step.hint or f"{rerun}: this changes only what is reported here as Drift"
             yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
     if refused is not None:
         yield Finding(
@@ -63,7 +63,7 @@ def by_plan(
 
 
 def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:
-    """Files that are not as kubeboot wrote them. This needs neither the API nor the configuration."""
+    """Report files that differ from what kubeboot wrote. This needs neither the API nor the configuration."""
     if host.facts().uid != 0 or data.find_missing(host) is not None:
         return
     for path, versions in sorted(journal.read_written(host).items()):

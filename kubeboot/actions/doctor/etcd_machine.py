@@ -29,14 +29,14 @@ from kubeboot.preflight import checks
 from kubeboot.preflight.model import Finding
 
 _JOIN_AGAIN = (
-    "`sudo kubeboot etcd join FILE` here, with the file that `sudo kubeboot etcd export --for members FILE` "
-    "writes on another one of them"
+    "run `sudo kubeboot etcd export --for members FILE` on another etcd machine, copy FILE to this machine, "
+    "and run `sudo kubeboot etcd join FILE` here"
 )
 
 
 @dataclasses.dataclass(frozen=True)
 class _Machine:
-    """This machine. `invited`: an invitation from its own member, if it joined etcd by one."""
+    """This machine. If it joined etcd, `invited` is an invitation that points to its own member."""
 
     host: HostView
     facts: Facts
@@ -46,12 +46,12 @@ class _Machine:
 
     @property
     def rerun_command(self) -> str:
-        """How to repeat the command that set this machine up."""
+        """Return the command that set this machine up."""
         return RERUN_COMMANDS["etcd-join" if self.invited else "etcd-init"]
 
 
 def is_etcd_machine(host: HostView) -> bool:
-    """Whether `kubeboot etcd init` or `etcd join` was run on this machine."""
+    """Return whether `kubeboot etcd init` or `etcd join` was run on this machine."""
     return host.stat(etcd_machine.DESCRIPTION) is not None
 
 
@@ -80,7 +80,7 @@ def _preflight(machine: _Machine) -> Iterable[Finding]:
 
 
 def _check_member(machine: _Machine) -> Iterable[Finding]:
-    """Units, certificates and the etcd member, as on a control plane."""
+    """Check units, certificates and the etcd member, as on a control plane."""
     context = DoctorContext(
         machine.node.name,
         machine.node.address,
@@ -103,8 +103,8 @@ def _find_lost_address(machine: _Machine) -> Iterable[Finding]:
     if member is not None and member.address not in machine_addresses(machine.facts):
         yield Finding(
             "Address",
-            f"etcd's other members look for this machine at {member.address}, which no interface here has; "
-            f"its address is {machine.node.address}",
+            f"the other etcd members expect this machine at {member.address}, but no interface has that "
+            f"address; the machine's current address is {machine.node.address}",
             _JOIN_AGAIN if machine.invited else machine.rerun_command,
         )
 

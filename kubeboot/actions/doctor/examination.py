@@ -46,7 +46,7 @@ class Diagnosis:
 
     @property
     def healthy(self) -> bool:
-        """Whether there are no errors."""
+        """Return whether there are no errors."""
         return all(finding.level != "error" for finding in self.findings)
 
 
@@ -64,13 +64,13 @@ class _Machine:
 
     @property
     def rerun_command(self) -> str:
-        """How to repeat that command here."""
+        """Return how to repeat the command that set this machine up."""
         is_further = self.command == "join" and self.node.role == "control_plane"
         return RERUN_COMMANDS["join-control-plane" if is_further else self.command or "init"]
 
     @functools.cached_property
     def surroundings(self) -> ClusterToJoin | None:
-        """The cluster's Nodes and clock, read once; None if the API does not answer."""
+        """The cluster's Nodes and clock, read once; None if the API does not respond."""
         return preflight.load_join_context(self.api, self.cluster) if self.cluster else None
 
 
@@ -121,7 +121,7 @@ def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _
 
 
 def _recorded_spec(host: HostView, api: Client) -> ClusterSpec | None:
-    """The cluster's configuration, or else this control plane's copy; None if that is damaged."""
+    """Return the cluster's configuration, or else this control plane's copy; None if that is damaged."""
     for apis in ((api,), ()):
         with contextlib.suppress(errors.ConfigInvalid, errors.Unreachable):
             return existing_settings.read_cluster_spec(host, apis)
@@ -136,7 +136,7 @@ def _api(host: HostView, kubeconfig: str) -> Client:
                 return client.from_kubeconfig(data, read=kube_kubeconfig.relative_to(path, host.read))
     raise errors.ConfigInvalid(
         f"there is neither {kubeconfig} nor {status.KUBELET_CONF} on this machine",
-        hint="kubeboot doctor is for machines of a cluster; on a new machine, use kubeboot preflight",
+        hint="kubeboot doctor runs on machines of a cluster; on a new machine, use kubeboot preflight",
         reason="KB_KUBECONFIG",
     )
 
@@ -166,7 +166,7 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
 def _run_check(
     check: Callable[[DoctorContext], Iterable[Finding]], context: DoctorContext
 ) -> tuple[Finding, ...]:
-    """The findings of a check. Its error is a finding too, unless the API is down, which is one already."""
+    """Run a check. An error becomes a finding, unless the API is down, which is reported already."""
     try:
         return tuple(check(context))
     except errors.KubebootError as error:
@@ -177,7 +177,7 @@ def _run_check(
 
 
 def _drift(machine: _Machine) -> Iterable[Finding]:
-    """What the command that repairs this machine would change: on every control plane that is `init`."""
+    """Report what the repair command for this machine would change. On a control plane, that is `init`."""
     host, is_control_plane = machine.host, machine.node.role == "control_plane"
     if not machine.command:
         return ()

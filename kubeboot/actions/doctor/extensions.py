@@ -1,4 +1,4 @@
-"""APIs that other programs serve, and namespaces whose deletion waits for them or for a finalizer."""
+"""Checks of aggregated APIs, and of namespaces whose deletion waits for such an API or for a finalizer."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from kubeboot.preflight.model import Finding
 
 _REGISTRATION = "apiregistration.k8s.io/v1"
 _ENDS_WITHIN = datetime.timedelta(minutes=2)
-"""How long a namespace may take to end before it is reported."""
+"""How long a namespace may be terminating before it is reported."""
 _NORMAL = ("True", "Unknown")
 
 
 def aggregated_apis(context: DoctorContext) -> Iterable[Finding]:
-    """Registered APIs whose server does not answer."""
+    """Report aggregated APIs whose server does not respond."""
     for service in context.list_objects("APIService", api_version=_REGISTRATION):
         found = [c for c in _conditions(service) if c["type"] == "Available" and c["status"] not in _NORMAL]
         server = service["spec"].get("service")
@@ -25,15 +25,15 @@ def aggregated_apis(context: DoctorContext) -> Iterable[Finding]:
             name, where = service["metadata"]["name"], f"{server['namespace']}/{server['name']}"
             yield Finding(
                 f"APIService-{name}",
-                f"the API {name} of {where} does not answer, so no namespace can be deleted:"
+                f"the API {name}, served by {where}, does not respond, so no namespace can be deleted:"
                 f" {found[0].get('message', '')}",
-                f"kubectl -n {server['namespace']} get pods -o wide; if its server is gone for good: kubectl"
+                f"kubectl -n {server['namespace']} get pods -o wide; if the server has been removed: kubectl"
                 f" delete apiservice {name}",
             )
 
 
 def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
-    """Namespaces that were deleted, and stay."""
+    """Report namespaces that are stuck in Terminating."""
     for namespace in context.list_objects("Namespace"):
         meta = namespace["metadata"]
         since = meta.get("deletionTimestamp")
@@ -42,8 +42,8 @@ def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
         if reasons := [c["message"] for c in _conditions(namespace) if c["status"] == "True"]:
             yield Finding(
                 f"Namespace-{meta['name']}",
-                f"the namespace {meta['name']} was deleted, and cannot end: {'; '.join(reasons)}",
-                "start the program that removes what is left, or repair the API that does not answer",
+                f"the namespace {meta['name']} is stuck in Terminating: {'; '.join(reasons)}",
+                "start the controller that removes the remaining objects, or repair the unavailable API",
                 "warning",
             )
 

@@ -1,4 +1,4 @@
-"""Checks of kubelets' serving certificates, without which there are no logs, no `exec` and no metrics."""
+"""Checks of kubelet serving certificates, which logs, `exec` and metrics depend on."""
 
 from __future__ import annotations
 
@@ -20,24 +20,24 @@ _LOG = f"on each control plane: journalctl -u {certificate_approver.UNIT}"
 
 
 def requests(context: DoctorContext) -> Iterable[Finding]:
-    """Requests for certificates that were refused, or wait for longer than an approval takes."""
+    """Report certificate signing requests that were refused or have been pending for too long."""
     now = datetime.datetime.now(datetime.UTC)
     for request in context.status.requests:
         name = f"KubeletRequest-{request.node}"
         if request.refusal:
             yield Finding(
                 name,
-                f"the kubelet of {request.node} gets no serving certificate: {request.refusal}",
+                f"the kubelet of {request.node} was refused a serving certificate: {request.refusal}",
                 f"if its address has changed: kubectl label node {request.node} {ADDRESS}-; if the request "
-                f"is as it should be: kubectl certificate approve {request.name}",
+                f"is legitimate: kubectl certificate approve {request.name}",
             )
         elif request.created is None or now - request.created > PATIENCE:
             hint = f"{_LOG}; systemctl restart {certificate_approver.UNIT}"
-            yield Finding(name, f"the kubelet of {request.node} waits for its serving certificate", hint)
+            yield Finding(name, f"the kubelet of {request.node} is waiting for its serving certificate", hint)
 
 
 def certificates(context: DoctorContext) -> Iterable[Finding]:
-    """Kubelets whose certificates the API server cannot verify."""
+    """Report kubelets whose certificates the API server cannot verify."""
     authority = context.host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
     if not context.control_plane or authority is None or not derived.kubelets_are_signed(context.spec):
         return
@@ -54,8 +54,8 @@ def certificates(context: DoctorContext) -> Iterable[Finding]:
     elif context.spec.api_server.verify_kubelets is None and problems:
         yield Finding(
             "KubeletVerification",
-            "the API server does not verify kubelets, because some have no certificate of the cluster: "
+            "the API server does not verify kubelets, because these have no certificate from the cluster CA: "
             f"{', '.join(sorted(problems))}",
-            "kubeboot up twice; or kubeboot init here, join on each of them, and init again",
+            "run kubeboot up twice; or run kubeboot init here, join on each listed Node, and init again",
             "warning",
         )

@@ -20,12 +20,12 @@ from kubeboot.plans import node_settings
 from kubeboot.preflight.model import ClusterToJoin, Finding
 
 _RERUN = (
-    "kubeboot join ... --role lb again, with a fresh token from `kubeboot token create` on a control plane"
+    "run kubeboot join ... --role lb again, with a new token from `kubeboot token create` on a control plane"
 )
 
 
 def is_load_balancer(host: HostView) -> bool:
-    """Whether this machine joined with `--role lb`."""
+    """Return whether this machine joined with `--role lb`."""
     return host.stat(haproxy_machine.KUBECONFIG) is not None
 
 
@@ -69,23 +69,23 @@ def _token(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
         yield Finding(
             "BalancerToken",
             f"{haproxy_machine.TOKEN} {'has expired' if expires else 'holds no token'}: haproxy keeps "
-            "its API servers, and gets no new ones",
+            "its current list of API servers, but cannot discover new ones",
             _RERUN,
         )
 
 
 def _current(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
-    """haproxy has all API servers of the cluster. Its updater adds a new one within half a minute."""
+    """Check that haproxy has all API servers as backends. Its updater adds a new one within 30 seconds."""
     try:
         servers = cluster.control_planes(api)
     except errors.KubebootError as error:
-        yield Finding("Endpoints", f"the endpoints cannot be read: {error.message}", _RERUN)
+        yield Finding("Endpoints", f"the API server endpoints cannot be read: {error.message}", _RERUN)
         return
     for address, port in sorted(set(servers) - set(haproxy.read_api_servers(host))):
         server = addresses.join(address, port)
         hint = f"journalctl -u {haproxy.SERVICE}; systemctl start {haproxy.SERVICE}"
         yield Finding(
-            f"Backend-{server}", f"haproxy does not have the API server at {server}", hint, "warning"
+            f"Backend-{server}", f"the API server at {server} is not a backend of haproxy", hint, "warning"
         )
 
 

@@ -26,30 +26,30 @@ _NODE_IP = re.compile(rb"--node-ip=([^\s,\"]+)")
 VTEP = "flannel.alpha.coreos.com/backend-data"
 """The Node annotation with the MAC address of flannel's VXLAN device."""
 _SEPARATE = 5
-"""The most findings of one kind."""
+"""The maximum number of separate findings of one kind."""
 
 
 def former_address(context: DoctorContext) -> Iterable[Finding]:
-    """The address under which the cluster knows this machine is still its own."""
+    """Check that this machine still has the address that the cluster knows it by."""
     flag = _NODE_IP.search(context.host.read(kubelet_service.FLAGS) or b"")
     own = {address.partition("/")[0] for link in context.host.links() for address in link.addresses}
     if flag and (known := flag[1].decode()) not in own:
         yield Finding(
             "Address",
-            f"the cluster knows this machine by {known}, which no interface here has, and does not reach "
-            f"its kubelet and its pods; the machine's address is {context.address}",
+            f"the cluster knows this machine as {known}, but no interface has that address, so its kubelet "
+            f"and pods are unreachable; the machine's current address is {context.address}",
             context.rerun_command,
         )
 
 
 def flannel(context: DoctorContext) -> Iterable[Finding]:
-    """For the other Nodes: a route to their pods, and their VXLAN devices in the neighbour table."""
+    """Check for each other Node that there is a route to its pods and a VXLAN neighbour entry."""
     others = [node for node in context.nodes if node["metadata"]["name"] != context.name and pod_ranges(node)]
     if not others or not context.spec.networking.has_flannel:
         return
     needed = {flannel_routes.LINK if ":" in part else "flannel.1" for part in pod_ranges(others[0])}
     if missing := needed - {link.name for link in context.host.links()}:
-        message = f"there is no {' and no '.join(sorted(missing))} on this machine"
+        message = f"there is no interface {' and no '.join(sorted(missing))} on this machine"
         yield Finding("Flannel", message, "kubectl -n kube-flannel get pods -o wide")
         return
     known_macs, routes = (
@@ -72,7 +72,7 @@ def flannel(context: DoctorContext) -> Iterable[Finding]:
 
 
 def _findings(kind: str, problems: Mapping[str, str], sentence: str) -> Iterable[Finding]:
-    """A finding for each problem, or one for all if there are many: they have one cause, flannel here."""
+    """Return a finding per problem, or a single one for many: their common cause is the local flannel."""
     hint = "kubectl -n kube-flannel rollout restart ds/kube-flannel-ds"
     if len(problems) <= _SEPARATE:
         return [Finding(f"{kind}-{name}", message, hint) for name, message in problems.items()]
@@ -80,7 +80,7 @@ def _findings(kind: str, problems: Mapping[str, str], sentence: str) -> Iterable
 
 
 def across(context: DoctorContext) -> Iterable[Finding]:
-    """CoreDNS pods on other nodes answer through the pod network."""
+    """Check that CoreDNS pods on other Nodes respond through the pod network."""
     has_flannel = context.spec.networking.has_flannel
     hint = "open UDP 8472" if has_flannel else "open the ports of your pod network"
     pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
@@ -92,13 +92,13 @@ def across(context: DoctorContext) -> Iterable[Finding]:
             except OSError as error:
                 yield Finding(
                     f"PodUnreachable-{node}",
-                    f"{pod['metadata']['name']} at {ip} on {node} does not answer: {error}",
+                    f"the pod {pod['metadata']['name']} at {ip} on {node} does not respond: {error}",
                     f"{hint} between the machines in both directions; run kubeboot doctor there too",
                 )
 
 
 def overlay(context: DoctorContext) -> Iterable[Finding]:
-    """Every route through flannel.1 has a neighbour entry. It needs no API."""
+    """Check that every route through flannel.1 has a neighbour entry. This check does not need the API."""
     if not context.spec.networking.has_flannel:
         return ()
     neighbours = {row[0] for row in _arp(context.host)}
@@ -106,11 +106,11 @@ def overlay(context: DoctorContext) -> Iterable[Finding]:
         network: f"the route to {network} goes through flannel.1, which has no neighbour entry for it"
         for network in sorted(ipv4_routes(context.host) - neighbours)
     }
-    return _findings("Overlay", problems, "flannel.1 has routes, and no neighbour entries, for")
+    return _findings("Overlay", problems, "flannel.1 has routes but no neighbour entries for")
 
 
 def free_addresses(context: DoctorContext) -> Iterable[Finding]:
-    """This Node's ranges have addresses for new pods, and none has leaked."""
+    """Check that this Node's pod ranges have free addresses, and that no address has leaked."""
     if not context.spec.networking.has_flannel:
         return
     reserved, leaked = pod_addresses.reserved(context.host), pod_addresses.leaked(context.host)
@@ -125,39 +125,39 @@ def free_addresses(context: DoctorContext) -> Iterable[Finding]:
     hint = "move pods to other Nodes, and set kubelet.maxPods to the number of addresses in a Node's range"
     if leaked:
         problems.append(
-            f"no sandbox uses {len(leaked)} of the {len(reserved)} addresses in {pod_addresses.DIRECTORY}"
+            f"{len(leaked)} of the {len(reserved)} addresses in {pod_addresses.DIRECTORY} belong to no pod"
         )
-        hint = f"{context.rerun_command}: it frees the leaked addresses"
+        hint = f"{context.rerun_command}: this frees the leaked addresses"
     if problems:
         yield Finding("PodAddresses", "; ".join(problems), hint, "error" if full else "warning")
 
 
 def _count_free(pod_range: str, reserved: Iterable[str]) -> int:
-    """Pods get neither the network's address, nor the bridge's, nor the IPv4 broadcast address."""
+    """Count free addresses. Pods never get the network, bridge or IPv4 broadcast address."""
     network = ipaddress.ip_network(pod_range)
     used = sum(ipaddress.ip_address(address) in network for address in reserved)
     return network.num_addresses - (3 if network.version == 4 else 2) - used
 
 
 def removed_packet_rules(context: DoctorContext) -> Iterable[Finding]:
-    """The rules of kube-proxy, flannel and kube-network-policies are in nftables."""
+    """Check that the rules of kube-proxy, flannel and kube-network-policies are in nftables."""
     programs = packet_rules.lost(context.host, context.spec)
     if _are_flushed(programs):
         yield Finding(
             "PacketRules",
-            f"nftables has no rules of {', '.join(programs)}: a firewall that was restarted, or `nft flush "
-            "ruleset`, has removed them, so Services, DNS and NetworkPolicies do not work on this machine",
-            f"{context.rerun_command}; {packet_rules.UNIT} does it within seconds, if it runs",
+            f"the nftables rules of {', '.join(programs)} are missing: a firewall restart or `nft flush "
+            "ruleset` has removed them, so Services, DNS and NetworkPolicies do not work on this machine",
+            f"{context.rerun_command}; if {packet_rules.UNIT} is running, it restores them within seconds",
         )
 
 
 def _are_flushed(programs: Iterable[str]) -> bool:
-    """Whether more than the rules of kube-network-policies is missing, which has reasons of its own."""
+    """Return whether rules are missing, apart from those of kube-network-policies, which has own causes."""
     return bool(set(programs) - {policies.PROGRAM})
 
 
 def network_policies(context: DoctorContext) -> Iterable[Finding]:
-    """Where kube-network-policies runs, it has rules in nftables and answers the kernel's questions."""
+    """Check that kube-network-policies has rules in nftables and handles the packets queued for it."""
     if not policies.is_used(context.spec):
         return
     host, name = context.host, policies.NAME
@@ -166,21 +166,21 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
         refuses = context.spec.network_policies.when_down == "refuse"
         yield Finding(
             "NetworkPolicies",
-            f"{name} does not answer on this machine, so pods that a NetworkPolicy selects "
-            f"{'get and make no new connections' if refuses else 'accept all connections'}",
+            f"{name} does not respond on this machine, so pods that a NetworkPolicy selects "
+            f"{'cannot accept or open new connections' if refuses else 'accept all connections'}",
             f"kubectl -n kube-system describe pods -l {policies.LABELS}; "
-            f"nft delete table {' '.join(policies.TABLE)} opens these pods until it runs again",
+            f"to allow all traffic until it runs again: nft delete table {' '.join(policies.TABLE)}",
         )
     elif policies.runs(host) and not has_rules and not _are_flushed(packet_rules.lost(host, context.spec)):
         yield Finding(
             "NetworkPolicies",
             f"{name} has no rules in nftables, so this machine enforces no NetworkPolicy",
-            f"kubectl -n kube-system logs ds/{name}; modprobe {policies.MODULE}, which it needs",
+            f"kubectl -n kube-system logs ds/{name}; load its kernel module: modprobe {policies.MODULE}",
         )
 
 
 def pod_ranges(node: Object) -> tuple[str, ...]:
-    """The pod ranges of a Node, one for each IP family."""
+    """Return the pod ranges of a Node, one for each IP family."""
     spec = node.get("spec", {})
     return tuple(spec.get("podCIDRs") or filter(None, (spec.get("podCIDR"),)))
 
@@ -195,7 +195,7 @@ def _arp(host: HostView) -> list[list[str]]:
 
 
 def ipv4_routes(host: HostView) -> frozenset[str]:
-    """The networks to which the machine sends packets through flannel.1."""
+    """Return the networks that this machine routes through flannel.1."""
     rows = (line.split() for line in (host.read("/proc/net/route") or b"").decode().splitlines()[1:])
     return frozenset(
         ".".join(str(byte) for byte in bytes.fromhex(row[1])[::-1]) for row in rows if row[0] == "flannel.1"
@@ -208,7 +208,7 @@ _SERVER = re.compile(r"^\s*server (\S+) (\S+)", re.MULTILINE)
 
 
 def balancer(context: DoctorContext) -> Iterable[Finding]:
-    """This machine's haproxy, if it runs one."""
+    """Check haproxy on this machine, if it runs here."""
     if not context.runs_haproxy:
         return ()
     port = health_port(context.spec)
@@ -216,7 +216,7 @@ def balancer(context: DoctorContext) -> Iterable[Finding]:
 
 
 def virtual_address(context: DoctorContext) -> Iterable[Finding]:
-    """An API server answers at the virtual IP, on whichever machine that is."""
+    """Check that an API server responds at the virtual IP, whichever machine holds it."""
     address, port = endpoint.virtual_ip(context.spec), context.spec.load_balancer.port
     if not address:
         return
@@ -224,23 +224,23 @@ def virtual_address(context: DoctorContext) -> Iterable[Finding]:
     if problem:
         yield Finding(
             "VirtualIP",
-            f"no API server answers at the virtual address {address}: {problem}",
+            f"no API server responds at the virtual IP {address}: {problem}",
             "see /var/log/pods/kube-system_keepalived-* on the machines that run it; check that IP protocol "
             "112 (VRRP) is open between them",
         )
 
 
 def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
-    """haproxy answers, and each of its API servers passes its health check.
+    """Check that haproxy responds and that each of its API servers passes the health check.
 
-    One that the cluster does not name any more, as the former address of a machine, stays listed for an hour.
+    A server that the cluster no longer lists, such as a machine's former address, is kept for an hour.
     """
     try:
         host.dial(address, port, 1.0).close()
     except OSError as error:
         yield Finding(
             "LoadBalancer",
-            f"haproxy does not answer on port {port}: {error}",
+            f"haproxy does not respond on port {port}: {error}",
             "see /var/log/pods/kube-system_haproxy-*; kubectl -n kube-system get pods",
         )
     config, gone = ((host.read(path) or b"").decode(errors="replace") for path in (CONFIG, UNNAMED_SERVERS))
@@ -250,12 +250,12 @@ def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
         if problem:
             yield Finding(
                 f"Backend-{name}",
-                f"the API server {name} at {address} is out of haproxy's rotation: {problem}",
+                f"the API server {name} at {address} fails haproxy's health check: {problem}",
                 f"see /var/log/pods/kube-system_kube-apiserver-* on {name}; is TCP {address} open?",
             )
 
 
 def _readiness(host: HostView, server: str) -> str | None:
-    """Why an API server is not ready, by the request of haproxy's health check; None if it is."""
+    """Return why an API server fails haproxy's health check request, or None if it is ready."""
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
     return client.readiness_problem(Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME))

@@ -38,7 +38,7 @@ class _Peer:
 
 
 def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
-    """Nodes that get no packets through the pod network, or only small ones."""
+    """Report Nodes that receive no packets through the pod network, or only small ones."""
     host = context.host
     if not context.spec.networking.has_flannel or not isinstance(host, SendsDatagrams):
         return
@@ -56,13 +56,13 @@ def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
     if unreachable := [peer for peer in silent if not connects[peer]]:
         yield Finding(
             "NodeUnreachable",
-            f"nothing answers through the pod network on {_names(unreachable)}",
-            "check that the machine and its flannel run, and open UDP 8472 in both directions",
+            f"there is no response through the pod network from {_names(unreachable)}",
+            "check that the machine and its flannel pod are running, and open UDP 8472 in both directions",
             "error" if any(peer.is_ready for peer in unreachable) else "warning",
         )
     if filtered := [peer for peer in silent if connects[peer]]:
         reason = f"ICMP echo requests get no reply from {_names(filtered)}"
-        yield _unchecked(reason, f"allow them there from {context.spec.networking.pod_subnet}")
+        yield _unchecked(reason, f"allow ICMP echo requests there from {context.spec.networking.pod_subnet}")
 
 
 def _unchecked(reason: str, hint: str) -> Finding:
@@ -74,7 +74,7 @@ def _names(peers: Iterable[_Peer]) -> str:
 
 
 def _peers(context: DoctorContext) -> Iterator[_Peer]:
-    """Nodes that are not Ready are left out, because they have a finding already."""
+    """Yield the peers to test. Nodes that are not Ready are skipped, because they are reported already."""
     nodes = {part.partition("/")[0]: node for node in context.nodes for part in network.pod_ranges(node)}
     routes = {"flannel.1": network.ipv4_routes, flannel_routes.LINK: flannel_routes.ipv6_routes}
     for link in (link for link in context.host.links() if link.name in routes):
@@ -94,7 +94,7 @@ def _without_reply(host: SendsDatagrams, peers: Sequence[_Peer], size: int = 0) 
 
 
 def _connects(host: HostView, peer: _Peer) -> bool:
-    """A refusal shows that packets arrive, too."""
+    """Return whether TCP packets reach the peer. A refused connection also proves that they do."""
     try:
         host.dial(peer.address, serving.PORT, 2.0).close()
     except OSError as error:

@@ -23,9 +23,9 @@ _NAME_SERVER = re.compile(r"^\s*nameserver\s+(\S+)", re.MULTILINE)
 
 
 def external_names(context: DoctorContext) -> Iterable[Finding]:
-    """CoreDNS gets an answer for a name that no cache has; NXDOMAIN is an answer too.
+    """Check that CoreDNS gets a response for a name that no cache has. NXDOMAIN counts as a response.
 
-    At an offline site the machine's name servers have none either, which is no finding.
+    At an offline site the machine's own name servers do not respond either, which is not a finding.
     """
     host, settings = context.host, context.spec.dns
     if not isinstance(host, SendsDatagrams) or (settings.corefile and "forward . " not in settings.corefile):
@@ -41,7 +41,7 @@ def external_names(context: DoctorContext) -> Iterable[Finding]:
     internal = f"kubernetes.default.svc.{context.spec.networking.dns_domain}"
     running = _answering(host, pod_addresses or [coredns.service_address(context.spec)], internal)
     if failing := sorted(set(running) - set(_answering(host, running, name))):
-        contrast = f", although the name server {working[0]} answers this machine" if working else ""
+        contrast = f", although this machine can reach the name server {working[0]}" if working else ""
         yield Finding(
             "ExternalNames",
             f"CoreDNS at {', '.join(failing)} cannot resolve names outside the cluster{contrast}",
@@ -53,14 +53,14 @@ def external_names(context: DoctorContext) -> Iterable[Finding]:
 
 
 def stale_name_servers(context: DoctorContext) -> Iterable[Finding]:
-    """CoreDNS forwards to the name servers that its machine had when the pod was created."""
+    """Report CoreDNS pods that still forward to the name servers that the machine had when they started."""
     if not context.spec.dns.managed or "/etc/resolv.conf" not in coredns.corefile(context.spec):
         return
     processes = (p for p in context.host.processes() if p.name == "coredns" and "kubepods" in p.cgroup)
     for process in processes:
         used = _read_servers(context, f"/proc/{process.pid}/root/etc/resolv.conf")
         current = _current_servers(context)
-        # Somebody else's CoreDNS pod has the cluster's DNS Service as its name server.
+        # A user-managed CoreDNS pod has the cluster's DNS Service as its name server.
         if (
             used
             and current
@@ -90,7 +90,7 @@ def _read_servers(context: DoctorContext, path: str) -> tuple[str, ...]:
 
 
 def _current_servers(context: DoctorContext) -> tuple[str, ...]:
-    """The name servers that a new CoreDNS pod should get; none if pods can reach none of the machine's."""
+    """Return the name servers that a new CoreDNS pod should get; none if pods can reach none of them."""
     configured = kubelet_settings.read_resolv_conf_path(context.host)
     automatic = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, node_settings.OWN_RESOLV_CONF)
     if configured and (configured not in automatic or "resolvConf" in context.spec.kubelet):

@@ -1,4 +1,4 @@
-"""Finds components that still run with what they read from the machine when they started.
+"""Finds components that need a restart because something that they read at startup has changed.
 
 Files that kubeboot writes are not listed here: their digests are part of units and manifests.
 """
@@ -44,20 +44,20 @@ class Reader:
 
 
 def changed_files(context: DoctorContext) -> Iterable[Finding]:
-    """The findings for a Node."""
+    """Report changed files on a Node."""
     node = NodeSettings(context.name, context.address, "control_plane" if context.control_plane else "worker")
     return find_changed_files(context.host, context.spec, node)
 
 
 def find_changed_files(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Iterator[Finding]:
-    """Package updates rewrite the CA store and editors touch directories, so these give only a warning."""
+    """Report changed files. The CA store and directories change routinely, so they only cause a warning."""
     for reader in list_readers(host, spec, node):
         if changed := host.changed_since_start(reader.pid, reader.paths):
             files = set(changed) - {*CA_STORES, containerd.DROP_IN_DIR}
             moves_data = any(_MOVES_DATA.search(_read_file(host, path)) for path in files)
             yield Finding(
                 f"StaleInput-{reader.name}",
-                f"{', '.join(changed)} changed after {reader.name} started, and takes effect at a restart",
+                f"{', '.join(changed)} changed after {reader.name} started; the change needs a restart",
                 _REBOOT if moves_data else reader.restart,
                 "error" if files else "warning",
             )
@@ -69,7 +69,7 @@ def _read_file(host: HostView, path: str) -> bytes:
 
 
 def list_readers(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Iterator[Reader]:
-    """containerd, the kubelet, and the static pods that read files of the user."""
+    """Yield containerd, the kubelet, and the static pods that read user-managed files."""
     processes = host.processes()
     kept = (containerd.CONFIG,) if host.stat(containerd.KEPT) else ()
     drop_ins = (containerd.DROP_IN_DIR, *_drop_ins(host, containerd.DROP_IN_DIR, ".toml"))
@@ -103,7 +103,7 @@ def _drop_ins(host: HostView, directory: str, suffix: str) -> list[str]:
 
 
 def changed_memory(context: DoctorContext) -> Iterable[Finding]:
-    """The kubelet reads the size of the memory once, and a virtual machine can be resized while it runs."""
+    """Report a resized machine. The kubelet reads the memory size only when it starts."""
     node = next((node for node in context.nodes if node["metadata"]["name"] == context.name), {})
     capacity = re.fullmatch(r"(\d+)Ki", node.get("status", {}).get("capacity", {}).get("memory", ""))
     total = re.search(rb"MemTotal:\s+(\d+)", context.host.read("/proc/meminfo") or b"")

@@ -24,13 +24,13 @@ from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 
 OTHERS_ETCD = (
-    "https://etcd.io/docs/latest/op-guide/recovery/ has the steps for an etcd that kubeboot does not run"
+    "for an etcd that is not managed by kubeboot, follow https://etcd.io/docs/latest/op-guide/recovery/"
 )
 _DIAL_TIMEOUT = 2.0
 
 
 def find_local_member(host: HostView) -> LocalMember:
-    """This machine's member. PreflightFailed if it has none, or if the user may not read its files."""
+    """Return the local member. Raise PreflightFailed if there is none, or the user is not root."""
     if host.facts().uid != 0:
         raise errors.PreflightFailed(
             "only root can read etcd's manifest and keys", hint="run the same command with sudo"
@@ -39,7 +39,7 @@ def find_local_member(host: HostView) -> LocalMember:
     if member is None and external_etcd.read_manifest(host) is not None:
         raise errors.PreflightFailed(
             "this cluster uses an external etcd",
-            hint="run this on one of its machines; if kubeboot did not set it up, use its own tools",
+            hint="run this on one of the etcd machines; if kubeboot did not set up etcd, use etcd's tools",
             reason="KB_NO_ETCD",
         )
     if member is None:
@@ -52,18 +52,18 @@ def find_local_member(host: HostView) -> LocalMember:
 
 
 def require_data(host: HostView) -> None:
-    """PreflightFailed if this machine's member has lost its data: nothing is created in its place."""
+    """Raise PreflightFailed if the local member has lost its data, so that no empty database replaces it."""
     missing = data.find_missing(host)
     if missing is not None:
         raise errors.PreflightFailed(missing.message, hint=missing.hint, reason=missing.reason)
 
 
 def connect(host: HostView, api: Api | None = None, timeout_scale: float = 1.0) -> Client:
-    """A client that tries this machine's member first, then those on the other machines that it knows."""
+    """Return a client that tries the local member first, then the members on the other known machines."""
     member, shared_files = find_local_member(host), cluster_access.read_shared_files(host)
     if not {"etcd/ca.crt", "etcd/ca.key"} <= set(shared_files):
         raise errors.PreflightFailed(
-            "there is no key of etcd's certificate authority on this machine, so it has no access to etcd",
+            "this machine does not have the key of the etcd CA, so it cannot access etcd",
             hint="run this on a control plane",
             reason="KB_NO_CERTIFICATES",
         )
@@ -73,7 +73,7 @@ def connect(host: HostView, api: Api | None = None, timeout_scale: float = 1.0) 
 
 
 def local_api(host: HostView, member: LocalMember, timeout_scale: float = 1.0) -> LazyApi | None:
-    """An administrator's client for this machine's API server; None on a dedicated etcd machine."""
+    """Return an admin client for this machine's API server; None on a dedicated etcd machine."""
     if not member.control_plane:
         return None
     manifest = local_member.read_manifest(host, "kube-apiserver")
@@ -86,7 +86,7 @@ def local_api(host: HostView, member: LocalMember, timeout_scale: float = 1.0) -
 
 
 def known_members(member: LocalMember, etcd: Client) -> tuple[Member, ...]:
-    """The members, from etcd, else from this machine's copy of its database; none if neither can be read."""
+    """Return the members from etcd, or else from the local database file; none if neither can be read."""
     try:
         return etcd.stored_members()
     except errors.KubebootError:
@@ -98,9 +98,9 @@ def known_members(member: LocalMember, etcd: Client) -> tuple[Member, ...]:
 
 
 def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, prefix: str) -> StoredCluster:
-    """The Nodes of today and the cluster's uid; nothing if neither etcd nor its files can be read.
+    """Return the current Nodes and the cluster's UID; nothing if neither etcd nor its files can be read.
 
-    `unfinished`: a restore that may have moved the data. `prefix`: how the keys of all objects begin.
+    `unfinished` is a restore that may have moved the data. `prefix` is the key prefix of all objects.
     """
     database = unfinished.kept_database if unfinished else ""
     if not Path(database).is_file():
@@ -115,7 +115,7 @@ def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, pre
 
 
 def last_revision(member: LocalMember, unfinished: Note | None) -> int:
-    """The last revision in this machine's data, also if an `unfinished` restore has moved them; or 0."""
+    """Return the last revision in the local data, even if an `unfinished` restore has moved it; or 0."""
     databases = (member.database, unfinished.kept_database) if unfinished else (member.database,)
     revisions = [0]
     for database in databases:
@@ -125,7 +125,7 @@ def last_revision(member: LocalMember, unfinished: Note | None) -> int:
 
 
 def other_members(host: HostView, own_member: LocalMember, members: Iterable[Member]) -> dict[str, str]:
-    """Names of the other etcd machines and control planes, by address. One without a name has its address."""
+    """Map the addresses of the other etcd machines and control planes to their names, where known."""
     known = tuple(members)
     own = local_member.identify(host, own_member.name).find_member(known)
     named = {address: address for address, _ in haproxy.read_api_servers(host)}
@@ -136,7 +136,7 @@ def other_members(host: HostView, own_member: LocalMember, members: Iterable[Mem
 
 
 def answering_machines(host: HostView, others: Mapping[str, str]) -> str:
-    """Those machines, of names by address, that accept connections on etcd's ports; empty if none does."""
+    """List the machines in `others` that accept connections on etcd's ports; empty if none does."""
     return ", ".join(f"{name} ({address})" for address, name in others.items() if _listens(host, address))
 
 
@@ -149,7 +149,7 @@ def _listens(host: HostView, address: str) -> bool:
 
 
 def has_leader(etcd: Client, member: LocalMember) -> bool | None:
-    """Whether this machine's member has a leader; None if it does not answer."""
+    """Return whether the local member has a leader; None if it does not respond."""
     server = addresses.url(loopback(member.address), CLIENT_PORT)
     try:
         return str(etcd.status(server).get("leader", "0")) != "0"
@@ -158,7 +158,7 @@ def has_leader(etcd: Client, member: LocalMember) -> bool | None:
 
 
 def unfinished_repair(host: HostView, verb: str, source: str) -> Note | None:
-    """The record of an earlier run of this repair that did not finish. Occupied if another repair did not."""
+    """Return the record of an unfinished run of this repair. Raise Occupied if another one is unfinished."""
     note = local_member.read_note(host)
     if note is None or (note.verb, note.source) == (verb, source):
         return note
@@ -171,6 +171,6 @@ def unfinished_repair(host: HostView, verb: str, source: str) -> Note | None:
 
 
 def new_repair_note(host: HostView, verb: str, source: str, member: LocalMember) -> Note:
-    """The record of a new repair. The old data is kept in a directory with the time in its name."""
+    """Return the record of a new repair. The old data is kept in a directory with a timestamp."""
     backup = f"{member.data_dir}/before-{verb}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
     return Note(verb, source, backup, host.stat(f"{member.data_dir}/member") is not None)

@@ -1,4 +1,4 @@
-"""Dedicated etcd machines: `kubeboot etcd init`, `join`, `export` and `remove`, on one of them."""
+"""`kubeboot etcd init`, `join`, `export` and `remove`, which run on a dedicated etcd machine."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 
 
 def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
-    """All phases of `kubeboot etcd init`, or of `etcd join` with an invitation, in order."""
+    """Run all phases of `kubeboot etcd init`, or of `etcd join` if there is an invitation."""
     sources.require_paths(options.spec.artifacts)
     scale, invited = options.timeout_scale, options.invitation
     host = LocalView(timeout_scale=scale)
@@ -79,9 +79,9 @@ def resolve_settings(
     timeout_scale: float = 1.0,
     peers: tuple[str, ...] = (),
 ) -> tuple[ClusterSpec, NodeSettings]:
-    """The spec and this machine's settings, with the address from which it reaches the other members.
+    """Return the spec and this machine's settings, with the address from which it reaches other members.
 
-    `peers`: their addresses, if there is no invitation.
+    `peers` lists the addresses of the other members if there is no invitation.
     """
     spec = local_spec if invited is None else etcd_access.with_machine_settings(local_spec, invited.spec)
     if facts.uid == 0:
@@ -98,7 +98,7 @@ def resolve_settings(
 
 
 def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: bool = False) -> ClusterSpec:
-    """The spec on top of this machine's existing etcd settings; ConfigInvalid if it changes a fixed one.
+    """Apply the spec to the existing etcd settings. Raise ConfigInvalid if it changes an immutable one.
 
     `upgrading`: the version may change.
     """
@@ -111,12 +111,12 @@ def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: boo
 
 
 def _find_member(host: HostView) -> LocalMember | None:
-    """This machine's member; None before it is a dedicated etcd machine."""
+    """Return the local member; None if this is not a dedicated etcd machine yet."""
     return local_member.find_member(host) if etcd_machine.read_description(host) is not None else None
 
 
 def _existing_node_options(host: HostView, facts: Facts) -> dict[str, str | None]:
-    """The name of this machine's member, and its address if the machine still has it."""
+    """Return the name of the local member, and its address if the machine still has it."""
     member = _find_member(host)
     if member is None:
         return {}
@@ -125,7 +125,7 @@ def _existing_node_options(host: HostView, facts: Facts) -> dict[str, str | None
 
 
 def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
-    """Occupied if this machine has another role, or is a member of another etcd."""
+    """Raise Occupied if this machine has another role or is a member of another etcd cluster."""
     if invited is None:
         require_data(host)
     existing = membership.find(host)
@@ -135,19 +135,19 @@ def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
     own_authority = host.read(f"{profiles.PKI_DIRECTORY}/{certificates.ETCD_AUTHORITY.file}.crt")
     if own_authority and own_authority.strip() != invited.authority.strip():
         raise errors.Occupied(
-            "this machine is a member of another etcd: nothing was changed",
-            hint="check the file; to move this machine to the other etcd, run `kubeboot reset` first",
+            "this machine is a member of another etcd cluster: nothing was changed",
+            hint="check the join file; to move this machine to that etcd cluster, run `kubeboot reset` first",
             reason="KB_OTHER_CLUSTER",
         )
 
 
 def member_hosts(invited: EtcdInvitation | None) -> tuple[str, ...]:
-    """The hosts of the members that an invitation names; none without one."""
+    """Return the hosts of the members that an invitation lists; none without an invitation."""
     return tuple(map(local_member.host_of, invited.endpoints)) if invited else ()
 
 
 def read_authority(host: HostView) -> build.KeyPair:
-    """etcd's certificate authority, from this machine; PreflightFailed if it is no dedicated etcd machine."""
+    """Read the etcd CA from this machine. Raise PreflightFailed if it is not a dedicated etcd machine."""
     files = (
         f"{profiles.PKI_DIRECTORY}/{certificates.ETCD_AUTHORITY.file}.{suffix}" for suffix in ("crt", "key")
     )
@@ -164,20 +164,20 @@ def read_authority(host: HostView) -> build.KeyPair:
 def connect(
     host: HostView, signer: build.KeyPair, dialler: http.Dialler = http.dial_directly
 ) -> etcd_client.Client:
-    """A client for etcd through this machine's own member."""
+    """Return an etcd client that connects through the local member."""
     return cluster_access.connect_etcd(
         shared_authority_files(signer), machine_addresses(host.facts()), dialler=dialler
     )
 
 
 def export(host: HostView, *, for_members: bool) -> EtcdAccess | EtcdInvitation:
-    """An invitation for a new member, or client access for control planes."""
+    """Return an invitation for a new member, or client access for control planes."""
     invited = create_invitation(host)
     return invited if for_members else create_client_access(invited)
 
 
 def create_invitation(host: HostView, dialler: http.Dialler = http.dial_directly) -> EtcdInvitation:
-    """What a new member needs to join; errors.Unreachable if this machine's own member does not answer."""
+    """Return the data that a new member needs. Raise Unreachable if the local member does not respond."""
     signer = read_authority(host)
     spec = etcd_machine.read_description(host) or ClusterSpec()
     voters = (member for member in connect(host, signer, dialler).members() if not member.learner)
@@ -186,7 +186,7 @@ def create_invitation(host: HostView, dialler: http.Dialler = http.dial_directly
 
 
 def create_client_access(invited: EtcdInvitation) -> EtcdAccess:
-    """What control planes need to use this etcd: its URLs, and a new client certificate."""
+    """Return the URLs and a new client certificate with which control planes can use this etcd."""
     row = next(row for row in profiles.CERTIFICATES if row.name == "apiserver-etcd-client")
     profile = profiles.Profile(row.common_name, usages=row.usages)
     options = invited.spec.certificates
@@ -226,13 +226,13 @@ def _invited_members(invited: EtcdInvitation | None, timeout_scale: float) -> et
 
 
 def shared_authority_files(signer: build.KeyPair) -> Mapping[str, bytes]:
-    """etcd's certificate authority by the names of shared files."""
+    """Return the certificate and key of the etcd CA under their shared file names."""
     return {"etcd/ca.crt": signer.certificate, "etcd/ca.key": signer.key}
 
 
 def warn_if_even(etcd: EtcdView, emit: Emit, advice: str = "") -> int:
-    """The number of voting members. An even number can lose no more than the odd number below it."""
+    """Count the voting members, and warn if the number is even, which adds no fault tolerance."""
     count = sum(not member.learner for member in etcd.members())
     if count % 2 == 0:
-        emit(Notice("warning", f"etcd has {count} members and can lose {(count - 1) // 2}{advice}"))
+        emit(Notice("warning", f"etcd has {count} members, of which {(count - 1) // 2} can fail{advice}"))
     return count

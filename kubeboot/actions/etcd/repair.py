@@ -1,4 +1,4 @@
-"""`kubeboot etcd recover`: etcd continues with one member."""
+"""`kubeboot etcd recover`: restarts etcd with a single member after a loss of quorum."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ RECOVER = "recover"
 
 
 def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
-    """Continue with this machine's member alone; Occupied if etcd has its quorum, or could get it back."""
+    """Continue with the local member alone. Raise Occupied if etcd has quorum or could regain it."""
     host = LocalView(timeout_scale=options.timeout_scale)
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
     member, former_address = _at_current_address(host, local.find_local_member(host))
@@ -51,7 +51,7 @@ def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
 
 
 def _at_current_address(host: HostView, member: LocalMember) -> tuple[LocalMember, str | None]:
-    """The member, and its former address if the machine has got another one since."""
+    """Return the member, and its former address if the machine's address has changed."""
     facts = host.facts()
     if member.address in machine_addresses(facts):
         return member, None
@@ -69,26 +69,26 @@ def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, othe
     command = "node remove" if member.control_plane else "etcd remove"
     if local.has_leader(etcd, member):
         raise errors.Occupied(
-            "etcd has its quorum: there is nothing to recover",
+            "etcd has quorum: there is nothing to recover",
             hint=f"see `kubeboot etcd status`; `kubeboot {command} NAME` removes a machine that is lost",
             reason="KB_ETCD_HAS_QUORUM",
         )
     if names := local.answering_machines(host, others):
         raise errors.Occupied(
-            f"{names} answers on etcd's ports, so etcd may get its quorum back",
-            hint="repair that machine; to give it up, run `sudo kubeboot reset --force` there, or stop it",
+            f"{names} responds on the etcd ports, so etcd may still regain quorum",
+            hint="repair that machine; to abandon it, run `sudo kubeboot reset --force` there, or stop it",
             reason="KB_ETCD_ANSWERS",
         )
     if not others:
         raise errors.PreflightFailed(
-            "etcd has no other member, so it did not lose its quorum: it is down for another reason",
+            "etcd has only one member, so it cannot have lost quorum: it is down for another reason",
             hint=f"see /var/log/pods/kube-system_etcd-{member.name}_*, and `kubeboot doctor`",
             reason="KB_ETCD_ALONE",
         )
 
 
 def _lost(api: ApiView, own_name: str) -> tuple[str, ...]:
-    """Names of the other control planes that still have a Node."""
+    """Return the names of the other control planes that still have a Node."""
     nodes = api.list("v1", "Node", keep=without_images)
     return tuple(
         str(node["metadata"]["name"])

@@ -1,7 +1,7 @@
-"""`kubeboot etcd snapshot restore`: the cluster continues from a snapshot, on this machine.
+"""`kubeboot etcd snapshot restore`: restores the cluster from a snapshot on this machine.
 
-The machine may be none of those that the snapshot knows: `kubeboot init` was run on it with a copy of the
-cluster's authorities, and the data of that new cluster are given up.
+The machine need not be part of the snapshot's cluster. In that case, `kubeboot init` was run on it with a
+copy of the cluster's CAs, and the data of that new cluster is discarded.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ from kubeboot.plans.etcd_plans import RestoredControlPlane
 
 RESTORE = "restore"
 _START_ANEW = (
-    "copy /etc/kubernetes/pki of the snapshot's cluster to this machine, run `sudo kubeboot init`, then the "
-    "same command again"
+    "copy /etc/kubernetes/pki of the snapshot's cluster to this machine, run `sudo kubeboot init`, and then "
+    "repeat the restore"
 )
 
 
 def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     """Restore the cluster from a snapshot, with this machine's member alone.
 
-    Nothing is stopped before the snapshot is verified, and no other member can continue with the old data.
+    Nothing is stopped until the snapshot is verified and no other member can continue with the old data.
     """
     scale = options.timeout_scale
     host = LocalView(timeout_scale=scale)
@@ -98,13 +98,13 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
 
 
 def _knows(host: HostView, members: Iterable[Member], own: LocalMember) -> bool:
-    """Whether the machines of a snapshot's cluster find it here: this machine, or its address, was in it."""
+    """Return whether this machine, or its address, was a member of the snapshot's cluster."""
     member_id = local_member.read_member_id(host, own.data_dir)
     return any(member_id == each.id or each.has_peer(own.address) for each in members)
 
 
 def _left_behind(api: ApiView, own_name: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """The other control planes and the workers of a cluster that none of them finds on this machine."""
+    """Return the other control planes and the workers, none of which knows this machine's address."""
     others = [node for node in kube_cluster.list_nodes(api) if node.name != own_name]
     return (
         tuple(node.name for node in others if node.control_plane),
@@ -113,7 +113,7 @@ def _left_behind(api: ApiView, own_name: str) -> tuple[tuple[str, ...], tuple[st
 
 
 def _find_member(host: HostView) -> LocalMember:
-    """This machine's member; PreflightFailed with what to do first on a new machine."""
+    """Return the local member. On a new machine, raise PreflightFailed with the steps to take first."""
     try:
         return local.find_local_member(host)
     except errors.PreflightFailed as error:
@@ -123,18 +123,18 @@ def _find_member(host: HostView) -> LocalMember:
 
 
 def _find_snapshot(host: HostView, text: str) -> str:
-    """The path of the snapshot. An unfinished restore of the latest one goes on with the same."""
+    """Return the snapshot's path. An unfinished restore of `latest` resumes with the same snapshot."""
     note = local_member.read_note(host) if text == scheduled.LATEST and host.facts().uid == 0 else None
     return note.source if note is not None and note.verb == RESTORE else scheduled.find_path(host, text)
 
 
-# What is refused before anything is stopped.
+# Checks that run before anything is stopped.
 
 
 def require_same_cluster(host: HostView, stored: StoredCluster, current: StoredCluster) -> None:
-    """KubebootError if the snapshot is from a cluster with other authorities: its tokens are not valid here.
+    """Raise KubebootError if the snapshot's cluster has different CAs, so that its tokens are invalid here.
 
-    One of two is enough, because the other one may have been changed since.
+    One matching CA of the two is enough, because the other may have been rotated since the snapshot.
     """
     files = (host.read(f"{profiles.PKI_DIRECTORY}/{name}.crt") or b"" for name in ("ca", "front-proxy-ca"))
     try:
@@ -143,8 +143,8 @@ def require_same_cluster(host: HostView, stored: StoredCluster, current: StoredC
         return
     if own.isdisjoint(others) and (not stored.uid or stored.uid != current.uid):
         raise errors.KubebootError(
-            "the snapshot is from another cluster: its certificate authorities are not this machine's",
-            hint=f"to restore that cluster here: `sudo kubeboot reset --yes`, {_START_ANEW}",
+            "the snapshot is from another cluster: its CAs differ from the CAs on this machine",
+            hint=f"to restore that cluster here, run `sudo kubeboot reset --yes`, {_START_ANEW}",
             reason="KB_OTHER_CLUSTER",
         )
 
@@ -152,17 +152,17 @@ def require_same_cluster(host: HostView, stored: StoredCluster, current: StoredC
 def _require_image(host: HostView, member: LocalMember) -> None:
     if member.image not in {image.name for image in host.images()}:
         raise errors.PreflightFailed(
-            f"the image {member.image}, which holds etcdutl, is not on this machine",
+            f"the image {member.image}, which contains etcdutl, is not on this machine",
             hint=f"pull it: `{advice.pull_command(host.cri_socket())} {member.image}`",
         )
 
 
 def require_silent_members(host: HostView, others: dict[str, str]) -> None:
-    """Occupied if another member answers while there is no quorum, by which it could be removed first."""
+    """Raise Occupied if another member responds. Without quorum, that member cannot be removed first."""
     if names := local.answering_machines(host, others):
         raise errors.Occupied(
-            f"etcd here has no leader, and {names} answers: it would continue with the old data",
-            hint="run `sudo kubeboot reset --force` there first, then the same command again",
+            f"the local etcd member has no leader, and {names} is still running and would keep the old data",
+            hint="run `sudo kubeboot reset --force` on that machine first, then repeat the restore",
             reason="KB_ETCD_ANSWERS",
         )
 
@@ -178,7 +178,7 @@ def _control_plane(
     others: Iterable[str],
     scale: float,
 ) -> RestoredControlPlane | None:
-    """None on a dedicated etcd machine. `others`: the addresses of the other control planes."""
+    """Return None on a dedicated etcd machine. `others` has the addresses of the other control planes."""
     if not member.control_plane:
         return None
     encryption = find_encryption_keys(host, stored.encrypted)
@@ -199,9 +199,9 @@ def _control_plane(
 
 
 def require_same_settings(own: ClusterSpec, stored: ClusterSpec) -> None:
-    """ConfigInvalid if this machine was set up with settings that the snapshot's cluster cannot change."""
+    """Raise ConfigInvalid if this machine and the snapshot's cluster differ in an immutable setting."""
     differing = [
-        f"{fixed.field} is {fixed.value(stored)} there and {fixed.value(own)} here"
+        f"{fixed.field} is {fixed.value(stored)} in the snapshot and {fixed.value(own)} here"
         for fixed in existing_cluster.FIXED
         if fixed.value(own) != fixed.value(stored)
         and (
@@ -211,17 +211,17 @@ def require_same_settings(own: ClusterSpec, stored: ClusterSpec) -> None:
     ]
     if differing:
         raise errors.ConfigInvalid(
-            f"this machine has other settings than the snapshot's cluster: {'; '.join(differing)}",
-            hint="set it up with those of the snapshot: `sudo kubeboot reset --yes`, "
-            "`sudo kubeboot init --config FILE`, then the same command again",
+            f"this machine's settings differ from those of the snapshot's cluster: {'; '.join(differing)}",
+            hint="set the machine up with the snapshot's settings: run `sudo kubeboot reset --yes` and "
+            "`sudo kubeboot init --config FILE`, then repeat the restore",
             reason="KB_IMMUTABLE",
         )
 
 
 def find_encryption_keys(host: HostView, encrypted: Iterable[bytes]) -> Use | None:
-    """The keys for encryption.yaml with which API servers can read these values; None if it has them.
+    """Return the keys that encryption.yaml needs to decrypt these values; None if it has them already.
 
-    An earlier change of the key has left its file beside it.
+    Each earlier key rotation has left the previous file next to encryption.yaml.
     """
     directory = profiles.PKI_DIRECTORY
     current = host.read(ENCRYPTION_CONFIG) or b""
@@ -234,7 +234,7 @@ def find_encryption_keys(host: HostView, encrypted: Iterable[bytes]) -> Use | No
     if b"" in needed:
         raise errors.KubebootError(
             f"the Secrets of the snapshot are encrypted with a key that is not in {ENCRYPTION_CONFIG}",
-            hint=f"copy the encryption.yaml of that time, from a backup of {directory}, to "
+            hint=f"copy the encryption.yaml that was in use at that time from a backup of {directory} to "
             f"{directory}/encryption-until-restore.yaml; then run the same command again",
             reason="KB_ENCRYPTION_KEY",
         )

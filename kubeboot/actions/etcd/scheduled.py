@@ -1,4 +1,4 @@
-"""The snapshots that the timer makes on this machine: their list, their state, and one more at once."""
+"""Lists and checks the scheduled etcd snapshots on this machine, and takes one on demand."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ LATEST = "latest"
 _TOLERANCE = datetime.timedelta(hours=1)
 """How late the newest snapshot may be: a large database takes a while."""
 _ERROR = "error: "
-"""How the script's own messages about failures begin."""
+"""The prefix of the snapshot script's error messages."""
 
 
 @dataclasses.dataclass(frozen=True)
 class ScheduledSnapshot:
-    """A snapshot of the list. `revision` None: the file is damaged."""
+    """A scheduled snapshot. `revision` is None if the file is damaged."""
 
     name: str
     path: str
@@ -46,18 +46,18 @@ class SnapshotList:
 
 @dataclasses.dataclass(frozen=True)
 class SnapshotStatus:
-    """The newest snapshot; None if there is none yet. `problem`: why the next ones may be missing."""
+    """The newest snapshot, if there is one. `problem` explains why later snapshots may be missing."""
 
     directory: str
     name: str | None = None
     time: datetime.datetime | None = None
     problem: str | None = None
     failed: bool = False
-    """The last run failed; else `problem` is the age."""
+    """Whether the last run failed. If not, `problem` reports the age of the snapshot."""
 
 
 def list_snapshots() -> SnapshotList:
-    """The list; PreflightFailed without root, or without an etcd member."""
+    """List the snapshots. Raise PreflightFailed without root or without an etcd member."""
     host = LocalView()
     local.find_local_member(host)
     directory = _settings(host).directory
@@ -81,9 +81,9 @@ def _settings(host: HostView) -> Snapshots:
 
 
 def find_path(host: HostView, text: str) -> str:
-    """The absolute path of a file, of a name in the list, or of the `latest` one there.
+    """Return the absolute path for a file, for the name of a scheduled snapshot, or for `latest`.
 
-    A file of that name in the current directory comes first.
+    A file of that name in the current directory takes precedence.
     """
     path = str(Path(text).absolute())
     if "/" in text or os.path.lexists(path):
@@ -97,7 +97,7 @@ def find_path(host: HostView, text: str) -> str:
     if text == LATEST and not saved:
         raise errors.KubebootError(
             f"there is no snapshot in {directory}",
-            hint="name a file; on another machine with etcd, `kubeboot etcd snapshot list` may show some",
+            hint="specify a snapshot file, or run `kubeboot etcd snapshot list` on another etcd machine",
             reason="KB_SNAPSHOT",
         )
     found = (f"{directory}/{snapshot.name}" for snapshot in saved if text in (LATEST, snapshot.name))
@@ -105,17 +105,17 @@ def find_path(host: HostView, text: str) -> str:
 
 
 def save_now(host: HostTarget | None = None) -> str:
-    """Run what the timer runs, and return the path of the new snapshot. KubebootError if any part failed."""
+    """Run the snapshot service and return the new snapshot's path. Raise KubebootError if it fails."""
     host = host or LocalHost(LocalView().name)
     local.find_local_member(host)
     if host.unit(snapshots.TIMER).active != "active":
         raise errors.UsageProblem(
-            "this machine makes no snapshots by schedule",
-            hint="name a file: kubeboot etcd snapshot save FILE",
+            "scheduled snapshots are not active on this machine",
+            hint="specify a file: kubeboot etcd snapshot save FILE",
         )
     directory = _settings(host).directory
     before = snapshots.list_snapshots(host, directory)[:1]
-    with contextlib.suppress(errors.TimedOut, CommandFailed):  # the unit's own state tells more
+    with contextlib.suppress(errors.TimedOut, CommandFailed):  # the unit's state gives more detail
         host.start(snapshots.SERVICE)
     while host.unit(snapshots.SERVICE).active == "activating":
         time.sleep(1)
@@ -128,7 +128,7 @@ def save_now(host: HostTarget | None = None) -> str:
 
 
 def _failure(host: HostView) -> str | None:
-    """Why the last run failed; None if it did not."""
+    """Return why the last run failed; None if it did not."""
     if host.unit(snapshots.SERVICE).active != "failed":
         return None
     lines = host.journal_tail(snapshots.SERVICE, 40).splitlines()
@@ -137,9 +137,9 @@ def _failure(host: HostView) -> str | None:
 
 
 def read_status(host: HostView, at: datetime.datetime, cluster: str = "") -> SnapshotStatus | None:
-    """The newest snapshot and its problem; None where none are made, or where this user cannot see them.
+    """Return the newest snapshot and its problem; None if snapshots are off or this user cannot see them.
 
-    `cluster`: the uid of the one that runs. What an earlier one has left does not count.
+    `cluster` is the UID of the running cluster. Snapshots of an earlier cluster are ignored.
     """
     try:
         spec = snapshots.find_spec(host)
@@ -162,11 +162,11 @@ def _age_problem(settings: Snapshots, newest: snapshots.SavedSnapshot, at: datet
     age = at - newest.time
     if age <= pause + _TOLERANCE:
         return None
-    return f"it is {format_age(age)} old, and one is due every {format_age(pause)}"
+    return f"it is {format_age(age)} old, but a snapshot is due every {format_age(pause)}"
 
 
 def format_age(age: datetime.timedelta) -> str:
-    """As kubectl writes it: `45m`, `12h`, `3d`. A time in the future counts as now."""
+    """Format an age as kubectl does: `45m`, `12h`, `3d`. A time in the future counts as now."""
     minutes = max(0, int(age.total_seconds() // 60))
     return (
         f"{minutes}m" if minutes < 120 else f"{minutes // 60}h" if minutes < 2880 else f"{minutes // 1440}d"

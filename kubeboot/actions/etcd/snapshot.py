@@ -26,7 +26,7 @@ _MODE = 0o600
 
 
 def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
-    """Save a snapshot from the first member that answers, starting with this machine's.
+    """Save a snapshot from the first member that responds, starting with the local member.
 
     The file is only created when the snapshot is complete.
     """
@@ -44,7 +44,7 @@ def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
 
 
 def status(path: str, server: str = "") -> EtcdSnapshot:
-    """Describe a snapshot. KubebootError (KB_SNAPSHOT) if the file is not one, or is damaged."""
+    """Describe a snapshot. Raise KubebootError (KB_SNAPSHOT) if the file is invalid or damaged."""
     try:
         problem = etcd_snapshot.checksum_problem(path)
         if problem is not None:
@@ -64,13 +64,13 @@ def _refuse_backup(path: str) -> None:
         raise errors.KubebootError(
             f"{path} is an encrypted backup, not a plain snapshot",
             hint="`kubeboot restore FILE` restores it on empty machines, and `kubeboot backup extract FILE "
-            "etcd.db` writes its snapshot",
+            "etcd.db` extracts its snapshot",
             reason="KB_SNAPSHOT",
         )
 
 
 def read_cluster(path: str) -> tuple[StoredCluster, tuple[Member, ...]]:
-    """The Kubernetes cluster in a snapshot, and etcd's members; KubebootError (KB_SNAPSHOT) if damaged."""
+    """Return a snapshot's Kubernetes cluster and etcd members. Raise KB_SNAPSHOT if it is damaged."""
     try:
         return stored_objects.read_cluster(etcd_snapshot.read_values(path)), etcd_snapshot.read(path).members
     except ValueError as error:
@@ -78,7 +78,7 @@ def read_cluster(path: str) -> tuple[StoredCluster, tuple[Member, ...]]:
 
 
 def verified_chunks(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Pass on the chunks of a snapshot; KubebootError at the end if its checksum there does not match."""
+    """Yield the chunks of a snapshot. Raise KubebootError at the end if its checksum does not match."""
     digest, tail = hashlib.sha256(), b""
     for chunk in chunks:
         tail += chunk
@@ -95,7 +95,7 @@ def verified_chunks(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _server(etcd: Client, own_url: str, emit: Emit) -> str:
-    """The URL of the first member that answers. One without a leader will do: it has the data up to then."""
+    """Return the URL of the first member that responds. One without a leader has older, but valid, data."""
     try:
         urls = [url for member in etcd.stored_members() for url in member.client_urls[:1]]
     except EtcdUnavailable:
@@ -109,25 +109,25 @@ def _server(etcd: Client, own_url: str, emit: Emit) -> str:
             emit(Notice("warning", f"{url} has no leader: the snapshot may lack the latest changes"))
         return url
     raise EtcdUnavailable(
-        "no etcd member answers, so a snapshot cannot be taken",
-        hint="if the quorum is lost, `kubeboot etcd recover` keeps a copy of the data",
+        "no etcd member responds, so a snapshot cannot be taken",
+        hint="if etcd has lost quorum, run `kubeboot etcd recover`, which keeps a copy of the data",
     )
 
 
 def require_writable(path: str, force: bool) -> None:
-    """UsageProblem if the path exists, unless it is a regular file and `force` is set."""
+    """Raise UsageProblem if the path exists, unless it is a regular file and `force` is set."""
     try:
         entry = os.lstat(path)
     except FileNotFoundError:
         return
     except OSError as error:
-        hint = "name a file in a directory that this user may write to, or run the same command with sudo"
+        hint = "specify a file in a directory that this user can write to, or run the command with sudo"
         raise errors.UsageProblem(f"{path}: {(error.strerror or '').lower()}", hint=hint) from None
     if not stat.S_ISREG(entry.st_mode):
-        raise errors.UsageProblem(f"{path} is not a regular file", hint="name another one")
+        raise errors.UsageProblem(f"{path} is not a regular file", hint="specify another file")
     if not force:
         raise errors.UsageProblem(
-            f"{path} already exists", hint="name another file, or overwrite it with --force"
+            f"{path} already exists", hint="specify another file, or overwrite this one with --force"
         )
 
 
@@ -136,7 +136,7 @@ def _write_error(path: str, error: CommandFailed) -> errors.KubebootError:
         errno.ENOSPC,
         errno.EDQUOT,
     )
-    hint = "make room, or name a file on another disk" if is_full else "name a file that can be written"
+    hint = "free some space, or specify a file on another disk" if is_full else "specify a writable file"
     return errors.KubebootError(
         f"{error.message}; nothing was written", hint=hint, reason="KB_DISK" if is_full else "KB_OUTPUT"
     )

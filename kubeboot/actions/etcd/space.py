@@ -1,4 +1,4 @@
-"""What takes the space in etcd, in words, and the commands that make room."""
+"""Describes what uses the space in etcd, and suggests commands that free space."""
 
 from __future__ import annotations
 
@@ -18,61 +18,61 @@ from kubeboot.preflight import external_etcd
 PKI = f"{profiles.PKI_DIRECTORY}/etcd"
 QUOTA_FLAG = "quota-backend-bytes"
 LARGEST_QUOTA = 8 << 30
-"""What etcd advises."""
+"""The largest quota that etcd recommends."""
 _FREE = (
     r"""e compact --physical "$(e endpoint status -w json | sed 's/.*"revision":\([0-9]*\).*/\1/')"; """
     "e defrag --cluster"
 )
 _SHOWN = 3
 _NOTEWORTHY = 0.05
-"""A kind with a smaller part of the database is not named."""
+"""A kind that uses a smaller fraction of the database is not listed."""
 
 
 @dataclasses.dataclass(frozen=True)
 class RoomAdvice:
-    """How to make room on a machine. `function` defines the shell function `e`, which runs etcdctl.
+    """How to free etcd space on a machine. `function` defines the shell function `e`, which runs etcdctl.
 
-    `command` changes etcd's settings; empty where it would not do so on every machine with etcd.
+    `command` changes etcd's settings. It is empty if it would not reach every machine that runs etcd.
     """
 
     function: str
     spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
     command: str = ""
     quota: int = 0
-    """The one in the manifest of this machine's member, if it has one."""
+    """The quota in the local member's manifest, if the manifest sets one."""
 
     def read_usage(self, ask: Ask) -> SpaceUsage:
-        """What takes the space of a member."""
+        """Measure what uses the space in a member's database."""
         return read(ask, external_etcd.prefix(self.spec), self.quota)
 
     def hint(self, usage: SpaceUsage, *, alarmed: bool) -> str:
-        """The commands. `alarmed`: etcd accepts no writes until the alarm is cleared."""
+        """Return the commands that free space. `alarmed`: etcd rejects writes until the alarm is cleared."""
         free = f"as root: {self.function}; {_FREE}{' && e alarm disarm' if alarmed else ''}"
         if usage.can_be_freed:
             return free
         largest = usage.kinds[0] if usage.kinds else KindUsage("all", 0, 0)
         where = f"-n {largest.namespace}" if largest.namespace else "-A"
         return (
-            "compaction alone makes no room. Delete what nobody needs, see `kubectl get "
+            "compaction alone will not free enough space. Delete unneeded objects, see `kubectl get "
             f"{_resource(largest.kind)} {where}`; then {free}{self._enlarge(usage)}"
         )
 
     def _enlarge(self, usage: SpaceUsage) -> str:
-        """With the alarm an API server that restarts does not become ready, so the alarm is cleared first."""
+        """Suggest a larger quota. The alarm is cleared first, or a restarted API server stays unready."""
         quota = min(2 * usage.quota, LARGEST_QUOTA)
         if quota <= usage.quota:
             return ""
         if not self.command:
-            return f". Or allow more, with {QUOTA_FLAG} in etcd.extraArgs"
+            return f". Or raise the quota with {QUOTA_FLAG} in etcd.extraArgs"
         others = [argument for argument in self.spec.etcd.extra_args if argument.name != QUOTA_FLAG]
         arguments = [{"name": argument.name, "value": argument.value} for argument in others]
         etcd = {"extraArgs": [*arguments, {"name": QUOTA_FLAG, "value": str(quota)}]}
         config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "etcd": etcd})
-        return f". To allow twice as much instead, add: && echo '{config}' | {self.command} --config -"
+        return f". To double the quota instead, add: && echo '{config}' | {self.command} --config -"
 
 
 def advise(host: HostView, address: str, members: int) -> RoomAdvice:
-    """The advice for this machine, one of so many members; `address` is its own."""
+    """Return the advice for this machine at `address`, in an etcd cluster of `members` members."""
     own = membership.find(host)
     commands = {"control_plane": "kubeboot init", "etcd": "kubeboot etcd init"}
     command = commands.get(own.role, "") if own and own.founded and members == 1 else ""
@@ -80,7 +80,7 @@ def advise(host: HostView, address: str, members: int) -> RoomAdvice:
 
 
 def read_quota(host: HostView) -> int:
-    """The quota that this machine's member is started with; 0 if it is etcd's default."""
+    """Return the quota that the local member is started with; 0 if it uses etcd's default."""
     value = local_member.manifest_flags(local_member.read_manifest(host, local_member.ETCD)).get(
         QUOTA_FLAG, ""
     )
@@ -88,7 +88,7 @@ def read_quota(host: HostView) -> int:
 
 
 def etcdctl(address: str) -> str:
-    """A shell function `e` that runs etcdctl from the image of the running etcd. It needs no API."""
+    """Return a shell function `e` that runs etcdctl from the running etcd's image, without the API."""
     binary = '"/proc/$p/root$(dirname "$(readlink "/proc/$p/exe")")/etcdctl"'
     identity = f"{PKI}/healthcheck-client"
     server = addresses.url(loopback(address), CLIENT_PORT)
@@ -99,8 +99,8 @@ def etcdctl(address: str) -> str:
 
 
 def describe(usage: SpaceUsage) -> str:
-    """`its database has 1900 of 2048 MiB, about 1300 MiB for objects: 1200 MiB for 53 configmaps, …`."""
-    text = f"its database has {_mib(usage.size)} of {_mib(usage.quota)} MiB"
+    """Describe the usage: `its database uses 1900 of 2048 MiB, about 1300 MiB for objects: …`."""
+    text = f"its database uses {_mib(usage.size)} of {_mib(usage.quota)} MiB"
     kinds = [kind for kind in usage.kinds[:_SHOWN] if kind.size >= _NOTEWORTHY * usage.size]
     if not kinds:
         return text
@@ -117,6 +117,6 @@ def _mib(size: int) -> int:
 
 
 def _resource(kind: str) -> str:
-    """As kubectl takes it: `example.com/widgets` are widgets.example.com."""
+    """Return the resource name for kubectl: `example.com/widgets` becomes widgets.example.com."""
     group, _, plural = kind.rpartition("/")
     return f"{plural}.{group}" if "." in group else {"services/specs": "services"}.get(kind, plural)

@@ -39,29 +39,29 @@ class MemberStatus:
 
     @property
     def is_nearly_full(self) -> bool:
-        """Its database has most of its quota, or no room at all."""
+        """Return whether the member's database has used most or all of its quota."""
         is_full = any("NOSPACE" in alarm for alarm in self.alarms)
         return is_full or self.db_size > etcd_usage.NEARLY_FULL * (self.db_quota or etcd_usage.DEFAULT_QUOTA)
 
 
 @dataclasses.dataclass(frozen=True)
 class EtcdStatus:
-    """All members."""
+    """The status of all etcd members."""
 
     members: tuple[MemberStatus, ...]
     usage: SpaceUsage | None = None
-    """What takes the space, where little is left."""
+    """What uses the space in the database. It is measured only if little space is left."""
     room_hint: str = ""
-    """The commands that make room there."""
+    """The commands that free space in that case."""
 
     @property
     def voters(self) -> int:
-        """How many members vote."""
+        """The number of voting members."""
         return sum(not member.learner for member in self.members)
 
     @property
     def quorum(self) -> int:
-        """How many voters must be healthy."""
+        """The number of voting members that must be healthy."""
         return self.voters // 2 + 1
 
     @property
@@ -77,12 +77,12 @@ class EtcdStatus:
 
     @property
     def healthy(self) -> bool:
-        """Every member answers and has a leader, and none has an alarm."""
+        """Return whether every member responds and has a leader, and none has an alarm."""
         return all(member.problem is None and not member.alarms for member in self.members)
 
 
 def status() -> EtcdStatus:
-    """The status of all members. EtcdUnavailable if none answers."""
+    """Return the status of all members. Raise EtcdUnavailable if none responds."""
     host = LocalView()
     etcd, missing = local.connect(host), data.find_missing(host)
     if missing is None:
@@ -99,7 +99,7 @@ def status() -> EtcdStatus:
 
 
 def _with_quota(found: EtcdStatus, configured: int) -> EtcdStatus:
-    """Members of etcd 3.5 report no quota: they have that of this machine's."""
+    """Fill in the local member's quota for members of etcd 3.5, which do not report theirs."""
     members = (
         dataclasses.replace(each, db_quota=each.db_quota or configured) if each.version else each
         for each in found.members
@@ -117,7 +117,7 @@ def _with_usage(host: HostView, etcd: Client, found: EtcdStatus) -> EtcdStatus:
 
 
 def read_status(etcd: Client) -> EtcdStatus:
-    """Ask every member for its own status, all at the same time."""
+    """Request the status of every member in parallel."""
     members = etcd.stored_members()
     with ThreadPoolExecutor(len(members)) as pool:
         return EtcdStatus(tuple(pool.map(lambda member: _member(etcd, member), members)))
@@ -127,7 +127,7 @@ def _member(etcd: Client, member: Member) -> MemberStatus:
     endpoint = member.client_urls[0] if member.client_urls else ""
     status = MemberStatus(member.label, _hex(member.id), endpoint, member.learner)
     if not endpoint:
-        return dataclasses.replace(status, problem="it was never started")
+        return dataclasses.replace(status, problem="the member was never started")
     try:
         answer = etcd.status_of(member)
     except errors.KubebootError as error:
@@ -140,7 +140,7 @@ def _with_answer(status: MemberStatus, member: Member, answer: Mapping[str, Any]
     numbers = {name: int(answer.get(name, 0)) for name in _NUMBERS}
     return dataclasses.replace(
         status,
-        problem=None if leader != "0" else "it has no leader",
+        problem=None if leader != "0" else "the member has no leader",
         leader=leader == member.id,
         version=str(answer.get("version", "")),
         db_size=numbers["dbSize"],
@@ -157,5 +157,5 @@ _NUMBERS = ("dbSize", "dbSizeInUse", "dbSizeQuota", "raftTerm", "raftIndex", "ra
 
 
 def _hex(id: str) -> str:
-    """As etcdctl prints it."""
+    """Format a member ID as etcdctl does."""
     return f"{int(id):x}"

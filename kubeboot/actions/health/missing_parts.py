@@ -1,4 +1,4 @@
-"""The parts that a cluster's configuration describes, and that the cluster lacks."""
+"""Finds objects and static pods that the cluster's configuration describes but that do not exist."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class MissingPart:
 
 
 def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[MissingPart, ...]:
-    """All missing parts; none if the configuration cannot be read. `pods`: the names of the system's pods."""
+    """Return all missing parts; none if the configuration is unreadable. `pods` has the system pod names."""
     try:
         settings = api.get(*_SETTINGS)
         if settings is None:
@@ -54,7 +54,7 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
 
 
 def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
-    """A cluster from the bundle of an earlier kubeboot has no object of the addons that came later."""
+    """Yield the system objects. A cluster created from an older bundle lacks the newer addons entirely."""
     for addon in addons.ADDONS:
         keys = [object_key(obj) for obj in addon.objects(spec, "")] if addon.is_used(spec) else []
         if addon.image not in LATER_IMAGES or any(api.get(*key) for key in keys):

@@ -35,14 +35,14 @@ _STARTS_WITHIN = datetime.timedelta(minutes=1)
 _STARTING = frozenset(
     {"ContainerCreating", "CreateContainerConfigError", "Pending", "PodInitializing", "Running"}
 )
-"""States of every new pod. A kubelet that has just started does not know the Services for some seconds."""
+"""States that any new pod may have. A kubelet that has just started needs seconds to learn the Services."""
 
 
 @dataclasses.dataclass(frozen=True)
 class NodeStatus:
     """A Node. `cordoned`: it is marked unschedulable.
 
-    `behind`: the cluster's version, if an upgrade has left out this machine.
+    `behind`: the cluster's version, if an upgrade has skipped this machine.
     """
 
     name: str
@@ -54,14 +54,14 @@ class NodeStatus:
     cordoned: bool = False
     behind: str = ""
     reboot: tuple[str, ...] = ()
-    """Why its machine needs a reboot."""
+    """The reasons why the Node's machine needs a reboot."""
 
 
 @dataclasses.dataclass(frozen=True)
 class PodStatus:
     """A system pod. `detail`: its phase, or the reason why it is not ready.
 
-    `starting`: it is not ready yet, and began less than a minute ago.
+    `starting`: it is not ready yet, and started less than a minute ago.
     """
 
     namespace: str
@@ -77,7 +77,7 @@ class PodStatus:
 class CertificateStatus:
     """A certificate on this machine. `authority`: it is a CA.
 
-    `days_left` None: the file is damaged. With `warning_days` or `error_days` left somebody must act.
+    `days_left` is None if the file is damaged. `warning_days` and `error_days` are its alert thresholds.
     """
 
     path: str
@@ -91,11 +91,11 @@ class CertificateStatus:
     error_days: float = 7
     starts: datetime.datetime | None = None
     is_early: bool = False
-    """It is not valid yet."""
+    """Whether the certificate is not valid yet."""
 
     @property
     def level(self) -> Level | None:
-        """How urgent it is to act; None if nobody needs to."""
+        """Return how urgent action is; None if no action is needed."""
         if self.days_left is None or self.is_early or self.days_left <= self.error_days:
             return "error"
         return "warning" if self.days_left <= self.warning_days else None
@@ -103,7 +103,7 @@ class CertificateStatus:
 
 @dataclasses.dataclass(frozen=True)
 class UnfinishedChange:
-    """`hint`: the command that continues it."""
+    """A cluster change that is in progress. `hint` is the command that resumes it."""
 
     sentence: str
     hint: str
@@ -111,22 +111,22 @@ class UnfinishedChange:
 
 @dataclasses.dataclass(frozen=True)
 class Status:
-    """The whole status. `problem`: why the API does not answer."""
+    """The status of the cluster and this machine. `problem` explains why the API does not respond."""
 
     nodes: tuple[NodeStatus, ...] = ()
     pods: tuple[PodStatus, ...] = ()
     certificates: tuple[CertificateStatus, ...] = ()
     problem: str | None = None
     snapshot: SnapshotStatus | None = None
-    """The newest snapshot that this machine's timer has made; None on machines without etcd."""
+    """The newest scheduled snapshot on this machine; None on machines without etcd."""
     change: UnfinishedChange | None = None
-    """An upgrade, or the change of an authority, that is under way."""
+    """An upgrade or a CA rotation that is in progress."""
     requests: tuple[ServingRequest, ...] = ()
     """Kubelets that have no serving certificate yet."""
     missing_data: MissingData | None = None
     """Why etcd does not start on this machine."""
     is_by_kubeadm: bool = False
-    """kubeadm made the cluster, not kubeboot."""
+    """Whether the cluster was created by kubeadm instead of kubeboot."""
     missing: tuple[missing_parts.MissingPart, ...] = ()
     reboot: tuple[str, ...] = ()
     """Why this machine needs a reboot."""
@@ -147,22 +147,22 @@ class Status:
 
 
 def kubeconfig_paths(host: HostView, path: str) -> tuple[str, ...]:
-    """The kubeconfigs to try. One that the user named is the only one: it may be another cluster's."""
+    """Return the kubeconfigs to try. A user-specified one has no fallback: it may be another cluster's."""
     if path == ADMIN_CONF:
         return (path, KUBELET_CONF)
     if host.read(path) is None:
         raise errors.ConfigInvalid(
             f"there is no {path} on this machine",
-            hint="name an existing kubeconfig, or leave --kubeconfig out for this machine's cluster",
+            hint="specify an existing kubeconfig, or omit --kubeconfig to use this machine's cluster",
             reason="KB_KUBECONFIG",
         )
     return (path,)
 
 
 def read_status(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
-    """Read this machine's certificates, snapshots and etcd's data, and Nodes and pods from the API.
+    """Read this machine's certificates, snapshots and etcd data, and the Nodes and pods from the API.
 
-    An API that is down is a `problem`.
+    An unavailable API is reported in `problem`.
     """
     return dataclasses.replace(
         _read_cluster(host, api, at), missing_data=_find_missing_data(host), reboot=host.reboot_reasons()
@@ -170,7 +170,7 @@ def read_status(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
 
 
 def _find_missing_data(host: HostView) -> MissingData | None:
-    """None where only root may look for it."""
+    """Check for missing etcd data. Return None if the check needs root."""
     try:
         return data.find_missing(host)
     except CommandFailed:
@@ -178,7 +178,7 @@ def _find_missing_data(host: HostView) -> MissingData | None:
 
 
 def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
-    """A worker has only its kubelet's credentials, with which it reads its own Node."""
+    """Read the cluster's status. A worker has only kubelet credentials, so it reads only its own Node."""
     certificates = read_certificates(host, at)
     problem = api.readiness_problem()
     if problem is not None:
@@ -209,7 +209,7 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
 
 
 def _system_namespaces(api: ApiView, settings: Object | None) -> Iterable[str]:
-    """The cluster's own, and those of a pod network that somebody else has installed."""
+    """Return the system namespaces, including those of a user-managed pod network."""
     text = str(((settings or {}).get("data") or {}).get(configmaps.KUBEBOOT_KEY, ""))
     if "podNetwork: none" not in text:
         return SYSTEM_NAMESPACES
@@ -217,7 +217,7 @@ def _system_namespaces(api: ApiView, settings: Object | None) -> Iterable[str]:
 
 
 def _read_uid(api: ApiView) -> str:
-    """What tells this cluster from others."""
+    """Return the UID that identifies this cluster."""
     namespace = api.get("v1", "Namespace", KUBE_SYSTEM)
     return str(namespace["metadata"].get("uid", "")) if namespace else ""
 
@@ -237,7 +237,7 @@ def _is_by_kubeadm(api: ApiView) -> bool:
 
 
 def _compare_versions(nodes: Iterable[NodeStatus], settings: Object | None) -> tuple[NodeStatus, ...]:
-    """The Nodes, of which those are marked that the last upgrade has left out."""
+    """Return the Nodes, marking those that the last upgrade has skipped."""
     last = Upgrade.decode(settings)
     wanted = versions.parse(last.destination) if last is not None and last.finished else None
 
@@ -259,7 +259,7 @@ def _read_maintenance(settings: Object | None) -> UnfinishedChange | None:
 
 
 def read_requests(api: ApiView) -> tuple[ServingRequest, ...]:
-    """Kubelets that have no serving certificate yet; none if the API does not answer this machine."""
+    """Return the kubelets that have no serving certificate yet; none if the API is unreachable."""
     try:
         return serving_requests.read(api, {node.name for node in api.list("v1", "Node", keep=_node)})
     except errors.Unreachable:
@@ -283,14 +283,14 @@ def _node(node: Object) -> NodeStatus:
 
 
 def _is_over(pod: Object) -> bool:
-    """Whether it has completed, or failed and was replaced. Nothing replaces a Node's static pod."""
+    """Return whether a pod has completed, or failed and was replaced. Static pods are never replaced."""
     phase, owners = pod.get("status", {}).get("phase"), pod["metadata"].get("ownerReferences") or ()
     replaced = any(owner.get("controller") and owner.get("kind") != "Node" for owner in owners)
     return phase == "Succeeded" or (phase == "Failed" and replaced)
 
 
 def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
-    """Its status; None if it is over."""
+    """Return the pod's status; None if the pod has terminated."""
     if _is_over(pod):
         return None
     status: Mapping[str, Any] = pod.get("status", {})
@@ -311,7 +311,7 @@ def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
 
 
 def _detail(pod: Object, status: Mapping[str, Any]) -> str:
-    """The reason why it is not ready, as kubectl shows it, else its phase."""
+    """Return why the pod is not ready, as kubectl shows it, or else its phase."""
     if "deletionTimestamp" in pod["metadata"]:
         return "Terminating"
     containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
@@ -329,7 +329,7 @@ def _condition(status: Mapping[str, Any], kind: str) -> bool:
 
 
 def read_certificates(host: HostView, at: datetime.datetime) -> tuple[CertificateStatus, ...]:
-    """The certificates on this machine; this needs no API."""
+    """Read the certificates on this machine. This does not need the API."""
     return tuple(_certificate(certificate, at) for certificate in renewal.read_certificates(host))
 
 

@@ -1,1 +1,1 @@
-"""What all local commands share: this machine's role, credentials, artifacts and journal."""
+"""Code that all local commands share: this machine's role, credentials, artifacts and journal."""

@@ -33,7 +33,7 @@ _SUPER_ADMIN = next(identity for identity in profiles.IDENTITIES if identity.nam
 
 
 def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Client:
-    """A client for the API with a kubeconfig's credentials, at its server or at `server`."""
+    """Return an API client with a kubeconfig's credentials, for the kubeconfig's server or for `server`."""
     data = _read(path)
     with kube_kubeconfig.errors_with_path(path):
         return client.from_kubeconfig(
@@ -42,13 +42,13 @@ def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Clie
 
 
 def _credential(path: str) -> bytes:
-    """The bytes of a certificate, key or token file that the kubeconfig names."""
+    """Read a certificate, key or token file that the kubeconfig refers to."""
     try:
         return user_files.read(path, MAX_KUBECONFIG)
     except OSError as error:
         raise errors.ConfigInvalid(
-            f"{path}, which the kubeconfig names, cannot be read: {(error.strerror or str(error)).lower()}",
-            hint="`kubectl config view` shows what it says; name another one with --kubeconfig"
+            f"the kubeconfig refers to {path}, which is unreadable: {(error.strerror or str(error)).lower()}",
+            hint="check the kubeconfig with `kubectl config view`, or specify another with --kubeconfig"
             if isinstance(error, FileNotFoundError)
             else "run the same command with sudo",
             reason="KB_CREDENTIALS",
@@ -56,7 +56,7 @@ def _credential(path: str) -> bytes:
 
 
 def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
-    """The text of a kubeconfig, with another server if one is given."""
+    """Return the text of a kubeconfig, with its server replaced if `server` is given."""
     data = _read(path)
     try:
         config = pki_kubeconfig.decode(data)
@@ -65,7 +65,7 @@ def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{path}: {error}",
-            hint="`sudo kubeboot init` on a control plane creates its /etc/kubernetes/admin.conf again",
+            hint="`sudo kubeboot init` on a control plane recreates its /etc/kubernetes/admin.conf",
             reason="KB_KUBECONFIG",
         ) from None
     return Secret(pki_kubeconfig.encode(dataclasses.replace(config, server=server)).decode())
@@ -77,7 +77,7 @@ def _read(path: str) -> bytes:
     except FileNotFoundError:
         raise errors.ConfigInvalid(
             f"there is no {path} on this machine",
-            hint="run this on a control plane, or name a kubeconfig with --kubeconfig",
+            hint="run this on a control plane, or specify a kubeconfig with --kubeconfig",
             reason="KB_KUBECONFIG",
         ) from None
     except OSError as error:
@@ -89,7 +89,7 @@ def _read(path: str) -> bytes:
 
 
 def create_token(api: Api, options: TokenCreateOptions) -> TokenCreateResult:
-    """Create a bootstrap token; returns when machines can join with it."""
+    """Create a bootstrap token, and wait until machines can join with it."""
     cluster.require_own(api)
     token = tokens.parse(options.token.reveal()) if options.token else tokens.generate()
     expires = bootstrap_tokens.utc_now() + options.ttl if options.ttl else None
@@ -109,32 +109,32 @@ def _join_command(api: Api, token: BootstrapToken, options: TokenCreateOptions) 
     return Secret(" ".join(bootstrap_tokens.join_command(api, token, key)))
 
 
-# Files that all control planes share: the authorities, the ServiceAccount keys and the encryption key.
+# Files that all control planes share: the CAs, the ServiceAccount keys and the encryption key.
 
 
 def shared_file_paths(external: ExternalEtcd | None) -> dict[str, str]:
-    """The path of each shared file on a control plane, by its name."""
+    """Map the name of each shared file to its path on a control plane."""
     etcd_paths = external_etcd.certificate_files(external) if external else {}
     names = (*sealed.shared_files(external is not None), sealed.ENCRYPTION_CONFIG)
     return {name: etcd_paths.get(name, f"{profiles.PKI_DIRECTORY}/{name}") for name in names}
 
 
 def read_shared_files(host: HostView, external: ExternalEtcd | None = None) -> dict[str, bytes]:
-    """The shared files that this machine has, by name."""
+    """Read the shared files that this machine has, by name."""
     paths = shared_file_paths(external)
     contents = batch_reads.read_together(functools.partial(host.read, path) for path in paths.values())
     return {name: data for name, data in zip(paths, contents, strict=True) if data is not None}
 
 
 def has_all_shared_files(shared_files: Mapping[str, bytes], external: ExternalEtcd | None) -> bool:
-    """Whether no certificate or key is missing that every control plane needs."""
+    """Return whether all certificates and keys that a control plane needs are present."""
     return set(shared_files) >= set(sealed.shared_files(external is not None))
 
 
 def upload_shared_files(api: Api, host: HostView, key: str) -> None:
     """Upload this control plane's shared files, encrypted with `key`; they expire after two hours."""
     foreign_cluster.require_none(
-        host, hint="`kubeadm init phase upload-certs --upload-certs` does this there"
+        host, hint="on a kubeadm cluster, use `kubeadm init phase upload-certs --upload-certs`"
     )
     external = external_etcd.read_manifest(host)
     files, paths = read_shared_files(host, external), shared_file_paths(external)
@@ -160,23 +160,23 @@ def obtain_shared_files(
     )
     if not has_all_shared_files(files, external):
         raise errors.UsageProblem(
-            "a control plane needs --certificate-key or --certificate-key-file",
+            "joining a control plane requires --certificate-key or --certificate-key-file",
             hint="`kubeboot certs upload` on a control plane prints a key",
             reason="KB_CERTIFICATE_KEY",
         )
     mismatched = shared_certs.mismatched_pairs(files)
-    wrong_files = ", ".join(mismatched) or "ca.crt is another authority"
+    wrong_files = ", ".join(mismatched) or "ca.crt is a different CA"
     if mismatched or set(pem.certificates(files["ca.crt"])).isdisjoint(pem.certificates(authority)):
         raise errors.KubebootError(
-            f"these are not this cluster's certificates: {wrong_files}",
-            hint="`kubeboot certs upload` on a control plane uploads the right ones",
+            f"the shared certificates do not belong to this cluster: {wrong_files}",
+            hint="run `kubeboot certs upload` on a control plane to upload the correct certificates",
             reason="KB_OTHER_CLUSTER",
         )
     return files
 
 
 def _certificate_authority(shared_files: Mapping[str, bytes], name: str) -> build.KeyPair:
-    """The certificate authority `name`; KubebootError (KB_CA_DAMAGED) if its files cannot be used."""
+    """Return the CA `name`. Raise KubebootError (KB_CA_DAMAGED) if its files cannot be used."""
     pair = build.KeyPair(shared_files.get(f"{name}.crt", b""), shared_files.get(f"{name}.key", b""))
     damaged = shared_certs.unreadable_half(pair)
     if damaged is None:
@@ -190,7 +190,7 @@ def _certificate_authority(shared_files: Mapping[str, bytes], name: str) -> buil
 
 
 def _sign_administrator(authority: build.KeyPair) -> build.KeyPair:
-    """A certificate for one day in the group system:masters, whose permissions depend on no RBAC object."""
+    """Issue a one-day certificate for the group system:masters, which does not depend on RBAC objects."""
     key = build.new_key()
     certificate = build.certificate(
         _SUPER_ADMIN.profile, key.public_key(), authority, days=1, at=build.utc_now()
@@ -206,9 +206,9 @@ def connect_with_ca_key(
     *,
     known: bool = False,
 ) -> client.Client:
-    """A client for an API server, with a new administrator certificate that is kept in memory only.
+    """Return an API client with a new administrator certificate that is kept in memory only.
 
-    `known`: the server has answered before.
+    `known`: the server has responded before.
     """
     pair = _sign_administrator(_certificate_authority(shared_files, "ca"))
     admin = Endpoint(
@@ -226,9 +226,9 @@ def connect_etcd(
     dialler: http.Dialler = http.dial_directly,
     tell: Callable[[str], None] = lambda text: None,
 ) -> etcd_client.Client:
-    """A client for etcd's members on these hosts.
+    """Return a client for the etcd members on these hosts.
 
-    With `api`, membership changes hold a Lease in the name of `holder`; `tell` reports whom it waits for.
+    With `api`, membership changes hold a Lease as `holder`, and `tell` reports waiting for another holder.
     """
     identity = etcd_client.issue_credentials(_certificate_authority(shared_files, "etcd/ca"))
 
@@ -247,9 +247,9 @@ def lazy_api(
     timeout_scale: float = 1.0,
     dialler: http.Dialler = http.dial_directly,
 ) -> LazyApi:
-    """A client for the API by the first of these kubeconfigs that exists when the API is first used.
+    """Return an API client that uses the first of these kubeconfigs that exists at its first request.
 
-    If super-admin.conf is among them and does not exist, an equivalent is made in memory.
+    If super-admin.conf is among them and does not exist, an equivalent is created in memory.
     """
 
     def connect() -> Api | None:
@@ -266,7 +266,7 @@ def lazy_api(
 
 
 def _temporary_super_admin(host: HostView) -> bytes | None:
-    """admin.conf with a new certificate for system:masters, or None if this machine cannot sign one.
+    """Return admin.conf with a new system:masters certificate, or None if this machine cannot sign one.
 
     Only the CA that issued admin.conf signs it: during a CA rotation API servers may not trust another yet.
     """

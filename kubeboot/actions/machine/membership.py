@@ -1,4 +1,4 @@
-"""This machine's role in an existing cluster, read from its own files, and the roles that it may get."""
+"""This machine's role in an existing cluster, read from its own files, and the allowed role changes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _MAY_BECOME: frozenset[tuple[Role, Role]] = frozenset(
         ("load_balancer", "load_balancer"),
     }
 )
-"""(current role, new role) of a join. A control plane stays one: it has etcd's data and the CA keys."""
+"""Allowed (current role, new role) pairs. A control plane keeps its role: it has etcd data and CA keys."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,9 +55,9 @@ class Member:
 
 
 def find(host: HostView) -> Member | None:
-    """This machine's role in its cluster; None while it has not completed an init or join.
+    """Return this machine's role in its cluster; None until it has completed an init or join.
 
-    Occupied (KB_NOT_KUBEBOOT) where kubeboot did not set up the cluster that the machine is part of.
+    Raise Occupied (KB_NOT_KUBEBOOT) if the machine is part of a cluster that kubeboot did not set up.
     """
     return batch_reads.fetch_and_read(host, lambda: _find(host))
 
@@ -89,18 +89,18 @@ def _find(host: HostView) -> Member | None:
         foreign_cluster.require_none(host)
         return None
     if authority is None and had_api_server and not founded:
-        authority = b""  # `init` must not take this control plane for a new machine
+        authority = b""  # `init` must not mistake this control plane for a new machine
     if authority is None or (kubelet_conf is None and (founded or "join" not in runs)):
         return None
     role: Role = "control_plane" if manifest is not None or had_api_server or founded else "worker"
     node = inspect.node_name(credentials or b"")
-    if node is None and host.stat(certificate.CURRENT_LINK):  # it is damaged, as by a power loss
+    if node is None and host.stat(certificate.CURRENT_LINK):  # damaged, for example by a power loss
         node = parse_flags((flags or b"").decode(errors="replace"))[0].get("hostname-override")
     return Member(role, founded, node, authority)
 
 
 def require_init_allowed(member: Member | None) -> None:
-    """Occupied unless this machine is new, or a control plane."""
+    """Raise Occupied unless this machine is new or is a control plane."""
     if member is None or member.role == "control_plane":
         return
     command = {
@@ -116,7 +116,7 @@ def require_init_allowed(member: Member | None) -> None:
 
 
 def require_role(member: Member | None, role: Role) -> None:
-    """Occupied if this machine already has another role."""
+    """Raise Occupied if this machine already has another role."""
     if member is not None and member.role != role:
         raise errors.Occupied(
             f"this machine is {member}, and cannot become {_ROLES[role]}: nothing was changed",
@@ -126,7 +126,7 @@ def require_role(member: Member | None, role: Role) -> None:
 
 
 def require_joinable(member: Member | None, role: Role, authority: bytes) -> None:
-    """Occupied unless this machine is new, or may join this cluster again in this role."""
+    """Raise Occupied unless this machine is new or may join this cluster again in this role."""
     if member is None:
         return
     require_same_cluster(member, authority)
@@ -145,22 +145,22 @@ def require_joinable(member: Member | None, role: Role, authority: bytes) -> Non
 
 
 def require_same_cluster(member: Member | None, authority: bytes) -> None:
-    """Occupied if this machine belongs to a cluster with another CA."""
+    """Raise Occupied if this machine belongs to a cluster with another CA."""
     if member is not None and not is_of_cluster(member, authority):
         raise errors.Occupied(
-            f"this machine is {member}, but not of the one to join: nothing was changed",
+            f"this machine is {member}, and the address belongs to another cluster: nothing was changed",
             hint="check the address; to move this machine to another cluster, run `kubeboot reset` first",
             reason="KB_OTHER_CLUSTER",
         )
 
 
 def is_of_cluster(member: Member, authority: bytes) -> bool:
-    """Whether the machine is part of the cluster with this authority, as far as it knows."""
+    """Return whether the machine is part of the cluster with this CA, as far as its files show."""
     return not member.authority or _is_same(member.authority, authority)
 
 
 def _is_same(own: bytes, other: bytes) -> bool:
-    """Whether two CA files have a certificate in common: there are two while a CA is being rotated."""
+    """Return whether two CA files have a certificate in common. A file has two during a CA rotation."""
     try:
         return not set(pem.certificates(own)).isdisjoint(pem.certificates(other))
     except ValueError:
@@ -168,12 +168,12 @@ def _is_same(own: bytes, other: bytes) -> bool:
 
 
 def require_same_name(member: Member | None, name: str | None) -> None:
-    """ConfigInvalid (KB_IMMUTABLE) if an existing Node would get another name."""
+    """Raise ConfigInvalid (KB_IMMUTABLE) if an existing Node would be renamed."""
     if member is not None and member.node and name and name.lower() != member.node:
         raise errors.ConfigInvalid(
             f"this machine is already Node {member.node}, and a Node cannot be renamed to {name}",
-            hint="leave the name out"
+            hint="omit the node name"
             if member.role == "control_plane"
-            else "leave the name out; to rename the Node, run `kubeboot reset` here, and join again",
+            else "omit the node name; to rename the Node, run `kubeboot reset` here and join again",
             reason="KB_IMMUTABLE",
         )

@@ -25,7 +25,7 @@ from kubeboot.kube.etcd.etcd_api import Etcd, NoEtcd
 
 @dataclasses.dataclass(frozen=True)
 class ClusterAccess:
-    """What the cluster's own steps use: another machine's API server, and etcd's members."""
+    """The clients for cluster-level steps: another machine's API server, and the etcd members."""
 
     api: Api | None = None
     etcd: Etcd = dataclasses.field(default_factory=NoEtcd)
@@ -34,7 +34,7 @@ class ClusterAccess:
 def dry_run(
     plan: Plan, name: str, host: HostView, api: ApiView, emit: Emit, *, cluster: ClusterAccess | None = None
 ) -> bool:
-    """Report what the plan would change; True if that is nothing."""
+    """Report what the plan would change. Return True if it would change nothing."""
     access = cluster or ClusterAccess()
     views = {
         name: View(host, api, access.etcd),
@@ -44,7 +44,7 @@ def dry_run(
 
 
 def without_frame(emit: Emit) -> Emit:
-    """For a plan that is a part of a longer run, whose start and end are told by that."""
+    """Drop the start and finish events of a plan that is part of a longer run, which reports its own."""
 
     def emit_others(event: Event) -> None:
         if not isinstance(event, RunStarted | RunFinished):
@@ -77,7 +77,7 @@ def run_and_report(
     timeout_scale: float = 1.0,
     cluster: ClusterAccess | None = None,
 ) -> Outcome:
-    """Run the plan on this machine; failures are in the outcome. Occupied if another run has the lock."""
+    """Run the plan on this machine and return failures in the outcome. Raise Occupied if it is locked."""
     if not plan.steps:
         return run(plan, {}, emit)
     watch = failpoints.create_hook(os.environ, {step.id for step in plan.steps})
@@ -94,7 +94,7 @@ def run_and_report(
 
 
 def describe_lock_holder(command: str) -> str:
-    """User, machine, process and command of the run that holds a lock, for those that wait for it."""
+    """Describe the user, machine, process and command of this run, for runs that wait for its lock."""
     since = datetime.now().astimezone().strftime("%H:%M:%S")
     return f"{getpass.getuser()}@{platform.node()} pid {os.getpid()} since {since}: kubeboot {command}"
 
@@ -112,7 +112,7 @@ def publish_progress(host: HostTarget, emit: Emit) -> Emit:
 
 @contextmanager
 def interruptible(emit: Emit) -> Iterator[threading.Event]:
-    """The first Ctrl-C sets the event, which ends a run after its current steps; the second exits at once."""
+    """The first Ctrl-C sets the event, which stops a run after its current steps; the second exits."""
     stop = threading.Event()
 
     def interrupt(number: int, frame: object) -> None:

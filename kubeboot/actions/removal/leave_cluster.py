@@ -33,11 +33,11 @@ class LeavePlan:
     steps: tuple[Step, ...] = ()
     access: ClusterAccess = dataclasses.field(default_factory=ClusterAccess)
     remark: str = ""
-    """Why it does not leave, although it could."""
+    """The reason why the machine deliberately does not leave the cluster."""
 
 
 def plan_leaving(host: HostView, dialler: http.Dialler = http.dial_directly) -> LeavePlan:
-    """How this machine leaves its cluster: no steps for a worker, or for the last control plane."""
+    """Plan how this machine leaves its cluster. A worker and the last control plane need no steps."""
     if etcd_machine.read_description(host) is not None:
         return _leave_etcd_machine(host, dialler)
     external = external_etcd.read_manifest(host)
@@ -69,19 +69,19 @@ def plan_leaving(host: HostView, dialler: http.Dialler = http.dial_directly) -> 
 
 
 def node_name(host: HostView) -> str:
-    """The name of this machine's Node, which may differ from its host name."""
+    """Return the name of this machine's Node, which may differ from its host name."""
     member, etcd = membership.find(host), local_member.find_member(host)
     return (member.node if member else None) or (etcd.name if etcd else host.name)
 
 
 def _identify(host: HostView, own: tuple[str, ...]) -> MachineIdentity:
-    """Without etcd's manifest no member has this machine's name: one that has is another machine's."""
+    """Identify this machine. Without an etcd manifest, a member with its name belongs to another machine."""
     member = local_member.find_member(host)
     return local_member.identify(host, member.name if member else "", own)
 
 
 def _find_member(identity: MachineIdentity, etcd: EtcdView) -> Member | None:
-    """None also where etcd does not answer: the steps report that."""
+    """Return this machine's member; None if there is none or etcd does not respond (the steps report it)."""
     try:
         return identity.find_member(etcd.members())
     except errors.KubebootError:
@@ -89,13 +89,14 @@ def _find_member(identity: MachineIdentity, etcd: EtcdView) -> Member | None:
 
 
 def _copy_of(member: Member) -> LeavePlan:
-    """The cluster keeps the machine from which this one was copied."""
+    """Return an empty plan for a cloned machine, so that the original stays in the cluster."""
     where = ", ".join(member.peer_urls)
-    return LeavePlan(remark=f"{member.label} runs at {where}, and this machine is a copy: the cluster stays")
+    remark = f"this machine is a copy of {member.label}, which runs at {where}: the cluster is not changed"
+    return LeavePlan(remark=remark)
 
 
 def _hosts(members: Iterable[Member], own: tuple[str, ...]) -> list[str]:
-    """Where etcd looks for these members, without this machine's own addresses."""
+    """Return the peer addresses of these members, without this machine's own addresses."""
     hosts = (local_member.host_of(url) for member in members for url in member.peer_urls)
     return [host for host in hosts if host not in own]
 
@@ -103,10 +104,10 @@ def _hosts(members: Iterable[Member], own: tuple[str, ...]) -> list[str]:
 def _api_servers(
     host: HostView, shared_files: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
 ) -> tuple[Server, ...]:
-    """The cluster's API servers, read from the first one that answers: this machine's own, then the others.
+    """Return the cluster's API servers, read from the first one that responds, starting with the local one.
 
-    If none answers, haproxy's list counts, which has a removed API server for an hour. A machine without
-    haproxy asks the endpoint in admin.conf.
+    If none responds, haproxy's list is used, which keeps a removed API server for an hour. A machine without
+    haproxy queries the endpoint in admin.conf.
     """
     known = haproxy.read_api_servers(host)
     own_first = sorted(known, key=lambda server: server[0] not in own)
@@ -130,7 +131,7 @@ def _endpoint(host: HostView) -> list[str]:
 
 
 def _leave_etcd_machine(host: HostView, dialler: http.Dialler) -> LeavePlan:
-    """A dedicated etcd machine leaves etcd only, and only if its member was ever started."""
+    """Plan for a dedicated etcd machine, which leaves only etcd, and only if its member was ever started."""
     names = {f"etcd/ca.{end}": host.read(f"{profiles.PKI_DIRECTORY}/etcd/ca.{end}") for end in ("crt", "key")}
     shared_files = {name: data for name, data in names.items() if data}
     spec = etcd_machine.read_description(host) or ClusterSpec()
@@ -150,7 +151,7 @@ def _leave_etcd_machine(host: HostView, dialler: http.Dialler) -> LeavePlan:
 def _other_members(
     host: HostView, shared_files: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
 ) -> tuple[Member, ...] | None:
-    """The other members, as this machine's own one knows them; None if it does not answer."""
+    """Return the other members as the local member lists them; None if it does not respond."""
     try:
         members = cluster_access.connect_etcd(shared_files, own, dialler=dialler).members()
     except errors.KubebootError:

@@ -1,4 +1,4 @@
-"""`kubeboot node remove`, on a control plane that remains."""
+"""`kubeboot node remove`, which runs on one of the remaining control planes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     removed = find_removed_node(options.node, api, etcd.members() if cluster.stacked else ())
     _require_another(removed, cluster)
     if not removed.exists:
-        emit(Notice("info", f"there is no Node and no etcd member {options.node}"))
+        emit(Notice("info", f"there is no Node and no etcd member named {options.node}"))
     plan, access = _plan(options, cluster, removed), ClusterAccess(api, etcd)
     if options.dry_run:
         dry_run(plan, host.name, host, api, emit, cluster=access)
@@ -49,10 +49,8 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
     voters = member.warn_if_even(etcd, emit) if cluster.stacked else 0
     if lost:
-        message = (
-            f"{removed.name} alone had the volumes of {shortened(lost)}: their pods wait until you delete"
-        )
-        emit(Notice("warning", f"{message} these claims, or the machine joins again"))
+        message = f"the volumes of {shortened(lost)} existed only on {removed.name}: their pods stay Pending"
+        emit(Notice("warning", f"{message} until you delete these claims or the machine joins again"))
     if removed.node is not None and waits.is_ready(removed.node):
         emit(Notice("info", f"`kubeboot reset` on {removed.name} removes kubeboot from that machine"))
     return NodeRemoveResult(outcome.changed, outcome.ok, outcome.seconds, voters)
@@ -72,7 +70,7 @@ class _Cluster:
     stacked: bool
 
 
-_KUBEADMS_WAY = "`kubectl drain NODE`, then `kubectl delete node NODE`, remove a worker there"
+_KUBEADMS_WAY = "to remove a kubeadm worker, run `kubectl drain NODE`, then `kubectl delete node NODE`"
 
 
 def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
@@ -85,7 +83,7 @@ def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
     )
     if not cluster_access.has_all_shared_files(shared_files, external):
         raise errors.PreflightFailed(
-            "a node can only be removed from a control plane, and this machine is not one",
+            "`kubeboot node remove` must run on a control plane, and this machine is not one",
             hint="run this on a control plane",
         )
     api, stacked = local_api_or_endpoint(host, kubeconfig), external is None
@@ -104,16 +102,17 @@ def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
 
 
 def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
-    """UsageProblem if it is this machine: `kubeboot reset` is for that, if another control plane remains."""
+    """Raise UsageProblem if the machine to remove is this one, which must use `kubeboot reset` instead."""
     if removed.name != cluster.own_node:
         return
     if set(cluster.control_planes) <= set(cluster.own_addresses):
         raise errors.UsageProblem(
-            f"{removed.name} is this machine, and no other control plane answers",
-            hint="the cluster would end: let another one join first (`kubeboot join --help`)",
+            f"{removed.name} is this machine, and no other control plane responds",
+            hint="removing it would destroy the cluster: join another control plane first "
+            "(`kubeboot join --help`)",
         )
     raise errors.UsageProblem(
-        f"{removed.name} is this machine", hint="`kubeboot reset` removes it from the cluster"
+        f"{removed.name} is this machine", hint="to remove this machine, run `kubeboot reset` instead"
     )
 
 
@@ -128,9 +127,9 @@ def _plan(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode) -
 
 
 def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Api:
-    """This machine's own API server if it is ready, because the endpoint may be the removed machine.
+    """Return the local API server if it is ready, because the endpoint may be the removed machine.
 
-    A kubeconfig that the user named is used as it is.
+    A kubeconfig that the user specified is used unchanged.
     """
     server = existing_settings.local_api_server(host) if kubeconfig == ADMIN_CONF else None
     if server is not None:
@@ -143,29 +142,29 @@ def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Api:
 def _explain_silent_api(
     host: HostView, shared_files: Mapping[str, bytes], error: errors.KubebootError
 ) -> errors.KubebootError:
-    """The error of an API that does not answer; a better one if etcd has lost its quorum."""
+    """Return the API's error, or a more specific one if etcd has lost quorum."""
     own = local_member.find_member(host)
     if own is None:
         return error
     if etcd_local.has_leader(cluster_access.connect_etcd(shared_files, (own.address,)), own) is not False:
         return error
     return errors.Unreachable(
-        "etcd has lost its quorum: the cluster accepts no changes",
+        "etcd has lost quorum: the cluster accepts no changes",
         hint="start the other control planes again; if they are lost, run `sudo kubeboot etcd recover` on one"
-        " that remains, then the same command again",
+        " that remains, then run this command again",
         reason="KB_ETCD_UNAVAILABLE",
     )
 
 
 def _raise_if_blocked(plan: Plan, view: View) -> None:
-    """Raise before anything changes what would stop the removal half-way."""
+    """Raise, before anything is changed, any error that would stop the removal halfway."""
     for step in plan.steps:
         check = step.check(view, Values()) if step.id in (leave.LOCAL_VOLUMES, "remove/etcd") else None
         if isinstance(check, Blocked):
             raise errors.KubebootError(check.message, hint=check.hint, reason=check.reason)
 
 
-# Finding the machine that the user means: its Node, its etcd member or both may be left.
+# Finding the machine that the user means. Its Node, its etcd member or both may still exist.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -179,10 +178,10 @@ class RemovedNode:
 
 
 def find_removed_node(text: str, api: ApiView, members: Iterable[Member]) -> RemovedNode:
-    """The machine with this name, address, or ID of an etcd member.
+    """Return the machine with this name, address, or etcd member ID.
 
-    UsageProblem (KB_WHICH_NODE) for an address that several machines have had. An address that another Node
-    or member has now is not the machine's any more.
+    Raise UsageProblem (KB_WHICH_NODE) for an address that several machines have had. An address that now
+    belongs to another Node or member no longer counts as an address of this machine.
     """
     nodes, members = api.list("v1", "Node", keep=cluster.without_images), tuple(members)
     names = {str(node["metadata"]["name"]): node for node in nodes}
@@ -207,13 +206,13 @@ def find_removed_node(text: str, api: ApiView, members: Iterable[Member]) -> Rem
 
 
 def _name_at(address: str, nodes: Mapping[str, Object], member: Member | None) -> str:
-    """The name of the one machine at this address; empty if none has a name."""
+    """Return the name of the only machine at this address; empty if it has no name."""
     names = [name for name, node in nodes.items() if address in cluster.node_addresses(node)]
     names += [member.name] if member and member.name and member.name not in names else []
     if len(names) > 1:
         raise errors.UsageProblem(
             f"{address} is, or was, the address of {' and of '.join(names)}",
-            hint=f"name the one that is to go: `sudo kubeboot node remove {names[0]}`",
+            hint=f"specify the machine to remove by name: `sudo kubeboot node remove {names[0]}`",
             reason="KB_WHICH_NODE",
         )
     return next(iter(names), "")

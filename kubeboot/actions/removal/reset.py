@@ -20,11 +20,11 @@ from kubeboot.plans import leave
 def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     """Remove kubeboot and its changes from this machine; a second reset changes nothing.
 
-    A control plane leaves etcd first. Where etcd would lose its quorum nothing is changed, unless by `force`.
+    A control plane leaves etcd first. If etcd would lose quorum, nothing is changed unless `force` is set.
     """
     host = LocalView(timeout_scale=options.timeout_scale)
     if foreign := foreign_cluster.find(host):
-        emit(Notice("info", f"this machine is {foreign}, not kubeboot: it stays as it is"))
+        emit(Notice("info", f"this machine is {foreign}, not kubeboot: nothing was changed"))
         return ResetResult(0, 0, 0.0)
     scope = reset_scope.read(host)
     undo_list = scope.undo_list
@@ -44,7 +44,7 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     if host.stat("/etc/kubernetes/kubelet.conf") and not host.stat("/etc/kubernetes/pki/ca.key"):
         # a worker's kubelet is not authorised to delete its own Node
         command = f"`kubeboot node remove {node_name(host)}`"
-        text = f"the Node remains; {command} on a control plane deletes it"
+        text = f"the Node object remains in the cluster; to delete it, run {command} on a control plane"
         emit(Notice("info", text))
     target = LocalHost(host.name, options.timeout_scale)
     outcome = run_and_report(
@@ -62,7 +62,7 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
 
 
 def _leave(host: HostView, emit: Emit, force: bool) -> LeavePlan:
-    """How this machine leaves its cluster. By `force` an error, such as a damaged key, is only a warning."""
+    """Plan leaving the cluster. With `force`, an error such as a damaged key is only a warning."""
     try:
         return plan_leaving(host)
     except errors.KubebootError as error:

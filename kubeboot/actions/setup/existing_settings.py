@@ -1,4 +1,4 @@
-"""The settings that a machine of a cluster has already: those of its cluster, and of its Node."""
+"""Reads the existing settings of a machine that is already in a cluster: the cluster's and its Node's."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _BIND = re.compile(rb"^\s*bind\s+\S*?:(\d+)(?:\s|$)", re.MULTILINE)
 
 
 def read_cluster_spec(host: HostView, apis: Iterable[Api]) -> ClusterSpec | None:
-    """The spec of this control plane's cluster; None if there is no cluster yet.
+    """Return the spec of this control plane's cluster; None if there is no cluster yet.
 
     It comes from the first API server that is ready, else from the copy on this machine, else from the
     arguments of the control plane's components.
@@ -50,12 +50,12 @@ def read_cluster_spec(host: HostView, apis: Iterable[Api]) -> ClusterSpec | None
 
 
 def has_authority(host: HostView) -> bool:
-    """Whether the machine has the certificate of a cluster's authority."""
+    """Return whether the machine has the certificate of a cluster CA."""
     return host.stat(f"{profiles.PKI_DIRECTORY}/ca.crt") is not None
 
 
 def local_api_server(host: HostView) -> str | None:
-    """The URL of this machine's API server; None if it has none."""
+    """Return the URL of this machine's API server; None if it has none."""
     manifest = batch_reads.fetch_and_read(host, lambda: local_member.read_manifest(host, "kube-apiserver"))
     flags = local_member.manifest_flags(manifest) if manifest else {}
     address, port = flags.get("advertise-address"), flags.get("secure-port", "6443")
@@ -63,10 +63,10 @@ def local_api_server(host: HostView) -> str | None:
 
 
 def former_addresses(host: HostView, facts: Facts, nodes: Iterable[NodeInfo] = ()) -> frozenset[str]:
-    """Addresses of API servers in this control plane's files that are nobody's any more.
+    """Return the API server addresses in this control plane's files that no machine has any more.
 
-    Its own former one is in the API server's manifest, and still in haproxy's list if a run was killed once
-    that had been written. The list counts only beside the cluster's `nodes`: it has other machines too.
+    The machine's own former address is in the API server's manifest, or only in haproxy's list if a run was
+    killed after rewriting the manifest. That list also has other machines, so it is used only with `nodes`.
     """
     others = own_node.others(nodes, facts)
     current = _addresses(facts).union(*(node.addresses for node in others))
@@ -77,7 +77,7 @@ def former_addresses(host: HostView, facts: Facts, nodes: Iterable[NodeInfo] = (
 
 
 def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
-    """The settings that can be read from the arguments in the control plane's static pods."""
+    """Return the settings that can be read from the arguments of the control plane's static pods."""
     manifests = {name: local_member.read_manifest(host, name) for name in local_member.PODS}
     flags = {
         name: local_member.manifest_flags(manifest)
@@ -89,9 +89,9 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
         return None
     if not any(flags.values()):
         raise errors.ConfigInvalid(
-            f"the cluster's settings are unknown: no API server answers, {cluster_description.PATH} does not "
-            f"exist, and the manifests in {restarts.MANIFEST_DIR} are damaged; nothing was changed",
-            hint=f"put {cluster_description.PATH} back, from another control plane or a backup",
+            f"the cluster's settings are unknown: no API server responds, {cluster_description.PATH} does "
+            f"not exist, and the manifests in {restarts.MANIFEST_DIR} are damaged; nothing was changed",
+            hint=f"restore {cluster_description.PATH} from another control plane or a backup",
             reason="KB_CLUSTER_CONFIG",
         )
     external = external_etcd.read_manifest(host)
@@ -122,7 +122,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
 
 
 def _profile(api_server: Mapping[str, str]) -> str:
-    """The security profile that these flags of the API server come from."""
+    """Return the security profile that produces these API server flags."""
     if "EventRateLimit" in api_server.get("enable-admission-plugins", ""):
         return "hardened"
     return "default" if "service-account-extend-token-expiration" in api_server else "kubeadm"
@@ -133,7 +133,7 @@ def _kubelet_config(host: HostView) -> Mapping[str, Any]:
 
 
 def read_fields(data: bytes | None) -> Mapping[str, Any]:
-    """A YAML document; empty if the file is missing or damaged."""
+    """Parse a YAML document. The result is empty if the file is missing or damaged."""
     try:
         return dict(render.load_untrusted(data or b"") or {})
     except (ValueError, TypeError):
@@ -152,7 +152,7 @@ def _version(manifest: bytes | None) -> str | None:
 
 
 def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] = ()) -> ExistingNode | None:
-    """The Node that this machine is, with its kubelet's options; None before it has joined."""
+    """Return this machine's Node with its kubelet options; None if the machine has not joined yet."""
     if member is None or not member.node:
         return None
     options = batch_reads.fetch_and_read(host, lambda: _node_options(host))

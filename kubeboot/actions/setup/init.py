@@ -50,9 +50,9 @@ ADMIN_KUBECONFIGS = ("/etc/kubernetes/super-admin.conf", ADMIN_CONF)
 
 
 def init(options: InitOptions, emit: Emit) -> InitResult:
-    """All phases of `kubeboot init`, in order: it creates a cluster, or changes settings of this machine's.
+    """Run all phases of `kubeboot init`, which creates a cluster or changes the settings of an existing one.
 
-    Raises before any change if this machine or its cluster cannot become what the options say.
+    Raises before any change if the options cannot be applied to this machine or its cluster.
     """
     sources.require_paths(options.spec.artifacts)
     scale = options.timeout_scale
@@ -77,7 +77,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
 
 
 def _connect_member(host: LocalView, facts: Facts, api: Api, scale: float) -> ClusterAccess | None:
-    """Access to etcd, if this machine is a member already and has the key of etcd's authority."""
+    """Return access to etcd, if this machine is already a member and has the key of the etcd CA."""
     if facts.uid != 0 or local_member.find_member(host) is None:
         return None
     try:
@@ -89,7 +89,7 @@ def _connect_member(host: LocalView, facts: Facts, api: Api, scale: float) -> Cl
 def _resolve_settings(
     options: InitOptions, host: LocalView, facts: Facts, emit: Emit
 ) -> tuple[ClusterSpec, NodeSettings]:
-    """The requested settings on top of those that this machine and its cluster have."""
+    """Apply the requested settings on top of those that this machine and its cluster have."""
     request = settings.Request(options.spec, options.skip, options.doubts)
     if facts.uid != 0:  # only root can read either; preflight reports that
         spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
@@ -125,7 +125,7 @@ def _resolve_settings(
 
 
 def _nodes(apis: Iterable[Api]) -> tuple[NodeInfo, ...]:
-    """The cluster's Nodes, from the first API server that is ready."""
+    """Return the cluster's Nodes, from the first API server that is ready."""
     return next(map(cluster.list_nodes, _ready(apis)), ())
 
 
@@ -136,7 +136,7 @@ def _ready(apis: Iterable[Api]) -> Iterator[Api]:
 def _run_preflight(
     options: InitOptions, node: NodeSettings, host: LocalView, facts: Facts, emit: Emit
 ) -> Step | None:
-    """PreflightFailed if this machine cannot become a control plane; see `preflight.require_ready`."""
+    """Raise PreflightFailed if this machine cannot become a control plane; see `preflight.require_ready`."""
     paths = cluster_access.shared_file_paths(options.spec.etcd.external)
     files = {paths[name]: data for name, data in _etcd_client_files(options).items()}
     context = PreflightContext(options.spec, node, facts, host, environ=os.environ, new_files=files)
@@ -144,14 +144,14 @@ def _run_preflight(
 
 
 def _etcd_client_files(options: InitOptions) -> Mapping[str, bytes]:
-    """The certificate and key for an external etcd, by name, where the user gave them with its endpoints."""
+    """Return the client files for an external etcd by name, if the user passed them with its endpoints."""
     return dict(zip(sealed.EXTERNAL_ETCD_FILES, options.etcd.files, strict=True)) if options.etcd else {}
 
 
 def _plan(
     options: InitOptions, node: NodeSettings, source: Source, host: LocalView, facts: Facts, api: Api
 ) -> tuple[Plan, ClusterAccess | None]:
-    """For a new cluster, for its first control plane, or for a control plane that joined."""
+    """Return the plan for a new cluster, for its first control plane, or for a control plane that joined."""
     spec, scale = options.spec, options.timeout_scale
     token = Secret(tokens.parse(options.token.reveal())) if options.token else None
     token_steps = bootstrap_token.steps(node, token, options.token_ttl)
@@ -171,7 +171,7 @@ def _plan(
 
 
 def _result(options: InitOptions, node: NodeSettings, outcome: Outcome, api: Api) -> InitResult:
-    """With the commands for the other machines, unless the token was skipped."""
+    """Build the result, with the join commands for other machines unless the token was skipped."""
     spec, key = options.spec, options.certificate_key
     result = InitResult(
         outcome.changed,

@@ -37,10 +37,10 @@ from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 
 
 def join(options: JoinOptions, emit: Emit) -> JoinResult:
-    """All phases of `kubeboot join`, in order. A machine that joins again stays the same Node.
+    """Run all phases of `kubeboot join`. A machine that joins again keeps its Node.
 
-    Nothing is changed before the cluster's authority is verified and the machine has passed preflight, but
-    for firewalls that are to be opened and keep it from the cluster, and for packages that preflight needs.
+    Nothing is changed until the cluster CA is verified and the machine has passed preflight. The exceptions
+    are opening firewalls that block access to the cluster, and installing packages that preflight needs.
     """
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
@@ -65,7 +65,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     outcome = run_plan(plan, LocalHost(name, scale), local_api, emit, timeout_scale=scale, cluster=access)
     if options.role == "worker":
         moved_machine.warn_of_recorded_address(machine.api, machine.node, emit)
-    voters = etcd_member.warn_if_even(access.etcd, emit, ": join one more") if machine.runs_etcd else 0
+    advice = ": join one more control plane"
+    voters = etcd_member.warn_if_even(access.etcd, emit, advice) if machine.runs_etcd else 0
     has_node = options.role != "load_balancer"
     return JoinResult(
         outcome.changed,
@@ -83,7 +84,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
 class _Machine:
     """This machine and the cluster that it joins.
 
-    `api` has the rights of the join token. `shared_files` are what a new control plane gets, by name.
+    `api` has the permissions of the join token. `shared_files` has the files for a new control plane.
     """
 
     options: JoinOptions
@@ -98,18 +99,18 @@ class _Machine:
 
     @property
     def former_addresses(self) -> tuple[str, ...]:
-        """Addresses of its Node that it does not have any more."""
+        """The addresses of this machine's Node that the machine no longer has."""
         own = machine_addresses(self.facts)
         nodes = (peer for peer in self.surroundings.peers if peer.name == self.node.name)
         return tuple(address for node in nodes for address in node.addresses if address not in own)
 
     @property
     def runs_etcd(self) -> bool:
-        """Whether it becomes a member of etcd."""
+        """Whether this machine becomes an etcd member."""
         return self.options.role == "control_plane" and self.spec.etcd.external is None
 
     def administrator(self) -> client.Client:
-        """An administrator's client for the API server that was joined through."""
+        """Return an admin client for the API server through which this machine joins."""
         server = addresses.join(self.options.host, self.options.port)
         scale = self.options.timeout_scale
         return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", scale, known=True)
@@ -151,7 +152,7 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, em
 
 
 def _fetch_shared_files(machine: _Machine) -> _Machine:
-    """With the certificates and keys that control planes share, and the spec's secret values."""
+    """Add the certificates and keys that control planes share, and the spec's secret values."""
     external, key = machine.spec.etcd.external, machine.options.certificate_key
     files = cluster_access.obtain_shared_files(
         machine.api, machine.host, key, machine.cluster.authority, external
@@ -161,7 +162,7 @@ def _fetch_shared_files(machine: _Machine) -> _Machine:
 
 
 def _run_preflight(machine: _Machine, emit: Emit) -> Step | None:
-    """PreflightFailed if this machine cannot join; see `preflight.require_ready`."""
+    """Raise PreflightFailed if this machine cannot join; see `preflight.require_ready`."""
     paths, files = cluster_access.shared_file_paths(machine.spec.etcd.external), machine.shared_files
     context = PreflightContext(
         machine.spec,
@@ -186,9 +187,9 @@ def _plan(machine: _Machine, source: Source) -> Plan:
 
 
 def _access(machine: _Machine, emit: Emit) -> tuple[Api, ClusterAccess]:
-    """The API for the steps on this machine, and what the cluster's own steps use.
+    """Return the API client for the steps on this machine, and the clients for cluster-level steps.
 
-    A new control plane's steps use its own API server; the cluster's use the one that was joined through.
+    A new control plane's steps use its own API server; cluster-level steps use the one it joins through.
     """
     if machine.options.role != "control_plane":
         return machine.api, ClusterAccess()

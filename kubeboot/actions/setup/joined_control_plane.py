@@ -1,4 +1,4 @@
-"""The plan of `kubeboot init` on a control plane that joined: the one of `up`, from this machine's files.
+"""The plan of `kubeboot init` on a joined control plane: the plan of `up`, built from local files.
 
 It needs no token and no ConfigMap, so it can restore them when the first control plane is gone.
 """
@@ -24,7 +24,7 @@ from kubeboot.pki import sealed
 from kubeboot.plans import join, up
 
 _JOIN_AGAIN = (
-    "run here what this prints on another control plane: sudo kubeboot certs upload | "
+    "run on this machine the command that another control plane prints for: sudo kubeboot certs upload | "
     "sudo kubeboot token create --print-join-command --certificate-key-file -"
 )
 
@@ -32,7 +32,7 @@ _JOIN_AGAIN = (
 def plan(
     spec: ClusterSpec, node: NodeSettings, source: Source, host: HostView, api: Api, scale: float = 1.0
 ) -> tuple[Plan, ClusterAccess]:
-    """The steps for this machine and for the cluster's objects. `api` reaches any API server."""
+    """Return the steps for this machine and for the cluster's objects. `api` reaches any API server."""
     external = spec.etcd.external
     shared_files = cluster_access.read_shared_files(host, external)
     if missing := sorted(set(sealed.shared_files(external is not None)) - set(shared_files)):

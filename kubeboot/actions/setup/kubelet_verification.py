@@ -1,4 +1,4 @@
-"""Whether an existing cluster's API servers can verify its kubelets from now on."""
+"""Decides whether the API servers of an existing cluster can start to verify kubelet certificates."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from kubeboot.pki import profiles
 
 _SHOWN = 5
 _NOT_YET = (
-    "the API server does not verify kubelets yet, as those of {} have no certificate of the cluster: "
-    "`kubeboot up`, or `join` on each machine, brings it, and the next `up` or `init` turns verification on"
+    "the API server does not verify kubelets yet, because some ({}) have no certificate from the cluster "
+    "CA: run `kubeboot up`, or `join` on each machine; the next `up` or `init` then turns verification on"
 )
-_FROM_NOW_ON = "all kubelets have certificates of the cluster: the API server verifies them from now on"
+_FROM_NOW_ON = "all kubelets have certificates from the cluster CA: the API server verifies them from now on"
 
 
 def decide(
     spec: ClusterSpec, host: HostView, own_node: str | None, nodes: Iterable[NodeInfo], emit: Emit
 ) -> ClusterSpec:
-    """The spec with `apiServer.verifyKubelets`, if nobody has set that and every kubelet can be verified.
+    """Turn on `apiServer.verifyKubelets` if it is unset and every kubelet can be verified.
 
     `host` is the control plane that changes first. Its Node, `own_node`, gets a certificate in the same run.
     """
     if spec.api_server.verify_kubelets is not None or not derived.kubelets_are_signed(spec):
         return spec
     known = tuple(nodes)
-    if not known:  # no API server answers
+    if not known:  # no API server responds
         return spec
     others = [node for node in known if node.name != own_node]
     problems = serving.problems(host, others, host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b"")

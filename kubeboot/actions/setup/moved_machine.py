@@ -1,4 +1,4 @@
-"""A machine whose address has changed: whether it is the one that the cluster knows, and not a copy of it."""
+"""Checks that a machine whose address has changed is the one that the cluster knows, and not a clone."""
 
 from __future__ import annotations
 
@@ -22,23 +22,23 @@ IS_COPY = "KB_NODE_NAME_TAKEN"
 def require_original(
     host: HostView, node: str, former: Iterable[str], authority: bytes, port: int = serving.PORT
 ) -> None:
-    """Occupied if a server at a former address of this machine still has a certificate with its name.
+    """Raise Occupied if a server at a former address of this machine still has a certificate with its name.
 
-    `port`: that of the server, by default the kubelet's.
+    `port` is the port of that server, by default the kubelet's.
     """
     for address in former:
         if _runs_at(host, addresses.url(address, port), node, authority):
             raise errors.Occupied(
                 f"{host.facts().hostname} is a copy of {node}, which still runs at {address}: nothing was "
                 "changed",
-                hint="`sudo kubeboot reset --force` on the copy, which also needs its own name and "
-                f"/etc/machine-id; if the one at {address} is the copy, switch it off",
+                hint="run `sudo kubeboot reset --force` on the copy, and give it its own name and "
+                f"/etc/machine-id; if the machine at {address} is the copy, switch it off",
                 reason=IS_COPY,
             )
 
 
 def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
-    """Whether the server there proves to be this machine's. Another machine may have the address by now."""
+    """Return whether the server at `url` has this Node's certificate. The address may be reassigned."""
     context = tls_context(Endpoint(url, authority))
     address, port = addresses.split(url.split("://")[-1], serving.PORT)
     try:
@@ -51,7 +51,7 @@ def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
 
 
 def warn_of_recorded_address(api: ApiView, node: NodeSettings, emit: Emit) -> None:
-    """Tell how a worker gets a certificate for its new address: a join token cannot change the record."""
+    """Explain how a worker gets a certificate for its new address. A join token cannot change the label."""
     labels = ((api.get("v1", "Node", node.name) or {}).get("metadata") or {}).get("labels") or {}
     recorded = labels.get(ADDRESS, node.address)
     if recorded != node.address:

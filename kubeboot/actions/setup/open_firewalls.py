@@ -1,7 +1,7 @@
-"""Opens this machine's firewalls before it joins, where they keep it from the cluster.
+"""Opens this machine's firewalls before it joins, if they block access to the cluster.
 
-The answers of neighbours on an IPv6 network belong to no connection: a firewall that drops what it does not
-know drops them too, and the machine reaches nobody.
+IPv6 neighbour discovery replies do not belong to a connection. A firewall that drops unknown traffic
+therefore drops them too, and the machine cannot reach any other.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ _SECONDS = 3.0
 def open_way_to(
     host: str, port: int, spec: ClusterSpec, role: Role, emit: Emit, command: str, timeout_scale: float
 ) -> None:
-    """Do nothing without the option openFirewall, or if the cluster answers there.
+    """Open the firewalls if the option openFirewall is set and the cluster does not respond at `host`.
 
-    `command`: whose run it is in the journal.
+    `command` is the name of the run in the journal.
     """
     view = LocalView(timeout_scale=timeout_scale)
     facts = view.facts()
@@ -36,9 +36,7 @@ def open_way_to(
         node = node_settings.derive(spec, facts, role, view.route_source(host), timeout_scale)
         steps = firewall.opening_steps(spec, node)
         plan = Plan(command, f"{node.name}: open its firewalls", steps, {node.name: role})
-        text = (
-            f"{host} does not answer: this machine's firewalls are opened first; `kubeboot reset` closes them"
-        )
+        text = f"{host} does not respond, so the local firewalls are opened now; `kubeboot reset` closes them"
         emit(Notice("info", text))
         machine = LocalHost(node.name, timeout_scale)
         run_plan(plan, machine, NoApi(), without_frame(emit), timeout_scale=timeout_scale)

@@ -1,4 +1,4 @@
-"""`--install-packages`: which packages preflight's findings ask for, and how they are installed."""
+"""`--install-packages`: selects and installs the packages that preflight reports as missing."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ COMMAND = "install-packages"
 
 @dataclasses.dataclass(frozen=True)
 class Installation:
-    """The step that installs what findings ask for, if any do, and the findings that it does not correct."""
+    """The step that installs missing packages, if there are any, and the findings that it does not fix."""
 
     step: Step | None
     remaining: tuple[Finding, ...]
 
     @property
     def is_blocked(self) -> bool:
-        """Whether preflight would fail even with the packages."""
+        """Return whether preflight would fail even with the packages."""
         return any(finding.level == "error" for finding in self.remaining)
 
 
 def plan_installation(
     context: PreflightContext, findings: Iterable[Finding], ignored: frozenset[str]
 ) -> Installation:
-    """Warnings count as well as errors; a finding that the user ignores by its name installs nothing."""
+    """Plan an installation for errors and warnings, except for findings that the user ignores by name."""
     found, facts = tuple(findings), context.facts
     wanted = [
         finding
@@ -54,7 +54,7 @@ def plan_installation(
 
 
 def with_installation(plan: Plan, step: Step | None) -> Plan:
-    """The plan with this step before all others of its machine."""
+    """Return the plan with this step before all other steps of its machine."""
     if step is None:
         return plan
     later = (
@@ -65,7 +65,7 @@ def with_installation(plan: Plan, step: Step | None) -> Plan:
 
 
 class _NoJournal:
-    """Packages have no undo. A journal would mark the machine as kubeboot's before preflight has ended."""
+    """Packages are never rolled back. A journal would mark the machine as managed before preflight passes."""
 
     def record_undo(self, step: str, changes: tuple[Undo, ...]) -> None:
         if changes:
@@ -73,7 +73,7 @@ class _NoJournal:
 
 
 def install(step: Step, host: HostTarget, emit: Emit, stop: threading.Event | None = None) -> Outcome:
-    """Run the step by itself, on a machine that is locked already; raises its failure."""
+    """Run only this step on a machine that is already locked, and raise its failure."""
     outcome = scheduler.run(
         Plan(COMMAND, step.title, (step,)),
         {step.on: HostContext(Target(host, NoApi()), _NoJournal())},
@@ -86,6 +86,6 @@ def install(step: Step, host: HostTarget, emit: Emit, stop: threading.Event | No
 
 
 def lock_and_install(step: Step, host: HostTarget, emit: Emit, stop: threading.Event | None = None) -> None:
-    """The same on a machine that is not locked yet."""
+    """Lock the machine and run the installation step."""
     with host.lock(journal.LOCK, describe_lock_holder(f"--{COMMAND}")):
         install(step, host, emit, stop)

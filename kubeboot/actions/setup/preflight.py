@@ -30,7 +30,7 @@ _NO_IP = "FileExisting-ip"
 
 
 def run_checks(context: PreflightContext, ignored: frozenset[str]) -> tuple[Finding, ...]:
-    """Run every preflight check on a machine; its journal says whether kubeboot has set it up before."""
+    """Run every preflight check on a machine. Its journal shows whether kubeboot has set it up before."""
     return _run(context, checks.CHECKS, ignored)
 
 
@@ -45,7 +45,7 @@ def _is_managed(context: PreflightContext) -> bool:
 
 
 def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) -> Step | None:
-    """The step that installs what the machine lacks, where the other checks do not run."""
+    """Return the step that installs missing packages, for runs that skip the other checks."""
     return packages.plan_installation(
         context, checks.run_checks(context, checks.PACKAGE_CHECKS), ignored
     ).step
@@ -54,9 +54,9 @@ def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) ->
 def require_ready(context: PreflightContext, options: RunOptions, emit: Emit) -> Step | None:
     """Run all checks on this machine, and raise PreflightFailed on errors; a dry run only reports them.
 
-    With `install_packages` a new machine gets what it lacks, unless it has other errors, and is checked
-    again: some checks need those tools. In a dry run, and on a machine that has passed preflight before, the
-    step is returned instead, and the plan must begin with it.
+    With `install_packages`, missing packages are installed on a new machine unless it has other errors. It is
+    then checked again, because some checks need those tools. In a dry run, and on a machine that has passed
+    preflight before, the step is returned instead, and the plan must begin with it.
     """
     ignored, dry = options.ignore_preflight, options.dry_run
     if "preflight" in options.skip:
@@ -82,7 +82,7 @@ def _install_here(step: Step, options: RunOptions, emit: Emit) -> None:
 
 
 def lacks_ip(facts: Facts) -> bool:
-    """Whether the machine's addresses are unknown, because the command that shows them is missing."""
+    """Return whether the machine's addresses are unknown because the `ip` command is missing."""
     return not facts.nics and not facts.default_source and "ip" not in facts.commands
 
 
@@ -103,9 +103,9 @@ def check_without_ip(
     may_install: bool = False,
     emit_errors: bool = False,
 ) -> Step:
-    """The step that installs `ip` and other missing packages, after the checks that need no address.
+    """Run the checks that need no address, and return the step that installs `ip` and other packages.
 
-    PreflightFailed if it may not or cannot run: without `ip` no plan can be made, not even for a dry run.
+    Raise PreflightFailed if that step may not or cannot run: even a dry run needs `ip` to build a plan.
     """
     context = _without_address(spec, role, facts, host)
     findings = _run(context, checks.CHECKS_WITHOUT_ADDRESS, ignored)
@@ -114,7 +114,7 @@ def check_without_ip(
         return installation.step
     raise_for_findings(installation.remaining if may_install else findings, emit, emit_errors=emit_errors)
     raise errors.PreflightFailed(
-        "ip is not on the PATH, so this machine's addresses are unknown; nothing was changed",
+        "`ip` is not on the PATH, so this machine's addresses are unknown; nothing was changed",
         hint=Requirement("ip").hint(facts),
     )
 
@@ -122,7 +122,7 @@ def check_without_ip(
 def require_ip(
     spec: ClusterSpec, role: Role, facts: Facts, host: HostView, options: RunOptions, emit: Emit
 ) -> Facts:
-    """This machine's facts with its addresses, for which `ip` may have to be installed first."""
+    """Return this machine's facts with its addresses, installing `ip` first if necessary."""
     if not lacks_ip(facts):
         return facts
     may_install = options.install_packages and not options.dry_run
@@ -138,13 +138,13 @@ def check_running_machine(
     host: HostView,
     cluster: ClusterToJoin | None = None,
 ) -> tuple[Finding, ...]:
-    """The checks that also apply to a machine of a cluster: swap, disks, clock."""
+    """Run the checks that also apply to a machine in a cluster, such as swap, disks and clock."""
     context = PreflightContext(spec, node, facts, host, True, os.environ, cluster)
     return checks.run_checks(context, checks.CHECKS)
 
 
 def load_join_context(api: kube_cluster.ApiWithClock, cluster: ClusterFacts) -> ClusterToJoin:
-    """The cluster's Nodes, API servers and clock, for the preflight checks of a machine that joins."""
+    """Read the cluster's Nodes, API servers and clock, for the preflight checks of a joining machine."""
     nodes, clock_skew = kube_cluster.list_nodes(api), kube_cluster.clock_skew(api)
     return ClusterToJoin(nodes, cluster.control_planes, cluster.version, clock_skew)
 
@@ -157,10 +157,10 @@ def raise_for_findings(
     emit_errors: bool = False,
     installed: bool = False,
 ) -> None:
-    """Emit warnings; raise PreflightFailed on errors. A `dry` run emits them too, and goes on.
+    """Emit warnings, and raise PreflightFailed on errors. A `dry` run emits errors too, and continues.
 
-    `emit_errors`: emit errors as well, because the result line of a machine has no room for them.
-    `installed`: as of `checks.raise_for_errors`.
+    `emit_errors`: also emit errors, because they do not fit into a machine's result line.
+    `installed`: see `checks.raise_for_errors`.
     """
     all_findings = tuple(found)
     for finding in all_findings:
@@ -171,7 +171,7 @@ def raise_for_findings(
 
 
 def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Finding, ...], int]:
-    """`kubeboot preflight`: the findings, and the number of checks."""
+    """Run `kubeboot preflight`, and return the findings and the number of checks."""
     host = LocalView()
     facts = host.facts()
     if lacks_ip(facts):

@@ -1,6 +1,6 @@
 """`kubeboot support`: one archive with a machine's logs, versions and states, and no secrets.
 
-A source that fails is reported in problems.txt in the archive, which has all other parts.
+A source that fails is reported in problems.txt; the archive still contains all other parts.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def pack(host: HostView, api: ApiView, at: datetime.datetime, path: str) -> Supp
 
 
 def collect_parts(host: HostView, api: ApiView, at: datetime.datetime) -> tuple[dict[str, str], list[str]]:
-    """The text of each part by its name, without secrets, and the sources that failed."""
+    """Return the redacted text of each part by name, and the sources that failed."""
     cleaner, context = redact.Cleaner(host), SupportContext(host, api, at)
     parts: dict[str, str] = {}
     problems: list[str] = []
@@ -54,7 +54,7 @@ def collect_parts(host: HostView, api: ApiView, at: datetime.datetime) -> tuple[
 
 
 def default_file_name(host: str, at: datetime.datetime) -> str:
-    """The default file name."""
+    """Return the default file name of the archive."""
     return f"kubeboot-support-{host}-{at:%Y-%m-%dT%H-%M-%S}.tar.gz"
 
 
@@ -63,7 +63,7 @@ def _write(path: str, root: str, parts: Mapping[str, str], at: datetime.datetime
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600)
     except OSError as error:
         message = (error.strerror or "").lower()
-        raise errors.UsageProblem(f"{path}: {message}", hint="name a new file with -o") from None
+        raise errors.UsageProblem(f"{path}: {message}", hint="specify a new file with -o") from None
     try:
         with os.fdopen(descriptor, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
             for name, text in sorted(parts.items()):
@@ -74,5 +74,5 @@ def _write(path: str, root: str, parts: Mapping[str, str], at: datetime.datetime
     except OSError as error:
         Path(path).unlink(missing_ok=True)
         message = f"{path}: {(error.strerror or '').lower()}"
-        hint = "make room, or name a file elsewhere with -o: df -h"
+        hint = "free some disk space (see `df -h`), or specify a file on another disk with -o"
         raise errors.KubebootError(message, hint=hint, reason="KB_OUTPUT") from None

@@ -1,7 +1,7 @@
 """Keeps secrets out of a support archive, in three ways, each of which is enough for the ordinary case.
 
-Files with keys are never packed. Structured files lose the values of secret fields. Every text loses the
-secrets that are on this machine.
+Key files are never packed. The values of secret fields are removed from structured files. All secrets found
+on this machine are removed from every text.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ CONFIG_DIRECTORY = "/etc/kubeboot"
 
 
 def without_secrets(data: Any) -> Any:  # noqa: ANN401 - YAML, JSON and TOML are untyped
-    """The same data without the values of secret fields and of environment variables."""
+    """Return the data without the values of secret fields and of environment variables."""
     return _clean(data, hide=False)
 
 
@@ -68,12 +68,12 @@ def _hides(key: str) -> bool:
 
 
 def _could_be_secret(value: object) -> bool:
-    """Whether it is a text or a number; an empty text or a boolean is no secret."""
+    """Return whether the value is a string or a number. An empty string or a boolean is never a secret."""
     return isinstance(value, (str, bytes, int, float)) and not isinstance(value, bool) and value != ""
 
 
 class Cleaner:
-    """Removes secrets from text: values with telling names, and all secrets on this machine."""
+    """Removes secrets from text: values whose names suggest a secret, and all secrets on this machine."""
 
     def __init__(self, host: HostView) -> None:
         self._redactor = Redactor()
@@ -83,12 +83,12 @@ class Cleaner:
                 self._redactor.add_secret(secret)
 
     def clean(self, text: str) -> str:
-        """The text without secrets."""
+        """Return the text without secrets."""
         return hide_values(self._redactor.redact(text))
 
 
 def _secrets(host: HostView) -> Iterator[str]:
-    """The secrets in this machine's key files, kubeconfigs and registry logins."""
+    """Yield the secrets in this machine's key files, kubeconfigs and registry logins."""
     for path in _key_files(host):
         for match in _PEM.findall(_read(host, path)):
             yield from (line for line in match.split() if len(line) > _LONG)
@@ -122,7 +122,7 @@ def _parsed(text: str) -> Any:  # noqa: ANN401
 
 
 def _values(data: Any, *, secret: bool = False) -> Iterator[str]:  # noqa: ANN401
-    """The values that `structured` hides."""
+    """Yield the values that `without_secrets` hides."""
     if isinstance(data, Mapping):
         has_secret_value = "value" in data and _SECRET_NAME.search(str(data.get("name", ""))) is not None
         for key, value in data.items():
@@ -147,7 +147,7 @@ def _credential_files(data: Any) -> Iterator[str]:  # noqa: ANN401
 
 
 def _logins(text: str) -> Iterator[str]:
-    """The passwords in a file that `docker login` has written, plain and in base64."""
+    """Yield the passwords in a file that `docker login` has written, both plain and in base64."""
     try:
         entries = json.loads(text)["auths"].values()
         for entry in entries:

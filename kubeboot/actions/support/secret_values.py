@@ -40,7 +40,7 @@ _IN_URL = re.compile(r"""(://)(?:[^\s/@:"']*:(?:\\.|[^\s"\\]){0,512}|[^\s/@"']{1
 
 
 def hide_values(text: str) -> str:
-    """The text without the values that have a secret's name, and without logins in URLs."""
+    """Return the text without values whose names suggest a secret, and without credentials in URLs."""
     text = _IN_URL.sub(rf"\1{HIDDEN}@", text) if "@" in text else text
     parts, position = [], 0
     while head := _HEAD.search(text, position):
@@ -51,7 +51,7 @@ def hide_values(text: str) -> str:
 
 
 def _end(text: str, head: re.Match[str]) -> int:
-    """The end of the value that follows a name."""
+    """Return the end of the value that follows a name."""
     start, line_start = head.end(), text.rfind("\n", 0, head.start()) + 1
     if quote := head["quote"] or (not head["closed"] and head["around"]):
         return _closing(text, quote, start)
@@ -64,7 +64,7 @@ def _end(text: str, head: re.Match[str]) -> int:
 
 
 def _closing(text: str, quote: str, start: int) -> int:
-    """The end of a quoted value. Each nested level doubles the backslashes before a quote, and adds one."""
+    """Find the end of a quoted value. Each nesting level doubles a quote's backslashes and adds one."""
     depth, position = len(quote) - 1, start
     while quotes := _ANY_QUOTE.search(text, position, start + _MULTILINE):
         position = quotes.end()
@@ -82,7 +82,7 @@ def _closing(text: str, quote: str, start: int) -> int:
 
 
 def _block(text: str, start: int, column: int) -> int:
-    """The end of a line and of the more deeply indented lines below it."""
+    """Return the end of a line and of the more deeply indented lines below it."""
     continuation = re.compile(rf"(?:\n(?:[ \t]{{{column + 1},}}\S.*|[ \t]*(?=\n)))*")
     return _matched(continuation, text, _matched(_LINE, text, start))
 

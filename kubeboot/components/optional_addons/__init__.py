@@ -1,1 +1,1 @@
-"""The addons that a cluster's configuration enables: any number of them, and no code for any single one."""
+"""Installs and removes the addons that a cluster's configuration enables. No code is addon-specific."""

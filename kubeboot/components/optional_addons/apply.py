@@ -1,4 +1,4 @@
-"""Applies an addon's objects, but not over what others have."""
+"""Applies an addon's objects without overwriting objects that kubeboot does not manage."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _TOO_EARLY = re.compile("failed calling webhook|error looking up service account
 _SYSTEM_NAMESPACES = ("default", "kube-node-lease", "kube-public", KUBE_SYSTEM)
 """A new API server creates them within its first seconds."""
 _TRIAL = "kubeboot-trial"
-"""The name of objects that are tried, and never made: Jobs, and those whose namespace does not exist yet."""
+"""The name used in dry runs of Jobs, and of objects whose namespace does not exist yet."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireApplicable(Step):
-    """The addon's objects replace nobody else's, and the API server accepts them."""
+    """Checks that the addon replaces no user-managed object, and that the API server accepts its objects."""
 
     addon: str
     objects: tuple[Object, ...] = dataclasses.field(repr=False)
-    """Without those that the API server accepts only when the addon's controller runs."""
+    """The objects, except for those that the API server accepts only once the addon's controller runs."""
     expected_kinds: frozenset[Kind] = frozenset()
     """The kinds that addons of the same run define."""
     expected_namespaces: frozenset[str] = frozenset()
@@ -51,8 +51,8 @@ class RequireApplicable(Step):
                 return too_old
         if taken := [key for key in foreign if key.kind != "Namespace" and key not in shared]:
             return Blocked(
-                f"{self.addon} would replace what kubeboot did not make: {shortened(map(str, taken))}",
-                f"remove them with the program that they belong to; or give each to {self.addon}, as with"
+                f"{self.addon} would replace objects not managed by kubeboot: {shortened(map(str, taken))}",
+                f"remove them with the tool that created them; or let {self.addon} take over each one, as in"
                 f" `kubectl label {_arguments(taken[0])} {LABEL}={self.addon}`",
                 "KB_ADDON",
             )
@@ -79,7 +79,7 @@ class RequireApplicable(Step):
             hint = (
                 "first enable the addon with its CustomResourceDefinition, or list both in one Cluster file"
                 if built_in_kinds.is_custom(kind.api_version)
-                else "`kubectl api-resources` lists its kinds; import a chart with --kubernetes-version"
+                else "`kubectl api-resources` lists the kinds; import a chart with --kubernetes-version"
             )
         elif not resource["namespaced"] or key.namespace in (*self.expected_namespaces, *_SYSTEM_NAMESPACES):
             return None
@@ -97,16 +97,16 @@ class RequireApplicable(Step):
         if key.kind == "PersistentVolumeClaim" and live is not None:
             spec = live["spec"]
             hint = (
-                f"the volume has {spec['resources']['requests']['storage']} of the class"
-                f" {spec.get('storageClassName')}, and can at most grow, if its class allows that: enable"
-                f" {self.addon} with these values; or `kubeboot addon disable {self.addon} --delete-volumes`"
-                " first, which deletes the data"
+                f"the existing volume has {spec['resources']['requests']['storage']} in the class"
+                f" {spec.get('storageClassName')}, and can only grow, if its class allows that: enable"
+                f" {self.addon} with these values; or first run `kubeboot addon disable {self.addon}"
+                " --delete-volumes`, which deletes the data"
             )
         reason = _reason(obj, error.message)
         return Blocked(f"{key} of {self.addon} cannot be applied: {reason}", hint, "KB_ADDON")
 
     def apply(self, target: Target, values: Values) -> None:
-        """Nothing to change: the addon's other steps do not run."""
+        """Do nothing. This step is only a check that keeps the addon's other steps from running."""
 
 
 def _find_resource(api: ApiView, kind: Kind) -> Object | None:
@@ -120,21 +120,21 @@ def _find_resource(api: ApiView, kind: Kind) -> Object | None:
 
 
 def _reason(obj: Object, message: str) -> str:
-    """The server's answer with its list of errors, but without a diff, or the values of a Secret."""
+    """Return the server's response with its list of errors, but without a diff or the values of a Secret."""
     first, *rest = message.splitlines()
     reason = f"{first} {shortened(map(str.strip, rest))}" if first.rstrip().endswith(":") else first
     return re.sub(r", got .*?(?=, \.|$)", "", reason) if obj["kind"] == "Secret" else reason
 
 
 def _on_trial(obj: Object) -> Object:
-    """An object whose namespace does not exist yet, in one that does."""
+    """Move an object whose namespace does not exist yet into an existing namespace, for a dry run."""
     is_custom = built_in_kinds.is_custom(obj["apiVersion"])  # its schema may allow only one name
     name = obj["metadata"]["name"] if is_custom else _TRIAL
     return {**obj, "metadata": {**obj["metadata"], "name": name, "namespace": KUBE_SYSTEM}}
 
 
 def _as_new(obj: Object) -> Object:
-    """A Job under another name: one that has changed replaces that which is there."""
+    """Rename a Job for a dry run, because a changed Job replaces the existing one instead of updating it."""
     return {**obj, "metadata": {**obj["metadata"], "name": _TRIAL}} if obj["kind"] == "Job" else obj
 
 
@@ -150,14 +150,14 @@ def _missing_labels(obj: Object, live: Object) -> dict[str, str]:
 def _lacks(namespace: ObjectKey, labels: dict[str, str]) -> Blocked:
     text = " ".join(f"{name}={value}" for name, value in labels.items())
     return Blocked(
-        f"{namespace}, which kubeboot did not make, lacks the labels {text}",
+        f"{namespace}, which is not managed by kubeboot, lacks the labels {text}",
         f"`kubectl label --overwrite {_arguments(namespace)} {text}`",
         "KB_ADDON",
     )
 
 
 def _refusal(api: ApiView, obj: Object) -> errors.KubebootError | None:
-    """Why the API server refuses an object; None also where it cannot say that yet."""
+    """Return why the API server rejects an object; None if it accepts the object or cannot decide yet."""
     try:
         api.dry_run(obj)
     except (ApiError, ApiAccessDenied) as error:
@@ -167,7 +167,7 @@ def _refusal(api: ApiView, obj: Object) -> errors.KubebootError | None:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureNamespace(EnsureObject):
-    """The addon's namespace; one that somebody else made stays as it is."""
+    """Creates the addon's namespace. An existing user-managed namespace is left unchanged."""
 
     def _compare(self, view: View, obj: Object) -> Check:
         live = view.api.get(*ObjectKey.of(obj))
@@ -176,7 +176,7 @@ class EnsureNamespace(EnsureObject):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDefinition(EnsureObject):
-    """The definition of a kind; one of the Gateway API that somebody else has installed stays as it is."""
+    """Applies a CustomResourceDefinition. A user-managed Gateway API definition is left unchanged."""
 
     def _compare(self, view: View, obj: Object) -> Check:
         is_provided = gateway_kinds.is_provided(view.api.get(*ObjectKey.of(obj)))
@@ -189,7 +189,7 @@ _DEFAULT_ANNOTATIONS = (_IS_DEFAULT, "storageclass.beta.kubernetes.io/is-default
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStorageClass(EnsureObject):
-    """A StorageClass; it is not the default one where somebody else's is."""
+    """Applies a StorageClass. It does not become the default if a user-managed class is the default."""
 
     def _compare(self, view: View, obj: Object) -> Check:
         check = super()._compare(view, self._effective(view.api))
@@ -198,7 +198,7 @@ class EnsureStorageClass(EnsureObject):
         return check
 
     def other_default(self, api: ApiView) -> str:
-        """The name of somebody else's default class, if this one would be a second."""
+        """Return the name of the user-managed default class, if this class would be a second default."""
         found = api.list("storage.k8s.io/v1", "StorageClass") if _is_default(self.obj) else ()
         return next((c["metadata"]["name"] for c in found if _is_default(c) and not has_label(c)), "")
 
@@ -222,7 +222,7 @@ def _is_default(storage_class: Object) -> bool:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureJob(EnsureObject):
-    """A Job, which runs once. One that has changed replaces it: nobody can change a Job's pods."""
+    """Applies a Job, which runs once. A changed Job is replaced, because its pod template is immutable."""
 
     def _compare(self, view: View, obj: Object) -> Check:
         try:
@@ -247,11 +247,11 @@ STEPS: dict[str, type[EnsureObject]] = {
     "Namespace": EnsureNamespace,
     "StorageClass": EnsureStorageClass,
 }
-"""The steps of objects that others may have, too; all others have EnsureObject."""
+"""The step classes for kinds that need special handling. All other kinds use EnsureObject."""
 
 
 def remarks(steps: Iterable[Step], api: ApiView) -> Iterator[str]:
-    """What somebody who enables the addon should know before that."""
+    """Yield remarks that the user should read before enabling the addon."""
     for step in steps:
         if isinstance(step, EnsureStorageClass) and (other := step.other_default(api)):
-            yield f"{other} stays the default StorageClass, beside {step.obj['metadata']['name']}"
+            yield f"{other} stays the default StorageClass; {step.obj['metadata']['name']} is added beside it"

@@ -1,4 +1,4 @@
-"""What addons need of each other: by `needs`, and by the kinds and namespaces that they define."""
+"""Dependencies between addons: declared in `needs`, or implied by the kinds and namespaces they define."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ class Kind(NamedTuple):
 
     @classmethod
     def of(cls, obj: Object) -> Kind:
-        """The kind of an object."""
+        """Return the kind of an object."""
         return cls(obj["apiVersion"], obj["kind"])
 
     def is_among(self, defined: Collection[Kind]) -> bool:
-        """Whether it is one of these, or an APIService serves its API version."""
+        """Return whether this kind is in `defined`, or an APIService there serves its API version."""
         return self in defined or self._replace(name=_ANY) in defined
 
     def __str__(self) -> str:
@@ -33,7 +33,7 @@ class Kind(NamedTuple):
 
 
 def defined_kinds(objects: Iterable[Object]) -> dict[Kind, str]:
-    """The kinds that these objects add to the API, each with its scope if that is known."""
+    """Return the kinds that these objects add to the API, each with its scope if that is known."""
     found = {}
     for obj in objects:
         spec = obj.get("spec") or {}
@@ -48,19 +48,19 @@ def defined_kinds(objects: Iterable[Object]) -> dict[Kind, str]:
 
 
 def foreign_kinds(objects: Collection[Object]) -> tuple[Kind, ...]:
-    """The custom kinds that these objects use and do not define."""
+    """Return the custom kinds that these objects use but do not define."""
     defined, used = defined_kinds(objects), dict.fromkeys(map(Kind.of, objects))
     return tuple(k for k in used if built_in_kinds.is_custom(k.api_version) and not k.is_among(defined))
 
 
 def defined_namespaces(objects: Iterable[Object]) -> frozenset[str]:
-    """The names of the Namespaces among these objects."""
+    """Return the names of the Namespaces among these objects."""
     return frozenset(obj["metadata"]["name"] for obj in objects if obj["kind"] == "Namespace")
 
 
 @dataclasses.dataclass(frozen=True)
 class Predecessor:
-    """An addon that is applied before another. `is_mutual`: its own custom objects wait for the other."""
+    """An addon that is applied before another. `is_mutual`: its custom objects wait for the other addon."""
 
     name: str
     is_mutual: bool
@@ -69,9 +69,9 @@ class Predecessor:
 def order(
     objects: Mapping[str, Sequence[Object]], needs: Mapping[str, Iterable[str]]
 ) -> Mapping[str, Sequence[Predecessor]]:
-    """The predecessors of each addon of one run, without cycles.
+    """Return the predecessors of each addon of one run, without cycles.
 
-    In a cycle, namespaces count first, then `needs`, then kinds: custom objects wait for their kind anyway.
+    In a cycle, namespaces have priority, then `needs`, then kinds: custom objects wait for their kind anyway.
     """
     kinds = {name: defined_kinds(each) for name, each in objects.items()}
     namespaces = {name: defined_namespaces(each) for name, each in objects.items()}

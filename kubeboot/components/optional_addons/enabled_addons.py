@@ -1,6 +1,6 @@
-"""The addons that a cluster's configuration enables: any number of them, and no code for any single one.
+"""The steps that install the addons that a cluster's configuration enables. No code is addon-specific.
 
-The cluster's own parts, such as CoreDNS, are in components/cluster/addons.py.
+The cluster's core components, such as CoreDNS, are in components/cluster/addons.py.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from kubeboot.steps.objects import EnsureObject, check_api, ensure_object
 GROUP = "addons"
 _FIRST = ("Namespace", "CustomResourceDefinition", "PriorityClass")
 _MAX_REPORTED_IMAGES = 50
-"""A kubelet reports no more (nodeStatusMaxImages), the largest first."""
+"""The maximum number of images that a kubelet reports (nodeStatusMaxImages), largest first."""
 
 
 def steps(
@@ -41,9 +41,9 @@ def steps(
     requires: Iterable[StepRef] = (),
     receivers: frozenset[str] | None = None,
 ) -> tuple[Step, ...]:
-    """The steps that give the cluster its enabled addons, and remove the disabled ones.
+    """Return the steps that install the enabled addons and remove the disabled ones.
 
-    `receivers`: the Nodes that get the catalog's images in this run; None: all.
+    `receivers`: the Nodes that get the catalog's images in this run; None means all Nodes.
     """
     requires = tuple(requires)
     enabled, names = addons.enabled(spec), {image.component: image.name for image in catalog.images}
@@ -88,11 +88,11 @@ def _steps(
     options = {name: value for name, value in spec.addons[addon.name].items() if name != ENABLED}
     record = record_of(addon, options, objects)
     if problem := record.size_problem():
-        hint = "divide its objects among several addons"
+        hint = "split its objects into several addons"
         raise errors.ConfigInvalid(f"{addon.name} is too large: {problem}", hint=hint, reason="KB_ADDON")
     images = RequireImages(
         id=f"{group}/images",
-        title=f"Look for the images of {addon.name}",
+        title=f"Check that the Nodes have the images of {addon.name}",
         on=CLUSTER,
         requires=frozenset(requires),
         images=tuple(names.get(component, name) for component, name in addon.images.items()),
@@ -102,7 +102,7 @@ def _steps(
     needs = (*requires, images.id) if spec.artifacts.is_offline else requires
     applicable = RequireApplicable(
         id=f"{group}/applicable",
-        title=f"Try the objects of {addon.name}",
+        title=f"Validate the objects of {addon.name}",
         on=CLUSTER,
         requires=frozenset(needs),
         addon=addon.name,
@@ -120,7 +120,7 @@ def _steps(
     applied = _object_steps(group, objects, begin.id)
     pruned = DeleteObjects(
         id=f"{group}/delete",
-        title=f"Delete what {addon.name} no longer has",
+        title=f"Delete obsolete objects of {addon.name}",
         on=CLUSTER,
         requires=frozenset(step.id for step in applied),
         addon=addon.name,
@@ -139,7 +139,7 @@ def _steps(
     if daemon_sets:
         held = ReplaceHeldPods(
             id=f"{group}/held-pods",
-            title=f"Replace pods of {addon.name} that the update has not reached",
+            title=f"Replace outdated pods of {addon.name}",
             on=CLUSTER,
             requires=frozenset({end.id}),
             daemon_sets=frozenset(daemon_sets),
@@ -149,10 +149,10 @@ def _steps(
 
 
 def works_step(addon: Addon, objects: Iterable[ObjectKey]) -> Step:
-    """The step that waits until the addon's question has an answer."""
+    """Return the step that waits until the addon passes its health check."""
     return waits.Await(
         id=f"{GROUP}/{addon.name}/works",
-        title=f"Ask {addon.name}: {addon.description.question.ask}",
+        title=f"Check the health of {addon.name}: {addon.description.question.ask}",
         on=CLUSTER,
         requires=frozenset({f"{GROUP}/{addon.name}/"}),
         condition=AddonWorks.of(addon, objects),
@@ -161,7 +161,7 @@ def works_step(addon: Addon, objects: Iterable[ObjectKey]) -> Step:
 
 
 def _object_steps(group: str, objects: tuple[Object, ...], record: StepRef) -> tuple[Step, ...]:
-    """A step for each object, after those that it needs."""
+    """Return a step for each object, ordered after the objects that it depends on."""
     keys = tuple(map(ObjectKey.of, objects))
     ids = _step_ids(group, keys)
     ranks = {key: _rank(key) for key in keys}
@@ -192,7 +192,7 @@ _NAMESPACE, _SETTING, _WORKLOAD, _ENTRANCE, _CUSTOM = range(5)
 
 
 def _rank(key: ObjectKey) -> int:
-    """The place of an object in the order in which they are applied."""
+    """Return the position of an object in the order in which objects are applied."""
     if key.kind in _FIRST:
         return _NAMESPACE
     if key.kind in WORKLOADS:
@@ -201,7 +201,7 @@ def _rank(key: ObjectKey) -> int:
 
 
 def _step_ids(group: str, keys: Iterable[ObjectKey]) -> Mapping[ObjectKey, str]:
-    """`addons/NAME/role-KUBE-SYSTEM-READER`: kinds and names alone are not unique."""
+    """Return ids like `addons/NAME/role-KUBE-SYSTEM-READER`. Kind and name alone are not unique."""
     ids, counts = {}, collections.Counter[str]()
     for key in keys:
         name = "-".join(filter(None, (key.kind.lower(), key.namespace, key.name)))
@@ -212,7 +212,7 @@ def _step_ids(group: str, keys: Iterable[ObjectKey]) -> Mapping[ObjectKey, str]:
 
 @dataclasses.dataclass(frozen=True)
 class Accepted:
-    """The API server accepts an object of a custom kind: it knows the kind, and its webhooks answer."""
+    """The API server accepts an object of a custom kind: it knows the kind, and its webhooks respond."""
 
     obj: Object = dataclasses.field(repr=False)
     deadline: float = 120.0
@@ -229,15 +229,15 @@ class Accepted:
         return None
 
     def explain(self, view: View) -> str:
-        return "the addon's controller may have to run first: see `kubectl get pods -A -o wide`"
+        return "the addon's controller may not be running yet: see `kubectl get pods -A -o wide`"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRecord(Step):
-    """The cluster's record of an addon has its objects, and with `exact` its options and no other objects.
+    """Adds an addon's objects to its record. With `exact`, also sets its options and drops other objects.
 
-    The objects' names are added before they are applied, so that none is ever forgotten. The options follow
-    when the cluster has accepted them: those that are recorded are applied by every later run.
+    Object names are recorded before the objects are applied, so that none is ever lost. Options are recorded
+    only after the cluster has accepted them, because every later run applies the recorded options.
     """
 
     record: Record = dataclasses.field(repr=False)
@@ -268,9 +268,9 @@ class EnsureRecord(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireImages(Step):
-    """Every Node has the addon's images, or gets them in this run: without a registry it cannot pull them.
+    """Checks that every Node of an offline cluster has the addon's images, or gets them in this run.
 
-    `given`: the images of the run's source. `receivers`: the Nodes that get them; None: all.
+    `given`: the images of the run's source. `receivers`: the Nodes that get them; None means all Nodes.
     """
 
     images: tuple[str, ...]
@@ -286,19 +286,19 @@ class RequireImages(Step):
             return Ok()
         everywhere = set.union(*map(set, lacking.values()))
         makes = (
-            "`kubeboot bundle create --addon NAME` makes a bundle with them. "
+            "`kubeboot bundle create --addon NAME` creates a bundle with these images. "
             if everywhere - self.given
             else ""
         )
         return Blocked(
             "; ".join(f"{name} lacks {', '.join(images)}" for name, images in lacking.items()),
-            f"{makes}`kubeboot up` gives a bundle's images to all machines, and `kubeboot join … --bundle"
-            " FILE`, run again, to one; a Node reports new images within a minute",
+            f"{makes}`kubeboot up` loads a bundle's images on all machines; for one machine, run `kubeboot"
+            " join … --bundle FILE` there again. A Node reports new images within a minute",
             "KB_ADDON_IMAGES",
         )
 
     def _lacking(self, api: ApiView) -> Iterable[tuple[str, tuple[str, ...]]]:
-        """The images that each Node lacks, by its own report."""
+        """Yield the images that each Node lacks, according to its status."""
         for node in api.list("v1", "Node"):
             name, reported = node["metadata"]["name"], (node.get("status") or {}).get("images") or ()
             is_given = self.receivers is None or name in self.receivers
@@ -308,4 +308,4 @@ class RequireImages(Step):
                 yield name, tuple(image for image in needed if image not in present)
 
     def apply(self, target: Target, values: Values) -> None:
-        """Nothing to change: without the images the addon's other steps do not run."""
+        """Do nothing. This step is only a check that keeps the addon's other steps from running."""

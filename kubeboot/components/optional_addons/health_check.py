@@ -1,4 +1,4 @@
-"""Whether an addon works: its pods run, and its question has an answer."""
+"""The health check of an addon: its pods are running, and an API request returns the expected field."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from kubeboot.steps import waits
 
 @dataclasses.dataclass(frozen=True)
 class AddonWorks:
-    """The addon's pods are rolled out, and the answer to its question has a value."""
+    """The addon's pods are rolled out, and the response to its health check has the expected field."""
 
     name: str
     question: Question
@@ -26,13 +26,13 @@ class AddonWorks:
 
     @classmethod
     def of(cls, addon: Addon, objects: Iterable[ObjectKey]) -> AddonWorks:
-        """The condition for an addon with these objects."""
+        """Return the condition for an addon with these objects."""
         workloads = tuple(key for key in objects if key.kind in WORKLOADS)
         return cls(addon.name, addon.description.question, workloads)
 
     @property
     def sentence(self) -> str:
-        return f"{self.name} to work ({self.question.ask})"
+        return f"{self.name} to pass its health check ({self.question.ask})"
 
     @property
     def deadline(self) -> float:
@@ -42,7 +42,7 @@ class AddonWorks:
         return self.problem(view.api)
 
     def problem(self, api: ApiView) -> str | None:
-        """Why it does not work; None if it does."""
+        """Return why the addon is unhealthy; None if it is healthy."""
         try:
             for key in self.workloads:
                 if problem := _rollout_problem(api, key):
@@ -52,20 +52,20 @@ class AddonWorks:
             return error.message
         if _has_value(answer, self.question.expect):
             return None
-        return f"{self.question.ask} The answer has no {self.question.expect} yet"
+        return f'the health check "{self.question.ask}" has no {self.question.expect} in its response yet'
 
     def explain(self, view: View) -> str:
         return f"see `kubectl get pods -A -o wide -l {LABEL}={self.name}`, and the logs of these pods"
 
 
 def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
-    """Why the workload is not rolled out, by the conditions of `kubectl rollout status`, on Ready Nodes."""
+    """Return why a workload is not rolled out on the Ready Nodes, judged like `kubectl rollout status`."""
     live: Object | None = api.get(*key)
     if live is None:
         return f"{key} does not exist"
     status, meta, spec = live.get("status") or {}, live["metadata"], live.get("spec") or {}
     if status.get("observedGeneration", 0) < meta.get("generation", 0):
-        return f"{key}: its change has not been noticed yet"
+        return f"{key}: its controller has not observed the latest change yet"
     if key.kind == "DaemonSet":
         wanted, old = status.get("desiredNumberScheduled", 0), 0
         current = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
@@ -78,11 +78,11 @@ def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
         wanted -= waits.count_silent_nodes(api)
     if current < wanted:
         return f"{key}: {current} of {wanted} pods are available"
-    return f"{key}: {old} old pods still run" if old else None
+    return f"{key}: {old} old pods are still running" if old else None
 
 
 def _pod_problem(api: ApiView, name: str) -> str | None:
-    """Why a pod of the addon does not start, if it says that."""
+    """Return why a pod of the addon does not start, if its status reports a reason."""
     for pod in api.list("v1", "Pod", labels=f"{LABEL}={name}"):
         status = pod.get("status") or {}
         containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
@@ -96,7 +96,7 @@ def _pod_problem(api: ApiView, name: str) -> str | None:
 
 
 def _has_value(answer: Mapping[str, Any], expect: str) -> bool:
-    """Whether the value at these names, with dots between, is there and not empty."""
+    """Return whether the value at the dotted path `expect` exists and is not empty."""
     value: Any = answer
     for name in filter(None, expect.split(".")):
         if isinstance(value, list) and name.isdigit():

@@ -1,4 +1,4 @@
-"""The objects of an addon, from its template."""
+"""Renders the objects of an addon from its template."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from kubeboot.kube.records.addon_records import LABEL
 
 WORKLOADS = ("DaemonSet", "Deployment", "StatefulSet")
 MAX_OBJECT_BYTES = 3 << 19
-"""etcd accepts no larger request by default, which a dry run does not show."""
+"""etcd's default limit for a request. A dry run does not check it."""
 
 
 def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> dict[str, Any]:
-    """What a template can use. `images`: references by component that replace the described ones."""
+    """Return the values for a template. `images` overrides the described images, by component."""
     return {
         "images": {
             key: images.get(image_component(addon.name, key), name)
@@ -46,7 +46,7 @@ def _longest_pause(schedule: str) -> int:
 
 
 def _bytes(quantity: str) -> int:
-    """A quantity such as 10Gi as a number."""
+    """Convert a quantity such as 10Gi to a number."""
     number = syntax.parse_quantity(quantity)
     if number is None:
         raise ValueError(f"`{quantity}` is not a quantity, such as 10Gi")
@@ -54,14 +54,14 @@ def _bytes(quantity: str) -> int:
 
 
 def load(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Object, ...]:
-    """The objects, each with the addon's label; ConfigInvalid if the template is wrong."""
+    """Return the objects, each with the addon's label. Raise ConfigInvalid if the template is invalid."""
     try:
         text = render.untrusted_template(addon.template, **template_values(addon, spec, images))
         objects = _parse(text)
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{OBJECTS} of the addon {addon.name} cannot be used: {str(error).splitlines()[0]}",
-            hint=f"`kubeboot addon show {addon.name}` has its options; docs/addons.md describes the template",
+            hint=f"`kubeboot addon show {addon.name}` lists the options; docs/addons.md describes templates",
             reason="KB_ADDON",
         ) from None
     return tuple(_with_labels(obj, addon.name) for obj in objects)
@@ -69,7 +69,7 @@ def load(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Ob
 
 @functools.lru_cache(16)
 def _parse(text: str) -> tuple[Object, ...]:
-    """A command plans an addon several times."""
+    """Parse rendered objects. The result is cached, because a command plans an addon several times."""
     if len(text) > MAX_TEMPLATE_BYTES:
         raise ValueError(f"it renders more than {MAX_TEMPLATE_BYTES >> 20} MiB")
     objects = tuple(without_lists(kubernetes_yaml.load_all(text, compatible=True)))
@@ -80,7 +80,7 @@ def _parse(text: str) -> tuple[Object, ...]:
 
 
 def without_lists(documents: Iterable[Any]) -> Iterator[Any]:
-    """The documents, with the items of each List or ConfigMapList in its place, as kubectl reads them."""
+    """Yield the documents, replacing each List or ConfigMapList with its items, as kubectl does."""
     for document in documents:
         kind = str(document.get("kind")) if isinstance(document, dict) else ""
         if kind != "List" and not (kind.endswith("List") and "items" in document):
@@ -93,7 +93,7 @@ def without_lists(documents: Iterable[Any]) -> Iterator[Any]:
 
 
 def require_object(obj: Any, names: Sequence[str] = ("name",)) -> None:  # noqa: ANN401 - not validated yet
-    """Raise ValueError unless the fields that kubeboot reads have their types. No value is quoted in it."""
+    """Raise ValueError if a field that kubeboot reads has the wrong type. The error quotes no values."""
     fields = obj if isinstance(obj, dict) else {}
     meta = fields["metadata"] if isinstance(fields.get("metadata"), dict) else {}
     kind, name = fields.get("kind"), next(filter(None, map(meta.get, names)), None)
@@ -120,16 +120,16 @@ def require_storable(obj: Object) -> None:
     """Raise ValueError for an object that is too large for etcd."""
     if len(json.dumps(obj, separators=(",", ":"), ensure_ascii=False).encode()) > MAX_OBJECT_BYTES:
         name, limit = obj["metadata"].get("name"), MAX_OBJECT_BYTES / (1 << 20)
-        raise ValueError(f"{obj['kind']} {name} is larger than the {limit} MiB that etcd stores of an object")
+        raise ValueError(f"{obj['kind']} {name} is larger than etcd's limit of {limit} MiB per object")
 
 
 def is_workload(obj: Object) -> bool:
-    """Whether this is a DaemonSet, Deployment or StatefulSet."""
+    """Return whether the object is a DaemonSet, Deployment or StatefulSet."""
     return obj["kind"] in WORKLOADS
 
 
 def _with_labels(obj: Object, name: str) -> Object:
-    """The object, and the pods that it makes, with the label by which they are found."""
+    """Add the addon's label to the object and to the pods that it creates."""
     labelled = _with_label(obj, name)
     if not is_workload(obj):
         return labelled

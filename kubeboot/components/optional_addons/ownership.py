@@ -1,4 +1,4 @@
-"""What of a cluster is an addon's: only that is changed and removed with it."""
+"""Decides which objects belong to an addon. Only those are changed and removed with it."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 CLAIM = ("v1", "PersistentVolumeClaim")
 _MAKERS = (FIELD_MANAGER, "kube-controller-manager")
-"""kubeboot, and the controllers that make pods, endpoints and claims for its objects."""
+"""kubeboot, and the controllers that create pods, endpoints and claims for its objects."""
 _POLICY = "helm.sh/resource-policy"
 _NAMES_SHOWN = 4
 _NOT_FOUND = 404
 
 
 def is_made_by_kubeboot(live: Object) -> bool:
-    """Whether kubeboot made an object for an addon. The label alone does not prove it.
+    """Return whether kubeboot created an object for an addon. The label alone does not prove that.
 
-    Earlier versions gave it to objects that they found, too. Whoever creates an object owns the map of its
+    Earlier versions also put the label on existing objects. The creator of an object owns the map of its
     labels (`metadata.managedFields`); programs that change a part of it later do not.
     """
     meta = live["metadata"]
@@ -35,12 +35,12 @@ def is_made_by_kubeboot(live: Object) -> bool:
 
 
 def has_label(live: Object) -> bool:
-    """Whether an object has the label of an addon, whichever."""
+    """Return whether an object has the label of any addon."""
     return LABEL in (live["metadata"].get("labels") or {})
 
 
 def is_kept(live: Object) -> bool:
-    """Whether an object has the annotation with which Helm never deletes it."""
+    """Return whether an object has the annotation that keeps Helm from deleting it."""
     return str((live["metadata"].get("annotations") or {}).get(_POLICY)).strip().lower() == "keep"
 
 
@@ -51,7 +51,7 @@ def _is_other_maker(entry: Mapping[str, Any]) -> bool:
 
 
 def claims(api: ApiView, record: Record) -> tuple[Object, ...]:
-    """The addon's claims for volumes: those in its template, and those that its StatefulSets have made."""
+    """Return the addon's PersistentVolumeClaims: those in its template, and those of its StatefulSets."""
     found = [api.get(*ObjectKey.of(claim)) for claim in api.list(*CLAIM, labels=f"{LABEL}={record.name}")]
     made = [claim for claim in found if claim is not None and is_made_by_kubeboot(claim)]
     for key in record.objects:
@@ -61,7 +61,7 @@ def claims(api: ApiView, record: Record) -> tuple[Object, ...]:
 
 
 def claims_of(api: ApiView, stateful_set: Object) -> tuple[Object, ...]:
-    """The claims that a StatefulSet has made for its pods."""
+    """Return the claims that a StatefulSet has created for its pods."""
     meta, spec = stateful_set["metadata"], stateful_set["spec"]
     templates = (template["metadata"]["name"] for template in spec.get("volumeClaimTemplates") or ())
     names = re.compile(f"({'|'.join(map(re.escape, templates))})-{re.escape(meta['name'])}-[0-9]+")
@@ -73,7 +73,7 @@ def claims_of(api: ApiView, stateful_set: Object) -> tuple[Object, ...]:
 
 
 def custom_objects(api: ApiView, definition: Object, addon: str) -> tuple[Object, ...]:
-    """The objects of a custom kind that do not go with this addon or with their owner."""
+    """Return the objects of a custom kind that are not deleted with this addon or with their owner."""
     spec = definition["spec"]
     version = next(version["name"] for version in spec["versions"] if version.get("storage"))
     try:
@@ -90,31 +90,31 @@ def custom_objects(api: ApiView, definition: Object, addon: str) -> tuple[Object
 
 @dataclasses.dataclass(frozen=True)
 class Leftovers:
-    """What stays in the cluster when an addon goes, and why. `volumes`: its own volumes go too."""
+    """Decides which objects are kept when an addon is removed. `volumes`: its volumes are deleted too."""
 
     api: ApiView
     record: Record
     volumes: bool = False
 
     def reason(self, live: Object) -> str | None:
-        """Why this object of the addon stays; None if it goes."""
+        """Return why this object of the addon is kept; None if it is deleted."""
         key = ObjectKey.of(live)
         if not is_made_by_kubeboot(live):
-            return "kubeboot did not make it"
+            return "kubeboot did not create it"
         if is_kept(live):
             return f"it has the annotation {_POLICY}: keep"
         if users := [name for name, objects in self._other_addons.items() if key in objects]:
-            return f"{', '.join(users)} has it too"
+            return f"it is also part of {', '.join(users)}"
         if key.kind == CLAIM[1] and not self.volumes:
-            return "--delete-volumes deletes it with its data"
+            return "it holds data; use --delete-volumes to delete it"
         if key.kind == CRD[1]:
-            return _list(custom_objects(self.api, live, self.record.name), "there is {}")
+            return _list(custom_objects(self.api, live, self.record.name), "it is still used by {}")
         if key.kind == "Namespace" and "deletionTimestamp" not in live["metadata"]:
-            return _list(self._contents(key.name), "it has {}")
+            return _list(self._contents(key.name), "it still contains {}")
         return None
 
     def is_remembered(self, live: Object) -> bool:
-        """Whether an object that stays is the addon's alone, so that it can be removed later."""
+        """Return whether a kept object belongs to this addon alone, so that it can be removed later."""
         is_shared = any(ObjectKey.of(live) in objects for objects in self._other_addons.values())
         return is_made_by_kubeboot(live) and not is_shared and self.reason(live) is not None
 
@@ -124,7 +124,7 @@ class Leftovers:
         return {each.name: each.objects for each in records if each.enabled and each.name != self.record.name}
 
     def _contents(self, namespace: str) -> tuple[Object, ...]:
-        """What is in a namespace beside the addon's objects and what these have made."""
+        """Return the objects in a namespace other than the addon's objects and their dependents."""
         services = (key.name.partition(".") for key in self.record.objects if key.kind == "APIService")
         ending = frozenset(f"{group}/{version}" for version, _, group in services)
         found = namespaces.contents(self.api, namespace, ending)
@@ -134,7 +134,7 @@ class Leftovers:
         return tuple(obj for obj in found if ObjectKey.of(obj) not in going and not self._goes(obj, uids))
 
     def _goes(self, obj: Object, uids: Iterable[object]) -> bool:
-        """Whether an object in a namespace goes with the addon, or with another object that is looked at."""
+        """Return whether an object is deleted with the addon, or depends on another object in `uids`."""
         meta = obj["metadata"]
         if owners := meta.get("ownerReferences"):
             return all(owner["uid"] in uids or not self._exists(owner, meta) for owner in owners)

@@ -1,6 +1,6 @@
-"""Removes objects of an addon: what a new version no longer has, or all of them.
+"""Removes the objects of an addon: those that a new version no longer has, or all of them.
 
-Their list is in the cluster (kube/addons.py). It goes last, so that an interrupted removal is continued.
+They are listed in the addon's record, which is deleted last, so that an interrupted removal can be resumed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 from kubeboot.steps.objects import check_api
 
 _ENTRANCES = ("APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
-"""While their servers are gone, the API server refuses other requests, and no namespace can be deleted."""
+"""While their servers are down, the API server rejects other requests, and no namespace can be deleted."""
 _NAMES_SHOWN = 4
 
 ENTRANCES, CUSTOM, ORDINARY, NAMESPACES, DEFINITIONS = range(5)
@@ -34,11 +34,11 @@ STAGES = {
     NAMESPACES: "namespaces",
     DEFINITIONS: "custom kinds",
 }
-"""In their order: the controllers that remove finalizers end after the custom objects are gone."""
+"""The stages in order. Controllers that remove finalizers stop only after the custom objects are gone."""
 
 
 def stage(key: ObjectKey) -> int:
-    """The stage in which an object of an addon is removed."""
+    """Return the stage in which an object of an addon is removed."""
     if key.kind in _ENTRANCES:
         return ENTRANCES
     if key.kind == "Namespace":
@@ -50,9 +50,9 @@ def stage(key: ObjectKey) -> int:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteObjects(Step):
-    """The addon has no objects besides `keep`, of those that are removed in these stages.
+    """Deletes the addon's objects that belong to these stages, except for those in `keep`.
 
-    What others have made or use stays, and so do claims for volumes, unless `volumes`.
+    Objects that others created or use are kept, and so are PersistentVolumeClaims unless `volumes` is set.
     """
 
     addon: str
@@ -82,7 +82,7 @@ class DeleteObjects(Step):
         return tuple(live for live in unwanted if leftovers.reason(live) is None)
 
     def _has_other_key(self, api: ApiView, live: Object) -> bool:
-        """Whether the addon still has this object, in another API version or without an unused namespace."""
+        """Return whether the addon still has this object, under another API version or namespace key."""
         meta = live["metadata"]
         kept = (api.get(*key) for key in self.keep if (key.kind, key.name) == (live["kind"], meta["name"]))
         return any(each is not None and each["metadata"].get("uid") == meta.get("uid") for each in kept)
@@ -94,19 +94,19 @@ class DeleteObjects(Step):
             target.api.delete(*ObjectKey.of(live), uid=live["metadata"].get("uid", ""))
 
     def _label_claims(self, api: Api, stateful_set: Object) -> None:
-        """Without the StatefulSet nothing else says whose they are."""
+        """Label a StatefulSet's claims, because nothing else identifies their addon once it is deleted."""
         patch = {"metadata": {"labels": {LABEL: self.addon}}}
         for claim in ownership.claims_of(api, stateful_set):
             api.patch_merge(*CLAIM, claim["metadata"]["name"], patch, claim["metadata"]["namespace"])
 
 
 def _keys(api: ApiView, record: Record) -> tuple[ObjectKey, ...]:
-    """The addon's recorded objects, and its claims for volumes."""
+    """Return the addon's recorded objects and its PersistentVolumeClaims."""
     return tuple(dict.fromkeys((*record.objects, *map(ObjectKey.of, ownership.claims(api, record)))))
 
 
 def leftovers(api: ApiView, record: Record, *, volumes: bool) -> Iterator[tuple[ObjectKey, str]]:
-    """What stays of the recorded objects, each with the reason."""
+    """Yield the recorded objects that are kept, each with the reason."""
     found = Leftovers(api, record, volumes)
     for key in _keys(api, record):
         if (live := api.get(*key)) is not None and (reason := found.reason(live)) is not None:
@@ -115,7 +115,7 @@ def leftovers(api: ApiView, record: Record, *, volumes: bool) -> Iterator[tuple[
 
 @dataclasses.dataclass(frozen=True)
 class Gone:
-    """The objects that a step deletes do not exist any more. `wholly`: nor do the pods and volumes."""
+    """The objects that a step deletes no longer exist. With `wholly`, neither do their pods and volumes."""
 
     step: DeleteObjects
     wholly: bool = False
@@ -123,25 +123,25 @@ class Gone:
 
     @property
     def sentence(self) -> str:
-        return f"the objects of {self.step.addon} to be gone"
+        return f"the objects of {self.step.addon} to be deleted"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         result = self.step.check(view, values)
         if isinstance(result, Drift):
-            return result.summary.replace("delete ", "still there: ", 1)
+            return result.summary.replace("delete ", "not deleted yet: ", 1)
         if not self.wholly:
             return None
         left = _remaining_pods(view.api, f"{LABEL}={self.step.addon}")
         if self.step.volumes:
             left += _released_volumes(view.api, addon_records.read(view.api, self.step.addon))
-        return f"still there: {', '.join(left)}" if left else None
+        return f"not deleted yet: {', '.join(left)}" if left else None
 
     def explain(self, view: View) -> str:
-        return "an object that stays has finalizers: `kubectl get KIND NAME -o yaml` shows whose"
+        return "a remaining object has finalizers: `kubectl get KIND NAME -o yaml` lists them"
 
 
 def _remaining_pods(api: ApiView, labels: str) -> tuple[str, ...]:
-    """The pods with these labels, except for those that stay, or whose workload does."""
+    """Return the pods with these labels, except for those that are kept or whose workload is kept."""
     pods = [pod for pod in api.list("v1", "Pod", labels=labels) if not ownership.is_kept(pod)]
     for kind in WORKLOADS if pods else ():
         for workload in filter(ownership.is_kept, api.list("apps/v1", kind, labels=labels)):
@@ -150,7 +150,7 @@ def _remaining_pods(api: ApiView, labels: str) -> tuple[str, ...]:
 
 
 def _released_volumes(api: ApiView, record: Record | None) -> tuple[str, ...]:
-    """The volumes of the addon's own claims that their provisioner has yet to delete."""
+    """Return the volumes of the addon's own claims that their provisioner has not deleted yet."""
     claims = {(key.namespace, key.name) for key in (record.objects if record else ()) if key.kind == CLAIM[1]}
     found = []
     for volume in api.list("v1", "PersistentVolume") if claims else ():
@@ -165,7 +165,7 @@ def _released_volumes(api: ApiView, record: Record | None) -> tuple[str, ...]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Forget(Step):
-    """The cluster has no record of the addon, or one of what stays of it: volumes, and what others use."""
+    """Deletes the addon's record, or reduces it to what is kept: volumes, and objects that others use."""
 
     addon: str
     volumes: bool = False
@@ -179,7 +179,7 @@ class Forget(Step):
         if record == left:
             return Ok()
         stays = f", except for {', '.join(map(str, left.objects))}" if left else ""
-        return Drift(f"forget {self.addon}{stays}", "remove")
+        return Drift(f"delete the record of {self.addon}{stays}", "remove")
 
     def apply(self, target: Target, values: Values) -> None:
         record = addon_records.read(target.api, self.addon)
@@ -189,7 +189,7 @@ class Forget(Step):
             addon_records.delete(target.api, self.addon)
 
     def _remainder(self, api: ApiView, record: Record | None) -> Record | None:
-        """The record of a disabled addon with what stays and is its alone; None if that is nothing."""
+        """Return a disabled record of the kept objects that only this addon has; None if there are none."""
         if record is None:
             return None
         left = Leftovers(api, record, self.volumes)
@@ -198,11 +198,11 @@ class Forget(Step):
         return dataclasses.replace(record, options={ENABLED: False}, objects=objects) if objects else None
 
 
-# Volumes: their data stays unless the user asks for its removal.
+# Volumes: their data is kept unless the user asks for its removal.
 
 
 def volumes(api: ApiView, record: Record | None) -> tuple[Object, ...]:
-    """The PersistentVolumes of the addon's storage classes, which it makes for others."""
+    """Return the PersistentVolumes that the addon's storage classes have provisioned."""
     keys = (key for key in (record.objects if record else ()) if key.kind == "StorageClass")
     found = (api.get(*key) for key in keys)
     classes = {live["metadata"]["name"] for live in found if live and ownership.is_made_by_kubeboot(live)}
@@ -214,14 +214,14 @@ def volumes(api: ApiView, record: Record | None) -> tuple[Object, ...]:
 
 
 def count_volumes(api: ApiView, record: Record) -> int:
-    """How many volumes stay: those that the addon made for others, and its own."""
+    """Count the volumes that are kept: those that the addon provisioned for others, and its own."""
     own = {claim["metadata"].get("uid") for claim in ownership.claims(api, record)}
     return len(own) + sum(_claim_uid(volume) not in own for volume in volumes(api, record))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteVolumes(Step):
-    """The addon's storage classes have no volumes. The addon deletes their data while it still runs."""
+    """Deletes the volumes of the addon's storage classes, while the addon still runs to delete their data."""
 
     addon: str
 
@@ -234,7 +234,7 @@ class DeleteVolumes(Step):
         if pods := _users(api, claims.values()):
             return Blocked(
                 f"volumes of {self.addon} are in use by {', '.join(pods)}",
-                "delete these pods first, or leave --delete-volumes out to keep the volumes",
+                "delete these pods first, or omit --delete-volumes to keep the volumes",
                 "KB_ADDON",
             )
         names = (
@@ -261,7 +261,7 @@ def _claim_uid(volume: Object) -> str:
 
 
 def _bound_claims(api: ApiView, found: Iterable[Object]) -> Iterator[Object]:
-    """The claims that these volumes belong to. One of the same name may have been made since, for another."""
+    """Yield the claims bound to these volumes, but not a newer claim that has the same name."""
     for volume in found:
         if reference := volume["spec"].get("claimRef"):
             claim = api.get(*CLAIM, reference["name"], reference["namespace"])
@@ -270,7 +270,7 @@ def _bound_claims(api: ApiView, found: Iterable[Object]) -> Iterator[Object]:
 
 
 def _users(api: ApiView, claims: Iterable[Object]) -> tuple[str, ...]:
-    """The pods that use one of these claims."""
+    """Return the pods that use one of these claims."""
     wanted = {(claim["metadata"]["namespace"], claim["metadata"]["name"]) for claim in claims}
     return tuple(
         full_name(pod)
@@ -296,7 +296,7 @@ class VolumesGone:
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         left = volumes(view.api, addon_records.read(view.api, self.addon))
-        return f"{len(left)} are still there" if left else None
+        return f"{len(left)} volumes still exist" if left else None
 
     def explain(self, view: View) -> str:
         return "see `kubectl get persistentvolumes`, and `kubectl describe persistentvolume NAME`"
@@ -309,9 +309,9 @@ def steps(
     requires: Iterable[StepRef] = (),
     together_with: Collection[str] = (),
 ) -> tuple[Step, ...]:
-    """The steps that remove an addon, from its entrances to its record.
+    """Return the steps that remove an addon, from its API services and webhooks to its record.
 
-    Addons that are removed together go stage by stage: one may have the operator of another's objects.
+    Addons that are removed together advance stage by stage: one may run the operator for another's objects.
     """
     group = f"addons/{name}"
     found: list[Step] = []
@@ -339,7 +339,7 @@ def steps(
     add(
         Forget(
             id=f"{group}/forget",
-            title=f"Forget {name}",
+            title=f"Delete the record of {name}",
             on=CLUSTER,
             addon=name,
             volumes=delete_volumes,

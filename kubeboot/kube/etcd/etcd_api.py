@@ -1,4 +1,4 @@
-"""Interfaces to etcd's members; `etcd_client` implements them.
+"""Interfaces to the etcd members; `etcd_client` implements them.
 
 A change may have been applied although it returned an error: read the members again.
 """
@@ -22,13 +22,13 @@ _LEARNER_BEHIND = "in sync with leader"
 
 
 class EtcdUnavailable(errors.Unreachable):
-    """No member of etcd answers."""
+    """No etcd member responds."""
 
     reason = "KB_ETCD_UNAVAILABLE"
 
 
 class EtcdRefused(errors.KubebootError):
-    """etcd rejects a request; the message is its own. `later`: a retry may succeed soon."""
+    """etcd rejects a request; the message is etcd's own. `later`: a retry may succeed soon."""
 
     reason = "KB_ETCD"
 
@@ -41,7 +41,7 @@ class EtcdRefused(errors.KubebootError):
 
 @dataclasses.dataclass(frozen=True)
 class Member:
-    """A member. Without a name, it has never been started."""
+    """An etcd member. A member without a name has never been started."""
 
     id: str
     name: str
@@ -51,15 +51,15 @@ class Member:
 
     @property
     def label(self) -> str:
-        """Its name, or its peer URLs."""
+        """The member's name, or else its peer URLs."""
         return self.name or ", ".join(self.peer_urls)
 
     def has_peer(self, address: str) -> bool:
-        """Whether one of its peer URLs has this address."""
+        """Return whether one of the member's peer URLs has this address."""
         return any(addresses.split(url.split("://")[-1], PEER_PORT)[0] == address for url in self.peer_urls)
 
     def serves_at(self, address: str) -> bool:
-        """Whether one of its client URLs has this address."""
+        """Return whether one of the member's client URLs has this address."""
         return any(
             addresses.split(url.split("://")[-1], CLIENT_PORT)[0] == address for url in self.client_urls
         )
@@ -67,55 +67,55 @@ class Member:
 
 @dataclasses.dataclass(frozen=True)
 class MemberStatus:
-    """What a member says of itself. `storage_version`: the oldest minor that can read its data."""
+    """The status that a member reports. `storage_version`: the oldest minor that can read its data."""
 
     version: str
     storage_version: str = ""
     leads: bool = False
     size: int = 0
-    """Bytes of its database."""
+    """The size of the member's database in bytes."""
     problems: tuple[str, ...] = ()
-    """Its alarms and errors."""
+    """The member's alarms and errors."""
 
 
 class EtcdView(Protocol):
-    """Reads."""
+    """Read-only access to etcd."""
 
     def members(self) -> tuple[Member, ...]: ...
     def member_status(self, member: Member) -> MemberStatus:
-        """Raises errors.KubebootError when the member does not answer."""
+        """Return the member's status. Raise errors.KubebootError if the member does not respond."""
         ...
 
     def health_problem(self, member: Member) -> str | None:
-        """Why the member is not healthy; None when it answers and has a leader. Never raises."""
+        """Return why the member is unhealthy; None if it responds and has a leader. Never raises."""
         ...
 
     def value_heads(self, prefix: str) -> Mapping[str, bytes]:
-        """The first 100 bytes of each value below a prefix, by key."""
+        """Return the first 100 bytes of each value under a prefix, by key."""
         ...
 
     def read_values(self, prefix: str) -> Mapping[str, bytes]:
-        """The values below a prefix, by key."""
+        """Return the values under a prefix, by key."""
         ...
 
 
 class Etcd(EtcdView, Protocol):
-    """Adds changes. Each change of members needs `exclusively`."""
+    """Read and write access to etcd. Every membership change must happen within `exclusively`."""
 
     def add_learner(self, peer_url: str) -> None: ...
     def promote(self, member: Member) -> None: ...
     def set_peer_url(self, member: Member, peer_url: str) -> None:
-        """Change where the others look for a member, which keeps its id and its data."""
+        """Change the peer URL of a member, which keeps its ID and its data."""
         ...
 
     def remove(self, member: Member) -> None: ...
     def move_leader(self, to: Member) -> None: ...
     def downgrade(self, version: str) -> None:
-        """Make all members write data that a minor like `3.6` can read."""
+        """Make all members write data that an older minor version, such as `3.6`, can read."""
         ...
 
     def write_values(self, values: Mapping[str, bytes | None]) -> None:
-        """Write these values by their keys, past the API servers; None deletes a key."""
+        """Write these values by key, bypassing the API servers. None deletes a key."""
         ...
 
     def exclusively(self) -> AbstractContextManager[None]:
@@ -124,10 +124,10 @@ class Etcd(EtcdView, Protocol):
 
 
 class NoEtcd:
-    """No etcd: for runs that do not use its members."""
+    """A placeholder for runs that do not use etcd."""
 
     def _unavailable(self) -> EtcdUnavailable:
-        return EtcdUnavailable("there is no etcd yet")
+        return EtcdUnavailable("etcd is not available yet")
 
     def members(self) -> tuple[Member, ...]:
         raise self._unavailable()
@@ -136,7 +136,7 @@ class NoEtcd:
         raise self._unavailable()
 
     def health_problem(self, member: Member) -> str | None:
-        return "there is no etcd yet"
+        return "etcd is not available yet"
 
     def value_heads(self, prefix: str) -> Mapping[str, bytes]:
         raise self._unavailable()
@@ -171,7 +171,7 @@ class NoEtcd:
 
 def retry_until_applied(change: Callable[[], None], done: Callable[[], bool], within: float = 60.0,
            pause: Callable[[float], None] = time.sleep) -> None:  # fmt: skip
-    """Repeat a change until `done` confirms it, because an answer may be lost."""
+    """Repeat a change until `done` confirms it, because a response may be lost."""
     end = time.monotonic() + within
     while not done():
         try:
@@ -192,7 +192,7 @@ def _is_done(done: Callable[[], bool]) -> bool:
 
 
 def quorum_problem(etcd: EtcdView, without: Member) -> str | None:
-    """Why etcd would lose its quorum without one of its members; None when it would not."""
+    """Return why etcd would lose quorum without this member; None if it would not."""
     voters = [member for member in etcd.members() if not member.learner]
     if without.learner:
         return None

@@ -1,4 +1,4 @@
-"""A client of etcd through its JSON gateway, over mutual TLS."""
+"""An etcd client that uses etcd's JSON gateway over mutual TLS."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ REQUEST_TIMEOUT = 5.0
 STATUS_TIMEOUT = 2.0
 _LEARNER_REFUSES = "not supported for learner"
 _PAGE = 25
-"""Values in one answer. Each has up to 1.5 MB, which base64 makes 2 MB."""
+"""The number of values per response. Each has up to 1.5 MB, or 2 MB in base64."""
 MAX_ANSWER = 64 << 20
-"""Bytes."""
+"""The maximum size of a response in bytes."""
 _HEAD = 136
-"""Characters in base64."""
+"""The number of base64 characters that `value_heads` decodes of each value."""
 
 
 @dataclasses.dataclass(frozen=True)
 class ClientCredentials:
-    """A client certificate for etcd, its key and etcd's authority (PEM)."""
+    """A client certificate for etcd, its key, and the etcd CA (PEM)."""
 
     authority: bytes
     certificate: bytes = dataclasses.field(repr=False)
@@ -39,7 +39,7 @@ class ClientCredentials:
 
 
 def issue_credentials(authority: build.KeyPair, at: Callable[[], Any] = build.utc_now) -> ClientCredentials:
-    """A client certificate that is valid for a day, signed by etcd's authority and kept in memory."""
+    """Issue a client certificate that is valid for a day, signed by the etcd CA and kept in memory."""
     certificate = next(
         certificate for certificate in profiles.CERTIFICATES if certificate.name == "etcd-healthcheck-client"
     )
@@ -50,12 +50,12 @@ def issue_credentials(authority: build.KeyPair, at: Callable[[], Any] = build.ut
 
 
 def client_urls(addresses: Iterable[str]) -> tuple[str, ...]:
-    """The client URLs of members at these addresses."""
+    """Return the client URLs of members at these addresses."""
     return tuple(pki_addresses.url(address, CLIENT_PORT) for address in addresses)
 
 
 class Client:
-    """Asks any member that answers. `servers` are the first URLs to try; the members' own URLs are added."""
+    """Sends requests to any member that responds. It tries `servers` first, then the members' own URLs."""
 
     def __init__(
         self,
@@ -78,7 +78,7 @@ class Client:
         return self._list_members(linearizable=True)
 
     def stored_members(self) -> tuple[Member, ...]:
-        """The members as one member has them stored, which needs no quorum."""
+        """Return the members as one member has stored them. This needs no quorum."""
         return self._list_members(linearizable=False)
 
     def _list_members(self, *, linearizable: bool) -> tuple[Member, ...]:
@@ -98,15 +98,15 @@ class Client:
         return None if member_status.get("leader", "0") != "0" else f"{member.label} has no leader"
 
     def status(self, server: str) -> Mapping[str, Any]:
-        """The status of whichever member is at this URL; ApiUnavailable when none answers."""
+        """Return the status of the member at this URL. Raise ApiUnavailable if it does not respond."""
         return self._post(server, "/v3/maintenance/status", {}, STATUS_TIMEOUT)
 
     def status_of(self, member: Member) -> Mapping[str, Any]:
-        """A started member's status; ApiUnavailable also when another member has its address by now."""
+        """Return a started member's status. Raise ApiUnavailable if another member now has its address."""
         fields = self.status(member.client_urls[0])
         answering = (fields.get("header") or {}).get("member_id", member.id)
         if str(answering) != member.id:
-            raise ApiUnavailable(f"{member.client_urls[0]} is another member by now, not {member.label}")
+            raise ApiUnavailable(f"{member.client_urls[0]} now belongs to another member, not {member.label}")
         return fields
 
     def member_status(self, member: Member) -> MemberStatus:
@@ -128,7 +128,7 @@ class Client:
         return {key: base64.b64decode(value) for key, value in self._encoded_values(prefix)}
 
     def _encoded_values(self, prefix: str) -> Iterator[tuple[str, str]]:
-        """Keys, and their values in base64."""
+        """Yield the keys under a prefix, with their values in base64."""
         start, end = prefix.encode(), _end_of(prefix.encode())
         while True:
             request = {"key": _base64(start), "range_end": _base64(end), "limit": _PAGE}
@@ -172,7 +172,7 @@ class Client:
         path = "/v3/maintenance/snapshot"
         with self._session_to(server).stream("POST", path, b"{}", headers, REQUEST_TIMEOUT * 6) as answer:
             if answer.status != 200:
-                raise EtcdRefused(f"etcd answers {answer.status} to the request for a snapshot")
+                raise EtcdRefused(f"etcd responded to the snapshot request with HTTP {answer.status}")
             yield _snapshot_chunks(answer.chunks)
 
     def add_learner(self, peer_url: str) -> None:
@@ -192,18 +192,18 @@ class Client:
         return self._lock()
 
     def close(self) -> None:
-        """Drop every connection; the next request makes new ones."""
+        """Close all connections; the next request opens a new one."""
         for session in self._sessions.values():
             session.close()
 
     def ask(self, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The answer of any member to a request of the JSON gateway that changes nothing."""
+        """Send a read-only request to the JSON gateway of any member, and return the response."""
         return self._request(path, data)
 
     def _request(
         self, path: str, data: Mapping[str, Any], last: frozenset[str] = frozenset()
     ) -> Mapping[str, Any]:
-        """Ask members until one answers; those that do not answer are asked last from then on."""
+        """Try members until one responds. Those that do not respond are tried last from then on."""
         failures: list[str] = []
         for server in sorted(self._servers, key=lambda url: url in last):
             try:
@@ -214,8 +214,8 @@ class Client:
             else:
                 return body
         raise EtcdUnavailable(
-            f"no etcd member answers: {'; '.join(failures) or 'none is known'}",
-            hint="see etcd's log on a control plane: /var/log/pods/kube-system_etcd-*",
+            f"no etcd member responds: {'; '.join(failures) or 'no member is known'}",
+            hint="see the etcd log on a control plane: /var/log/pods/kube-system_etcd-*",
         )
 
     def _post(self, server: str, path: str, data: Mapping[str, Any], timeout: float) -> Mapping[str, Any]:
@@ -230,7 +230,7 @@ class Client:
         reason = str(fields.get("message") or fields.get("error") or answer.status)
         if _is_unavailable(answer.status, reason):
             raise ApiUnavailable(f"{server}: {reason}")
-        raise EtcdRefused(f"etcd says: {reason}")
+        raise EtcdRefused(f"etcd reports: {reason}")
 
     def _session_to(self, server: str) -> Session:
         return self._sessions.get(server) or self._sessions.setdefault(server, self._session(server))
@@ -248,7 +248,7 @@ class Client:
 
 
 def _is_unavailable(status: int, reason: str) -> bool:
-    """Whether another member may answer. A working one also uses 503, for `unhealthy cluster`."""
+    """Return whether to try another member. A working member also returns 503, for `unhealthy cluster`."""
     if "etcdserver: " not in reason:
         return status in (429, 502, 503, 504)
     return answers.is_election_error(reason) or _LEARNER_REFUSES in reason
@@ -277,7 +277,7 @@ def _decode_chunk(line: bytes) -> bytes:
         message = json.loads(line)
         return base64.b64decode(message["result"].get("blob", ""))
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise EtcdRefused(f"etcd says: {line[:200].decode(errors='replace')}") from None
+        raise EtcdRefused(f"etcd reports: {line[:200].decode(errors='replace')}") from None
 
 
 def _member(entry: Mapping[str, Any]) -> Member:
@@ -290,7 +290,7 @@ def _member(entry: Mapping[str, Any]) -> Member:
     )
 
 
-# Read-only probes of an external etcd: its members' health, and whose data it has.
+# Read-only probes of an external etcd: the health of its members, and which cluster's data it holds.
 #
 # Version and health are plain HTTP and need a client certificate alone. The rest is etcd's JSON gateway,
 # which may be disabled, or need an etcd user.
@@ -302,7 +302,7 @@ _AUTHORITY = b"certificate-authority-data:"
 
 @dataclasses.dataclass(frozen=True)
 class ProbeResult:
-    """A probed member. `problem`: why it does not answer or is not healthy; `cluster_id`: its cluster."""
+    """The result of probing a member. `problem`: why it is unreachable or unhealthy."""
 
     server: str
     problem: str = ""
@@ -338,7 +338,7 @@ def probe_member(
 def read_stored_data(
     credentials: ClientCredentials, server: str, prefix: str, dialler: http.Dialler = http.dial_directly
 ) -> StoredData:
-    """Which cluster's data is below a prefix, as far as it can be read."""
+    """Find out which cluster's data is stored under a prefix, as far as etcd allows reading it."""
     session, key = _session(credentials, server, dialler), prefix.encode()
     try:
         any_key = _probe_post(
@@ -375,7 +375,7 @@ def _probe_get(session: Session, path: str) -> Mapping[str, Any]:
 def _probe_post(session: Session, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
     answer = session.request("POST", path, json.dumps(data).encode(), timeout=PROBE_TIMEOUT)
     if answer.status != 200:
-        raise errors.KubebootError(f"{session.endpoint.server}{path} answers {answer.status}")
+        raise errors.KubebootError(f"{session.endpoint.server}{path} responds with HTTP {answer.status}")
     return _parse_answer(session, path, answer.body)
 
 
@@ -385,12 +385,12 @@ def _parse_answer(session: Session, path: str, body: bytes) -> Mapping[str, Any]
     except ValueError:
         value = None
     if not isinstance(value, dict):
-        raise errors.KubebootError(f"the answer of {session.endpoint.server}{path} is not etcd's")
+        raise errors.KubebootError(f"the response from {session.endpoint.server}{path} is not from etcd")
     return value
 
 
 def _end_of(prefix: bytes) -> bytes:
-    """The first key behind all that begin with the prefix."""
+    """Return the first key after all keys that begin with the prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 

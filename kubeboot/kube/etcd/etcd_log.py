@@ -1,18 +1,18 @@
-"""The beginning of etcd's write-ahead log, which says which member the data belongs to."""
+"""Reads the ID of the member that owns the data from the beginning of etcd's write-ahead log."""
 
 from __future__ import annotations
 
 from kubeboot.kube.etcd import stored_objects
 
 HEAD = 512
-"""Bytes of a log file that hold its first records."""
+"""The number of bytes of a log file that hold its first records."""
 _METADATA = 1
-"""The type of the record with the member's ID. Each file of the log has it behind a checksum."""
+"""The type of the record with the member's ID. In each log file, it follows a checksum record."""
 _LENGTH = 8
 
 
 def read_member_id(head: bytes) -> str:
-    """The member's ID, as `kube.etcd.Member` has it, from the head of a log file; empty if it is damaged."""
+    """Return the member ID, formatted as in `etcd_api.Member`, from a log file's head; empty if damaged."""
     position = 0
     try:
         while position + _LENGTH <= len(head):

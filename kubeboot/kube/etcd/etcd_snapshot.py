@@ -1,6 +1,6 @@
 """Reads an etcd database or snapshot file: revision, members, checksum.
 
-It is a bbolt file: pages, the first two of which point to a tree of buckets.
+The file is a bbolt database: a sequence of pages, the first two of which point to a tree of buckets.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from kubeboot.kube.etcd import stored_objects
 from kubeboot.kube.etcd.etcd_api import Member
 
 CHECKSUM_SIZE = 32
-"""Bytes of the sha256 at the end of a snapshot."""
+"""The size in bytes of the SHA-256 checksum at the end of a snapshot."""
 _MAGIC = 0xED0CDAED
 _BRANCH, _LEAF = 1, 2
 _HEADER = struct.Struct("<QHHI")
@@ -29,7 +29,7 @@ _PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _BLOCK_SIZE = 512
 _CHUNK_SIZE = 1 << 20
 _REVISION_SIZE = 17
-"""Bytes of a revision. One that deletes its key has a mark behind them."""
+"""The size in bytes of a revision. A revision that deletes its key has an extra tombstone byte."""
 _MAX_DEPTH = 64
 """More levels than a tree of pages ever has."""
 
@@ -48,7 +48,7 @@ class InvalidDatabase(ValueError):
 
 
 def checksum_problem(path: str) -> str | None:
-    """Why the file is not a complete snapshot, by the checksum at its end; None when it is."""
+    """Verify the checksum at the end of a snapshot. Return the problem, or None if the file is complete."""
     size = Path(path).stat().st_size
     if size < CHECKSUM_SIZE or size % _BLOCK_SIZE != CHECKSUM_SIZE:
         return "it has no checksum at its end: it is not a snapshot, or is truncated"
@@ -65,22 +65,22 @@ def checksum_problem(path: str) -> str | None:
 
 
 def read(path: str) -> DatabaseInfo:
-    """Read a database that no etcd is using; the error for an invalid one says what is wrong."""
+    """Read a database that no etcd is using. Raise InvalidDatabase if the file is invalid."""
     with _open(path) as database:
         size = Path(path).stat().st_size
         return DatabaseInfo(_revision(database), tuple(_members(database)), size - size % _BLOCK_SIZE)
 
 
 def read_revision(path: str) -> int:
-    """A database's last revision. The file may be in use."""
+    """Return a database's last revision. The file may be in use."""
     with _open(path) as database:
         return _revision(database)
 
 
 def read_cluster_version(file: BinaryIO, path: str) -> str:
-    """The version, like `3.7.0`, that all members of a database's etcd agreed on: none older may run on it.
+    """Return the cluster version in a database, such as `3.7.0`. No older etcd may run on that data.
 
-    Empty if there is none. The file may be in use.
+    The result is empty if there is none. The file may be in use.
     """
     with _parsing(path):
         versions = (value for key, value in _Database(file).bucket(b"cluster") if key == b"clusterVersion")
@@ -88,7 +88,7 @@ def read_cluster_version(file: BinaryIO, path: str) -> str:
 
 
 def read_members(file: BinaryIO, path: str) -> tuple[int, tuple[Member, ...]]:
-    """A database's last log entry, and the members that it knew by then. The file may be in use."""
+    """Return a database's last log index, and the members that it knew by then. The file may be in use."""
     with _parsing(path):
         database = _Database(file)
         indexes = (value for key, value in database.bucket(b"meta") if key == b"consistent_index")
@@ -118,13 +118,13 @@ def _parsing(path: str) -> Iterator[None]:
 
 
 def read_values(path: str) -> Iterator[tuple[str, bytes]]:
-    """Each key with its last value, without those that were deleted."""
+    """Yield each key with its last value, except for deleted keys."""
     with Path(path).open("rb") as file:
         yield from values_in(file, path, bool)
 
 
 def values_in(file: IO[bytes], name: str, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, bytes]]:
-    """The same for the wanted keys of an open file. Only those are kept in memory."""
+    """Yield the wanted keys of an open file with their last values. Only those are kept in memory."""
     seen: set[str] = set()
     with _parsing(name):
         for revision, entry in _Database(file).bucket(b"key"):
@@ -136,13 +136,13 @@ def values_in(file: IO[bytes], name: str, is_wanted: Callable[[str], object]) ->
 
 
 def revision_in(file: IO[bytes], name: str) -> int:
-    """The last revision of an open file."""
+    """Return the last revision of an open file."""
     with _parsing(name):
         return _revision(_Database(file))
 
 
 def snapshot_error(path: str, why: str) -> errors.KubebootError:
-    """The error for a snapshot that cannot be used."""
+    """Return the error for a snapshot that cannot be used."""
     return errors.KubebootError(
         f"{path}: {why}",
         hint="take another snapshot with `kubeboot etcd snapshot save`, and check it with `snapshot status`",
@@ -165,7 +165,7 @@ class _Database:
         self._pages = file.seek(0, os.SEEK_END) // max(self._page_size, 1) + 1
 
     def _read_meta(self, offset: int) -> tuple[int, int, int] | None:
-        """Transaction, page size and root page of the meta page at an offset; None if it is damaged."""
+        """Return the transaction, page size and root page of a meta page; None if it is damaged."""
         data = self._read_at(offset + _HEADER.size, _META.size + 8)
         if len(data) < _META.size + 8:
             return None
@@ -186,7 +186,7 @@ class _Database:
         return self._read_at(offset, (overflow + 1) * self._page_size)
 
     def bucket(self, name: bytes) -> Iterator[Element]:
-        """All keys and values of a bucket, last first."""
+        """Yield all keys and values of a bucket, in reverse order."""
         value = next(
             (value for key, value in self._elements(self._read_page(self._root)) if key == name), None
         )
@@ -213,7 +213,7 @@ class _Database:
 
 
 def _fnv1a(data: Sequence[int]) -> int:
-    """FNV-1a, 64 bits."""
+    """Compute the 64-bit FNV-1a hash."""
     total = 0xCBF29CE484222325
     for byte in data:
         total = (total ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF
@@ -221,7 +221,7 @@ def _fnv1a(data: Sequence[int]) -> int:
 
 
 def _revision(database: _Database) -> int:
-    """The main revision of the last key."""
+    """Return the main revision of the last key."""
     last = next(database.bucket(b"key"), None)
     return struct.unpack_from(">Q", last[0])[0] if last else 0
 

@@ -1,7 +1,7 @@
-"""What takes the space in etcd: how many objects of each kind there are, and about how large they are.
+"""Estimates what uses the space in etcd: the number and the approximate size of the objects of each kind.
 
-etcd counts keys without reading them, and a few values tell the size of the others: reading everything would
-take minutes where the database is full.
+etcd counts keys without reading them, and a few sample values indicate the size of the rest. Reading
+everything would take minutes when the database is full.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 Ask = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
-"""Sends a request, a path and a body, to one member's JSON gateway and returns the answer."""
+"""Sends a request (a path and a body) to one member's JSON gateway and returns the response."""
 DEFAULT_QUOTA = 2 << 30
 NEARLY_FULL = 0.7
-"""The part of the quota from which on somebody should act."""
+"""The fraction of the quota above which the operator should act."""
 _SAMPLE = 4
-"""Values that are read of each kind in each namespace."""
+"""The number of values that are sampled per kind and namespace."""
 _NAMESPACES = 40
-"""Namespaces of a kind that are looked at one by one."""
+"""The number of namespaces per kind that are sampled separately."""
 _GROUPED = frozenset({"services"})
 """Directories of Kubernetes that hold two kinds: services/specs and services/endpoints."""
 _WORTHWHILE = 0.8
-"""Below this part of the quota there is room for a while."""
+"""Below this fraction of the quota, there is enough space for a while."""
 
 
 @dataclasses.dataclass(frozen=True)
 class KindUsage:
     """The objects of one kind, such as `configmaps` or `example.com/widgets`. `size`: estimated bytes.
 
-    `namespace` has the most of it; empty for few objects, and for kinds without namespaces.
+    `namespace` is the one that uses the most space; empty for few objects and for cluster-scoped kinds.
     """
 
     kind: str
@@ -48,7 +48,7 @@ class SpaceUsage:
     in_use: int
     quota: int
     kinds: tuple[KindUsage, ...] = ()
-    """Largest first."""
+    """The usage by kind, largest first."""
 
     @property
     def objects(self) -> int:
@@ -57,14 +57,14 @@ class SpaceUsage:
 
     @property
     def can_be_freed(self) -> bool:
-        """Whether compaction and defragmentation make room for more than a few writes."""
+        """Whether compaction and defragmentation would free space for more than a few writes."""
         return self.objects < _WORTHWHILE * self.quota
 
 
 def read(ask: Ask, prefix: str, configured: int = 0) -> SpaceUsage:
-    """One member's usage. `prefix`: of the API servers' keys, with a slash at its end.
+    """Measure one member's usage. `prefix` is the API servers' key prefix, with a trailing slash.
 
-    `configured`: as of `quota_of`.
+    `configured`: see `quota_of`.
     """
     status = ask("/v3/maintenance/status", {})
     found = (kind for kind in _kinds(ask, prefix.encode()) if kind.count)
@@ -74,7 +74,7 @@ def read(ask: Ask, prefix: str, configured: int = 0) -> SpaceUsage:
 
 
 def quota_of(status: Mapping[str, Any], configured: int = 0) -> int:
-    """The quota that a member reports. etcd before 3.6 reports none: it has the `configured` one, if any."""
+    """Return the quota that a member reports. etcd before 3.6 reports none, so `configured` is used."""
     return int(status.get("dbSizeQuota", 0)) or configured or DEFAULT_QUOTA
 
 
@@ -85,7 +85,7 @@ def _kinds(ask: Ask, prefix: bytes) -> Iterator[KindUsage]:
 
 
 def _kind_directory(key: bytes, prefix: bytes) -> bytes:
-    """The kind's directory of a key: an API group's name has a dot, and its kinds are below it."""
+    """Return the directory of a key's kind. An API group's name has a dot, and its kinds are below it."""
     words = key.removeprefix(prefix).split(b"/")
     count = 2 if (b"." in words[0] or words[0].decode(errors="replace") in _GROUPED) and len(words) > 2 else 1
     return prefix + b"/".join(words[:count]) + b"/"
@@ -96,7 +96,7 @@ def _next_directory(key: bytes, prefix: bytes) -> bytes:
 
 
 def _directories(ask: Ask, prefix: bytes, find: Callable[[bytes, bytes], bytes]) -> Iterator[bytes]:
-    """The directories below a prefix that have keys, by one request for each."""
+    """Yield the non-empty directories under a prefix, with one request for each."""
     start, end = prefix, _end_of(prefix)
     while keys := _range(ask, start, end, limit=1, keys_only=True).get("kvs"):
         directory = find(base64.b64decode(keys[0]["key"]), prefix)
@@ -105,7 +105,7 @@ def _directories(ask: Ask, prefix: bytes, find: Callable[[bytes, bytes], bytes])
 
 
 def _measure(ask: Ask, directory: bytes, kind: str) -> KindUsage:
-    """A kind's usage, from a sample of each namespace: those differ most."""
+    """Estimate a kind's usage from a sample per namespace, because sizes vary most between namespaces."""
     page = _range(ask, directory, _end_of(directory), limit=_SAMPLE)
     count, size = _estimate(page)
     names = [base64.b64decode(row["key"]).removeprefix(directory) for row in page.get("kvs", ())]
@@ -120,7 +120,7 @@ def _measure(ask: Ask, directory: bytes, kind: str) -> KindUsage:
 
 
 def _estimate(page: Mapping[str, Any]) -> tuple[int, int]:
-    """The number of keys in a range, and their size by those of the first ones."""
+    """Return the number of keys in a range, and their total size estimated from the first ones."""
     rows = page.get("kvs", ())
     count = max(int(page.get("count", 0)), len(rows))
     size = sum((len(row["key"]) + len(row.get("value", ""))) * 3 // 4 for row in rows)
@@ -128,13 +128,13 @@ def _estimate(page: Mapping[str, Any]) -> tuple[int, int]:
 
 
 def _range(ask: Ask, start: bytes, end: bytes, *, limit: int, keys_only: bool = False) -> Mapping[str, Any]:
-    """Keys of one member, which needs no quorum."""
+    """Read a range of keys from one member. This needs no quorum."""
     request = {"key": _base64(start), "range_end": _base64(end), "limit": limit, "serializable": True}
     return ask("/v3/kv/range", {**request, "keys_only": keys_only})
 
 
 def _end_of(prefix: bytes) -> bytes:
-    """The first key behind all that begin with the prefix."""
+    """Return the first key after all keys that begin with the prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 

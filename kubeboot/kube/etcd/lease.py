@@ -19,7 +19,7 @@ from kubeboot.kube.clients.api import Api, ApiError, Object
 LEASE = ("coordination.k8s.io/v1", "Lease")
 ETCD_MEMBERSHIP = "kubeboot-etcd-membership"
 DURATION = 20.0
-"""Seconds: longer than a change of etcd's members takes when all answers are slow."""
+"""The lease duration in seconds: longer than a membership change takes, even if all responses are slow."""
 NOTIFY_AFTER = 1.0
 """Seconds of waiting before the user is notified; a change usually takes less."""
 TIMEOUT = 180.0
@@ -44,7 +44,7 @@ DEFAULT_WAIT = Wait()
 
 @contextlib.contextmanager
 def held(api: Api, holder: str, wait: Wait = DEFAULT_WAIT) -> Iterator[None]:
-    """Hold the lease; Occupied when another holder keeps it for too long.
+    """Hold the lease. Raise Occupied if another holder keeps it for too long.
 
     `holder` is a machine's name: it takes over a lease that an earlier run on this machine has left.
     """
@@ -72,8 +72,8 @@ def _acquire(api: Api, holder: str, wait: Wait) -> None:
             notified = True
         if wait.clock() - started > wait.timeout:
             raise errors.Occupied(
-                f"{_describe_holder(current or {})} is changing etcd's members, and has not finished",
-                hint="run the same command again once that run has ended",
+                f"{_describe_holder(current or {})} is still changing the etcd membership",
+                hint="run the same command again once that run has finished",
                 reason="KB_LEASE",
             )
         wait.pause(0.1)
@@ -81,7 +81,7 @@ def _acquire(api: Api, holder: str, wait: Wait) -> None:
 
 def _waiting_message(current: Object) -> str:
     return (
-        f"waiting for {_describe_holder(current)}, which is changing etcd's members"
+        f"waiting for {_describe_holder(current)}, which is changing the etcd membership"
         f" (if that run was killed, this one continues after {DURATION:.0f} s)"
     )
 
@@ -91,13 +91,13 @@ def _holder(lease: Object) -> str:
 
 
 def _describe_holder(lease: Object) -> str:
-    """The holder, and since when, by its clock."""
+    """Describe the holder and the time at which it acquired the lease, by its own clock."""
     since = lease.get("spec", {}).get("acquireTime")
     return (_holder(lease) or "another machine") + (f" (since {since})" if since else "")
 
 
 def _take(api: Api, holder: str, current: Object | None) -> bool:
-    """False when another machine was faster."""
+    """Try to take the lease. Return False if another machine was faster."""
     now = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
     spec = {
         "holderIdentity": holder,

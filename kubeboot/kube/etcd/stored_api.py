@@ -23,7 +23,9 @@ _DIRECTORIES = {"Node": "minions", "ConfigMap": "configmaps", "Secret": "secrets
 
 
 class StoredApi(NoApi):
-    """`encryption` is the EncryptionConfiguration. An object that it cannot decrypt does not exist."""
+    """An API view of stored values. Objects that `encryption` (an EncryptionConfiguration) cannot decrypt
+    are treated as missing.
+    """
 
     def __init__(self, values: Mapping[str, bytes], prefix: str, encryption: bytes = b"") -> None:
         self._values, self._prefix, self._encryption = values, prefix, encryption
@@ -41,7 +43,7 @@ class StoredApi(NoApi):
         *,
         keep: Callable[[Object], Any] = whole,
     ) -> Sequence[Any]:
-        """`labels` can only name one label that must exist."""
+        """List objects. `labels` supports only the name of one label that must exist."""
         objects = self._objects(kind, namespace)
         return [keep(obj) for obj in objects if labels is None or labels in obj["metadata"]["labels"]]
 

@@ -1,6 +1,6 @@
-"""Kubernetes' objects as they are in etcd, and what those of a cluster say about it.
+"""Decodes Kubernetes objects as they are stored in etcd, and reads a cluster's identity from them.
 
-API servers store protobuf behind a short mark. An encrypted value begins with the name of its key instead.
+API servers store protobuf after a short magic prefix. An encrypted value begins with its key's name instead.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from kubeboot.pki import kubeconfig
 
 NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
-"""The Namespace whose uid tells clusters apart."""
+"""The Namespace whose UID identifies a cluster."""
 _MARK = b"k8s\0"
 _ENCRYPTED = b"k8s:enc:"
 _CLUSTER_INFO = f"configmaps/{KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}"
@@ -26,23 +26,23 @@ _SINGLE = tuple(f"/{key}" for key in (NAMESPACE, _CLUSTER_INFO, _SETTINGS, _AUTH
 
 @dataclasses.dataclass(frozen=True)
 class StoredCluster:
-    """What a cluster's objects say about it; what is not known is empty."""
+    """The facts about a cluster that its stored objects contain. Unknown fields are empty."""
 
     prefix: str = ""
-    """How the keys of all objects begin: `/registry/`."""
+    """The key prefix of all objects, usually `/registry/`."""
     uid: str = ""
     authorities: bytes = b""
-    """Certificates (PEM) of the cluster's CA, and of that of its front proxy."""
+    """The certificates (PEM) of the cluster CA and the front-proxy CA."""
     settings: str = ""
     """The Cluster document of ConfigMap kubeboot-config."""
     nodes: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
     """The stored Nodes by their names."""
     encrypted: tuple[bytes, ...] = dataclasses.field(default=(), repr=False)
-    """One value for each key that encrypts some."""
+    """One sample value for each encryption key that is in use."""
 
 
 def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
-    """What the objects with these keys say. Most of them are skipped: a database has many."""
+    """Read the facts about a cluster from its keys and values. Most keys are skipped."""
     objects: dict[str, bytes] = {}
     encrypted: dict[bytes, bytes] = {}
     for key, value in values:
@@ -73,45 +73,45 @@ def _authorities(objects: Mapping[str, bytes], prefix: str) -> bytes:
 
 
 def pod_range(node: bytes) -> str:
-    """The pod range (spec.podCIDR) of a stored Node; empty if it has none."""
+    """Return the pod range (spec.podCIDR) of a stored Node; empty if it has none."""
     return field(unwrap(node), 2, 1).decode()
 
 
 def config_map_text(config_map: bytes, key: str) -> str:
-    """The text with this key in a stored ConfigMap; empty if there is none."""
+    """Return the text under this key in a stored ConfigMap; empty if there is none."""
     entries = repeated_field(unwrap(config_map), 2)
     return next((field(entry, 2).decode() for entry in entries if field(entry, 1) == key.encode()), "")
 
 
 def unwrap(value: bytes) -> bytes:
-    """The message in a stored value (apimachinery's runtime.Unknown.raw); empty if it is no protobuf."""
+    """Return the message in a stored value (runtime.Unknown.raw); empty if the value is not protobuf."""
     return field(value.removeprefix(_MARK), 2) if value.startswith(_MARK) else b""
 
 
-# Protobuf's encoding, as far as texts and embedded messages need it.
+# The parts of the protobuf encoding that strings and embedded messages need.
 
 _VARINT, _FIXED_64, _BYTES, _FIXED_32 = 0, 1, 2, 5
 
 
 def field(message: bytes, *path: int) -> bytes:
-    """The field with this number, of the embedded message with the one before it; empty if there is none."""
+    """Return the field at a path of field numbers through embedded messages; empty if there is none."""
     for number in path:
         message = next((value for found, value in _fields(message) if found == number), b"")
     return message
 
 
 def repeated_field(message: bytes, number: int) -> Iterator[bytes]:
-    """The items of a list, or the entries of a map."""
+    """Yield the items of a list, or the entries of a map."""
     return (value for found, value in _fields(message) if found == number)
 
 
 def first_number(message: bytes) -> int:
-    """The value of field 1, if that is a number and comes first; else 0."""
+    """Return the value of field 1 if it is a number and comes first, or else 0."""
     return _varint(message, 1)[0] if message.startswith(b"\x08") else 0
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """Number and content of each text and embedded message; ValueError for what is no message."""
+    """Yield the number and content of each string and embedded message. Raise ValueError if malformed."""
     position = 0
     while position < len(message):
         tag, position = _varint(message, position)
@@ -129,7 +129,7 @@ def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def _varint(message: bytes, position: int) -> tuple[int, int]:
-    """A number, and the position after it."""
+    """Decode a varint, and return it with the position after it."""
     number = shift = 0
     while position < len(message):
         byte = message[position]
@@ -137,4 +137,4 @@ def _varint(message: bytes, position: int) -> tuple[int, int]:
         position, shift = position + 1, shift + 7
         if byte < 0x80:
             return number, position
-    raise ValueError("a protobuf message ends within a number")
+    raise ValueError("a protobuf message is truncated in the middle of a number")
