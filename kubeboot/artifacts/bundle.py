@@ -119,6 +119,15 @@ class Bundle:
         """Path, size and modification time."""
         return self._reader.identity()
 
+    def require_head(self, head: bytes) -> None:
+        """Require that the index is the one in `head`, the first bytes of data with a verified signature.
+
+        The index is read only once, and everything else is verified against its digests. So a file that is
+        replaced after its signature was verified is not used.
+        """
+        if not head.startswith(self._index_data, _INDEX_OFFSET):
+            raise self._reader.error("its index is not the one that was signed")
+
     def verify(self) -> None:
         """Read the whole file: each byte must be as kubeboot writes it."""
         with self._reader.open() as file:
@@ -142,14 +151,18 @@ class Bundle:
         )
 
     @functools.cached_property
-    def _index(self) -> Mapping[str, Any]:
+    def _index_data(self) -> bytes:
         with self._reader.open() as file:
             data, checksum_line = (
                 self._reader.document(file, name) for name in (oci.INDEX_NAME, oci.CHECKSUM_NAME)
             )
         if checksum_line != sum_line(data):
             raise self._reader.error(f"{oci.INDEX_NAME} does not match its checksum")
-        return self._reader.parse(oci.INDEX_NAME, data)
+        return data
+
+    @functools.cached_property
+    def _index(self) -> Mapping[str, Any]:
+        return self._reader.parse(oci.INDEX_NAME, self._index_data)
 
     @functools.cached_property
     def _entries(self) -> tuple[oci.Descriptor, ...]:
@@ -233,6 +246,10 @@ def sum_line(index: bytes) -> bytes:
 # The tar file: members are read at their offsets, and their checksums verified.
 
 MAX_DOCUMENT_SIZE = 8 << 20
+_INDEX_OFFSET = 3 * oci.BLOCK
+"""The index follows the header and the content of oci-layout, and its own header."""
+HEAD_SIZE = _INDEX_OFFSET + MAX_DOCUMENT_SIZE
+"""The number of bytes at the start of a bundle that are certain to include its index."""
 
 
 class BundleReader:

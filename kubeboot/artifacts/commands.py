@@ -8,7 +8,7 @@ import platform
 from collections.abc import Sequence
 from pathlib import Path
 
-from kubeboot.artifacts import api, bundle_writer, directory, push, sources
+from kubeboot.artifacts import api, bundle_writer, directory, push, signatures, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import invalid_artifact
@@ -113,6 +113,12 @@ def _with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
     )
 
 
+def verify_signature(spec: ClusterSpec, path: Path) -> str | None:
+    """Verify a bundle's signature and return the signer's fingerprint, or None if no key is configured."""
+    key_file = sources.bundle_key(spec.artifacts)
+    return None if key_file is None else signatures.verify(path, key_file).fingerprint
+
+
 def verify_bundle(path: Path) -> tuple[api.Catalog, ...]:
     """Verify a bundle; returns its contents."""
     Bundle(path).verify()
@@ -126,7 +132,7 @@ def bundle_contents(path: Path) -> tuple[api.Catalog, ...]:
 
 def push_bundle(spec: ClusterSpec, path: Path, prefix: str, progress: ProgressCallbacks) -> push.Pushed:
     """Verify a bundle and push it to a registry."""
-    bundle = Bundle(path)
+    bundle = sources.open_signed(path, sources.bundle_key(spec.artifacts))
     bundle.verify()
     settings = sources.upstream_settings(spec.artifacts, progress)
     registries = Registries(settings.web, Mirrors(), settings.credentials, settings.retries)

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from kubeboot import errors
-from kubeboot.artifacts import cache, directory, recorded, registry, releases
+from kubeboot.artifacts import cache, directory, recorded, registry, releases, signatures
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks, RetryPolicy
@@ -42,7 +42,7 @@ def select_source(
     require_paths(settings)
     if (bundle := _bundle_file(settings)) is not None:
         lock_data = releases.shipped_lock().merge(user_lock(settings).read()) if settings.locked else None
-        return open_bundle(bundle, spec.kubernetes_version, arch, lock_data)
+        return open_bundle(bundle, spec.kubernetes_version, arch, lock_data, bundle_key(settings))
     return release_source(spec, arch, progress=progress, offline=offline, stored=stored)
 
 
@@ -90,7 +90,10 @@ def _open_directory(root: str, settings: Artifacts) -> directory.Directory:
 
 
 def require_paths(settings: Artifacts) -> None:
-    """ConfigInvalid (KB_ARTIFACT) when a configured bundle or directory does not exist here."""
+    """Raise ConfigInvalid if the configured bundle or directory is missing, or lacks a required signature.
+
+    Commands call this function first, so that they refuse a bundle before they change anything.
+    """
     bundle = settings.bundle
     if bundle is not None and not (os.path.isfile(bundle) or os.path.isdir(bundle)):  # noqa: PTH112, PTH113
         hint = "copy it to this machine, or name another with --bundle"
@@ -99,12 +102,40 @@ def require_paths(settings: Artifacts) -> None:
         raise invalid_artifact(
             f"directory {settings.directory} does not exist", "set artifacts.directory to another one"
         )
+    if (key_file := bundle_key(settings)) is None or not settings.is_offline:
+        return
+    if (path := _bundle_file(settings)) is None:
+        raise errors.ConfigInvalid(
+            f"a bundle key is configured, but {settings.directory or bundle} is a directory, and only a"
+            " bundle file can be signed",
+            hint="`kubeboot bundle create --from DIRECTORY --sign-key KEY` creates a signed bundle",
+            reason="KB_SIGNATURE",
+        )
+    signatures.verify(path, key_file)
 
 
-def open_bundle(path: Path, version: str, arch: str, lock_data: LockData | None = None) -> Bundle:
-    """Open a bundle and check its version, architecture and paths, and with `lock_data` its checksums."""
+def bundle_key(settings: Artifacts) -> Path | None:
+    """Return the file with the public keys that may sign bundles, or None if no signature is required."""
+    return None if settings.bundle_key_file is None else Path(settings.bundle_key_file)
+
+
+def open_signed(path: Path, key_file: Path | None, version: str = "") -> Bundle:
+    """Open a bundle. If `key_file` is given, one of its keys must have signed the bundle."""
+    bundle = Bundle(path, version)
+    if key_file is not None:
+        bundle.require_head(signatures.verify(path, key_file).head)
+    return bundle
+
+
+def open_bundle(
+    path: Path, version: str, arch: str, lock_data: LockData | None = None, key_file: Path | None = None
+) -> Bundle:
+    """Open a bundle and check its version, architecture and installation paths.
+
+    Its checksums are compared with `lock_data`, and its signature is verified with `key_file`, if given.
+    """
     held = Bundle(path).versions()
-    bundle = Bundle(path, version if version in held else "")
+    bundle = open_signed(path, key_file, version if version in held else "")
     catalog = bundle.catalog()
     if (catalog.kubernetes_version, catalog.arch) != (version, arch):
         raise invalid_artifact(

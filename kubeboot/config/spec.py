@@ -377,6 +377,7 @@ class Artifacts(Model):
     """
 
     bundle: str | None = None
+    bundle_key_file: str | None = None
     directory: str | None = None
     image_repository: str = "registry.k8s.io"
     mirrors: dict[str, tuple[str, ...]] = {}

@@ -63,6 +63,8 @@ def open_source(
     """The source of binaries and images for any machine. `stored`: the catalog whose versions are wanted."""
     progress = download.text_progress(lambda text: emit(Notice("info", text)))
     selected = sources.select_source(spec, arch, progress=progress, offline=dry, stored=stored)
+    if spec.artifacts.bundle_key_file is not None and not isinstance(selected, Bundle):
+        emit(Notice("warning", "a bundle key is configured, but no bundle is, so no signature is verified"))
     missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()
     for name in sorted(missing):
         emit(Notice("warning", f"{name} is not installed: {_NO_IMAGE}"))

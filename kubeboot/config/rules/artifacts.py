@@ -21,6 +21,7 @@ _LIKE = "write it like https://mirror.example.org/k8s"
 def _files(spec: ClusterSpec) -> Iterator[Problem]:
     artifacts = spec.artifacts
     named: tuple[tuple[FieldPath, str | None], ...] = (
+        (("artifacts", "bundleKeyFile"), artifacts.bundle_key_file),
         (("artifacts", "caFile"), artifacts.ca_file),
         (("artifacts", "credentialsFile"), artifacts.credentials_file),
         (("artifacts", "lockFile"), artifacts.lock_file),
