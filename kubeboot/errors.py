@@ -16,6 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+EXIT_WOULD_CHANGE = 10
+"""The exit code of `plan` and `upgrade plan` when there are changes to apply. It is not an error."""
+
 
 class KubebootError(Exception):
     """A failure with its reason id, its place and a hint. Never holds a secret."""

@@ -41,6 +41,15 @@ class EnsureClusterInfo(objects.EnsureObject):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureSettings(objects.EnsureObject):
+    """ConfigMap kubeboot-config. Whenever it is written, it also gets the version of kubeboot."""
+
+    def apply(self, target: Target, values: Values) -> None:
+        super().apply(target, values)
+        configmaps.record_version(target.api)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAdministrators(objects.EnsureObject):
     """The binding of admin.conf's group. Somebody may have deleted it to disable a lost copy of that file."""
 
@@ -126,10 +135,11 @@ def _namespace(name: str) -> Object:
 def _object_step(obj: Object, requires: Iterable[StepRef]) -> Step:
     """The step for an object, after that of its namespace."""
     namespace = obj["metadata"].get("namespace")
+    classes = {rbac.ADMINISTRATORS: EnsureAdministrators, configmaps.KUBEBOOT: EnsureSettings}
     step = objects.ensure_object(
         obj,
         requires=(*requires, *((f"cluster/namespace-{namespace}",) if namespace else ())),
-        step=EnsureAdministrators if obj["metadata"]["name"] == rbac.ADMINISTRATORS else objects.EnsureObject,
+        step=classes.get(obj["metadata"]["name"], objects.EnsureObject),
     )
     step_id = _IDS.get(obj["metadata"]["name"]) if obj["kind"] == "ConfigMap" else None
     return dataclasses.replace(step, id=step_id) if step_id else step

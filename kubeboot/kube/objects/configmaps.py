@@ -6,11 +6,12 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+import kubeboot
 from kubeboot import render
 from kubeboot.config import derived, security, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
-from kubeboot.kube.clients.api import FIELD_MANAGER, Object
+from kubeboot.kube.clients.api import FIELD_MANAGER, Api, Object
 from kubeboot.kube.objects.environment import without_values
 from kubeboot.pki import kubeconfig
 
@@ -24,6 +25,9 @@ KUBEADM_KEY = "ClusterConfiguration"
 KUBELET_KEY = "kubelet"
 KUBEBOOT_KEY = "cluster.yaml"
 CLUSTER_INFO_KEY = "kubeconfig"
+
+VERSION_ANNOTATION = "kubeboot.io/last-changed-by-version"
+"""The annotation of ConfigMap kubeboot-config with the version of kubeboot that last changed the cluster."""
 
 _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
@@ -106,6 +110,18 @@ def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
         KUBE_SYSTEM,
         {KUBEBOOT_KEY: render.dump(cluster_document(without_values(spec), control_plane))},
     )
+
+
+def record_version(api: Api) -> None:
+    """Record in ConfigMap kubeboot-config, if it exists, that this version of kubeboot changed the cluster.
+
+    The annotation is patched and is not part of the applied object. So no version of kubeboot compares it,
+    reports it as drift or removes it.
+    """
+    live = api.get("v1", "ConfigMap", KUBEBOOT, KUBE_SYSTEM)
+    if live and (live["metadata"].get("annotations") or {}).get(VERSION_ANNOTATION) != kubeboot.__version__:
+        patch = {"metadata": {"annotations": {VERSION_ANNOTATION: kubeboot.__version__}}}
+        api.patch_merge("v1", "ConfigMap", KUBEBOOT, patch, KUBE_SYSTEM)
 
 
 def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
