@@ -1,1 +1,1 @@
-"""What was asked for: the cluster's description, its loading, merging and rules, and the versions."""
+"""The cluster configuration: its model, loading, merging and validation, and the supported versions."""

@@ -1,4 +1,4 @@
-"""Addons are data: a description (addon.yaml) and a template of objects, kubeboot's own or a user's."""
+"""Addon definitions, built-in or user-defined: a description (addon.yaml) and a template of objects."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
 DESCRIPTION, OBJECTS = "addon.yaml", "objects.yaml.j2"
 MAX_TEMPLATE_BYTES = 32 << 20
 ENABLED = "enabled"
-"""The option that every addon has: false removes it."""
+"""The option that every addon has. Setting it to false removes the addon."""
 IMAGE_PREFIX = "addon-"
 UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"
 """The taint of a Node until its cloud controller manager has initialized it."""
@@ -39,9 +39,9 @@ _KINDS: Mapping[str, type | tuple[type, ...]] = {
 
 
 class Option(Model):
-    """An option of an addon; without a default it must be given.
+    """An option of an addon. An option without a default is required.
 
-    `replaces`: an addon that is not needed where this option has a value. `secret`: it is never shown.
+    `replaces` is an addon that is not needed if this option is set. A `secret` option is never displayed.
     """
 
     title: str
@@ -52,10 +52,9 @@ class Option(Model):
 
 
 class Question(Model):
-    """What shows that an addon works: the answer to GET `path` has a value at `expect`.
+    """An addon's health check: the response to GET `path` must have a value at `expect`.
 
-    `path` is one of the API server's, and may lead to a Service by its proxy. `expect`: names, with dots
-    between them.
+    `path` is an API server path, which may proxy to a Service. `expect` is a dotted field path.
     """
 
     ask: str
@@ -65,12 +64,13 @@ class Question(Model):
 
 
 class Description(Model):
-    """The content of addon.yaml. `images`: references by the name that the template has for them.
+    """The content of addon.yaml.
 
-    `page`: what `kubeboot open` shows, as a path of the API server that leads to a Service by its proxy.
-    `alias`: another name of the addon. `service`: the Service (NAMESPACE/NAME) at which clients outside the
-    cluster reach it. `login`: the ServiceAccount (NAMESPACE/NAME) whose token the page asks
-    for. Such a page gets connections of its own, since the API server removes tokens from what it passes on.
+    `images` maps the names that the template uses to image references. `alias` is another name for the addon.
+    `page` is the page that `kubeboot open` shows, as an API server path that proxies to a Service.
+    `service` is the Service (NAMESPACE/NAME) at which clients outside the cluster reach the addon.
+    `login` is the ServiceAccount (NAMESPACE/NAME) whose token the page requires. Such a page is reached by
+    separate connections, because the API server removes tokens from the requests that it proxies.
     """
 
     title: str
@@ -86,7 +86,7 @@ class Description(Model):
 
 @dataclasses.dataclass(frozen=True)
 class Addon:
-    """An addon. `own`: its files, if it is not one of kubeboot's."""
+    """An addon. `own` holds the files of a user-defined addon, and is None for a built-in one."""
 
     name: str
     description: Description
@@ -95,24 +95,24 @@ class Addon:
 
     @property
     def images(self) -> Mapping[str, str]:
-        """The references of its images, by their names in catalogs."""
+        """The references of the addon's images, by their names in catalogs."""
         images = self.description.images
         return {image_component(self.name, key): _normalized(name) for key, name in images.items()}
 
     def options(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        """All options with their values."""
+        """Return all options with their values."""
         defaults = {name: option.default for name, option in self.description.options.items()}
         return {**defaults, **{name: value for name, value in given.items() if name != ENABLED}}
 
     def shown_options(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        """All options, with asterisks for the values of secret ones."""
+        """Return all options, with asterisks in place of secret values."""
         secret = {name for name, option in self.description.options.items() if option.secret}
         return {
             name: "***" if name in secret and value else value for name, value in self.options(given).items()
         }
 
     def typed_values(self, values: Mapping[str, Any]) -> dict[str, Any]:
-        """What was typed on a command line, where a list of one needs no brackets."""
+        """Convert values from the command line, where a list with one item needs no brackets."""
         lists = {name for name, option in self.description.options.items() if option.type == "list"}
         return {
             name: [value] if name in lists and isinstance(value, str | int | float) else value
@@ -120,19 +120,19 @@ class Addon:
         }
 
     def needs(self, given: Mapping[str, Any]) -> tuple[str, ...]:
-        """The addons that it needs with these options."""
+        """Return the addons that this addon requires with these options."""
         described, values = self.description, self.options(given)
         replaced = {option.replaces for name, option in described.options.items() if values[name]}
         return tuple(name for name in described.needs if name not in replaced)
 
     def option_problems(self, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-        """Unknown, missing and wrong options: the name, and what is wrong."""
+        """Yield the name and the problem of each unknown, missing or invalid option."""
         options = self.description.options
         for name, value in given.items():
             kind = "boolean" if name == ENABLED else options[name].type if name in options else ""
             if not kind:
                 known = ", ".join((*options, ENABLED))
-                yield name, f"is no option of {self.name}; known: {known}"
+                yield name, f"is not an option of {self.name}; known: {known}"
             elif not _is_of_type(value, kind):
                 yield name, f"must be a {kind}"
         for name, option in options.items():
@@ -147,12 +147,12 @@ def _is_of_type(value: object, kind: str) -> bool:
 
 
 def image_component(addon: str, key: str) -> str:
-    """The name of an addon's image in catalogs and bundles."""
+    """Return the name of an addon's image in catalogs and bundles."""
     return f"{IMAGE_PREFIX}{addon}-{key}"
 
 
 def _normalized(reference: str) -> str:
-    """The reference under which kubelets look for the image in containerd, and under which it is imported."""
+    """Return the reference under which the image is imported, and kubelets look it up, in containerd."""
     tagged, at, digest = reference.partition("@")
     path, _, last = tagged.rpartition("/")
     if at:
@@ -161,9 +161,9 @@ def _normalized(reference: str) -> str:
 
 
 def parse(name: str, files: AddonTemplate, *, is_own: bool = True) -> Addon:
-    """An addon from the content of its files; ValueError says what is wrong."""
+    """Parse an addon from the content of its files. Raise ValueError if they are invalid."""
     if not NAME.fullmatch(name):
-        raise ValueError("its name must have only small letters, digits and dashes, and 40 at most")
+        raise ValueError("the name must consist of at most 40 lowercase letters, digits and dashes")
     try:
         description = Description.model_validate_json(
             json.dumps(files.description), by_alias=True, by_name=False
@@ -178,7 +178,7 @@ def parse(name: str, files: AddonTemplate, *, is_own: bool = True) -> Addon:
             )
     for option, about in description.options.items():
         if option == ENABLED:
-            raise ValueError(f"{DESCRIPTION}: every addon has the option `{ENABLED}` already")
+            raise ValueError(f"{DESCRIPTION}: the option `{ENABLED}` is built into every addon")
         if about.default is not None and not _is_of_type(about.default, about.type):
             raise ValueError(f"{DESCRIPTION}: the default of `{option}` must be a {about.type}")
     return Addon(name, description, files.objects, files if is_own else None)
@@ -195,7 +195,7 @@ def _first_problem(error: Exception) -> str:
 
 @functools.cache
 def shipped() -> Mapping[str, Addon]:
-    """kubeboot's own addons by name."""
+    """Return the built-in addons by name."""
     directories = sorted(path for path in render.template_directory("addons").iterdir() if path.is_dir())
     return {
         path.name: parse(
@@ -211,7 +211,7 @@ def shipped() -> Mapping[str, Addon]:
 
 
 def available(spec: ClusterSpec) -> Mapping[str, Addon]:
-    """All addons by name: kubeboot's and the user's, without those that cannot be read."""
+    """Return all built-in and user-defined addons by name, except for invalid ones."""
     found = dict(shipped())
     for name, files in spec.addon_templates.inline.items():
         if name not in found:
@@ -223,27 +223,27 @@ def available(spec: ClusterSpec) -> Mapping[str, Addon]:
 
 
 def find(spec: ClusterSpec, name: str) -> Addon:
-    """The addon with this name; UsageProblem if there is none."""
+    """Return the addon with this name. Raise UsageProblem if there is none."""
     known = available(spec)
     if name not in known:
         raise errors.UsageProblem(
             f"there is no addon `{name}`",
             hint=did_you_mean(name, list(known))
-            or "`kubeboot addon list` shows all; --templates DIR adds those in a directory of your own",
+            or "`kubeboot addon list` shows all addons; --templates DIR adds your own from a directory",
             reason="KB_ADDON",
         )
     return known[name]
 
 
 def resolve_alias(name: str, *specs: ClusterSpec) -> str:
-    """The name of the addon that has this alias; any other name as it is."""
+    """Return the name of the addon that has this alias. Any other name is returned unchanged."""
     known = {key: addon for spec in specs for key, addon in available(spec).items()}
     aliases = {alias: key for key, addon in known.items() if (alias := addon.description.alias)}
     return name if name in known else aliases.get(name, name)
 
 
 def enabled(spec: ClusterSpec) -> tuple[Addon, ...]:
-    """The addons that the cluster has, in the order in which they need each other."""
+    """Return the enabled addons in dependency order."""
     if not spec.addons:
         return ()
     known = available(spec)
@@ -263,15 +263,15 @@ def enabled(spec: ClusterSpec) -> tuple[Addon, ...]:
 
 
 def is_enabled(spec: ClusterSpec, name: str) -> bool:
-    """Whether the configuration has this addon."""
+    """Return whether the configuration enables this addon."""
     return name in spec.addons and spec.addons[name].get(ENABLED, True) is not False
 
 
 def images(spec: ClusterSpec) -> Mapping[str, str]:
-    """The images of all enabled addons: references by component."""
+    """Return the image references of all enabled addons, by component."""
     return {component: name for addon in enabled(spec) for component, name in addon.images.items()}
 
 
 def has_cloud_controller(spec: ClusterSpec) -> bool:
-    """Whether an enabled addon initializes Nodes for a cloud: its pods run before that."""
+    """Return whether an enabled addon is a cloud controller, which tolerates uninitialized Nodes."""
     return any(UNINITIALIZED in addon.template for addon in enabled(spec))

@@ -13,7 +13,7 @@ from kubeboot.config.problems import Origin, Problem
 
 _UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _INVISIBLE = ("Zs", "Cf")
-"""Unicode's categories of spaces and of characters without width."""
+"""The Unicode categories of spaces and zero-width characters."""
 _QUOTES = "“”„‟‘’‚‛«»"  # noqa: RUF001 - they are the point
 _LINE_ERRORS: tuple[tuple[re.Pattern[str], str, str], ...] = (
     (re.compile(r"\s*(```|~~~)"), "is a Markdown code fence", "remove the line"),
@@ -25,16 +25,16 @@ _LINE_ERRORS: tuple[tuple[re.Pattern[str], str, str], ...] = (
     (re.compile(r"\s*(- +)?[A-Za-z]\w*:[^\s/:]"), "has no space after the colon", "write `: `"),
     (re.compile(r"\s*-[A-Za-z\"']"), "has no space after the dash", "write `- `"),
 )
-"""How a line begins that is not YAML, what is wrong with it, and the fix."""
+"""Patterns for the start of an invalid YAML line, each with the problem and the fix."""
 
 
 def detect_encoding(text: bytes) -> str:
-    """The encoding of a text: UTF-16 if it has its byte order mark, else UTF-8."""
+    """Return the encoding of a text: UTF-16 if it has a UTF-16 byte order mark, else UTF-8."""
     return "utf-16" if text.startswith(_UTF_16) else "utf-8-sig"
 
 
 def find_encoding_problem(text: bytes, source: str) -> Problem | None:
-    """The encoding error or control character that keeps a file from being text; None if it is text."""
+    """Return the first encoding error or control character in a file, or None if it is valid text."""
     try:
         decoded = text.decode(detect_encoding(text))
     except UnicodeDecodeError as error:
@@ -48,19 +48,19 @@ def find_encoding_problem(text: bytes, source: str) -> Problem | None:
 
 
 def check_key(text: str) -> tuple[str, str] | None:
-    """What is wrong with an unquoted key, and the fix."""
+    """Return the problem with an unquoted key and its fix, or None."""
     invisible = next((c for c in text if _is_invisible(c)), None)
     return _describe_invisible(invisible) if invisible else _check_quotes(text)
 
 
 def check_value(text: str) -> tuple[str, str] | None:
-    """What is wrong with the first or last character of an unquoted value, and the fix."""
+    """Return the problem with the first or last character of an unquoted value and its fix, or None."""
     invisible = next((c for c in (text[:1], text[-1:]) if c and _is_invisible(c)), None)
     return _describe_invisible(invisible) if invisible else _check_quotes(text)
 
 
 def find_bad_line(text: bytes, numbers: Iterable[int]) -> tuple[int, str, str] | None:
-    """The first of these lines (from 0) that explains a syntax error: its number, what is wrong, the fix."""
+    """Return number, problem and fix of the first of these lines (from 0) that explains a syntax error."""
     lines = re.split(r"\r\n|[\r\n]", text.decode(detect_encoding(text), "replace"))
     for number in numbers:
         line = lines[number] if 0 <= number < len(lines) else ""
@@ -80,10 +80,10 @@ def _is_invisible(character: str) -> bool:
 def _describe_invisible(character: str) -> tuple[str, str]:
     name = "byte order mark" if character == "\ufeff" else unicodedata.name(character, "character").lower()
     fix = "type a space instead" if unicodedata.category(character) == "Zs" else "remove it"
-    return f"contains U+{ord(character):04X} ({name}), which YAML reads as a letter", fix
+    return f"contains U+{ord(character):04X} ({name}), which YAML treats as ordinary text", fix
 
 
 def _check_quotes(text: str) -> tuple[str, str] | None:
     if len(text) > 1 and text[0] in _QUOTES and text[-1] in _QUOTES:
-        return "has typographic quotes, which YAML reads as letters", 'write `"` instead'
+        return "has typographic quotes, which YAML treats as ordinary text", 'write `"` instead'
     return None

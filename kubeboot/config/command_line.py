@@ -6,11 +6,11 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 _SWITCHES = ("bool", "version")
-"""Types of flags that need no value, so that the next word is not theirs."""
+"""Types of flags that need no value, and therefore do not consume the next word."""
 
 
 def read_flags(words: Iterable[str], types: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """The name and the value of each flag. `types`: the type of each known flag's value."""
+    """Yield the name and value of each flag. `types` maps each known flag to the type of its value."""
     rest = iter(words)
     for word in rest:
         if word == "--":
@@ -27,7 +27,7 @@ def read_flags(words: Iterable[str], types: Mapping[str, str]) -> Iterator[tuple
 
 
 def read_variable(text: str, name: str) -> list[str] | None:
-    """The words of a variable in an environment file of systemd; None if it is not set there."""
+    """Return the words of a variable in a systemd environment file, or None if it is not set there."""
     values = [value for key, _, value in (line.partition("=") for line in text.splitlines()) if key == name]
     if not values:
         return None

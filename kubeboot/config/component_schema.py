@@ -1,4 +1,4 @@
-"""What the components of each Kubernetes minor accept: fields, flags, feature gates, names.
+"""The fields, flags, feature gates and names that the components of each Kubernetes minor version accept.
 
 `.ci/components` extracts the data from the components' source, one file for each supported minor.
 """
@@ -15,7 +15,7 @@ from typing import Any
 from kubeboot.config import versions
 
 Types = Mapping[str, Mapping[str, str]]
-"""The fields of each Go type, by its name, and their types as Go writes them."""
+"""The fields of each Go type, by type name, with their types in Go notation."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Gate:
 
 @dataclasses.dataclass(frozen=True)
 class Controller:
-    """A controller of kube-controller-manager. `on`: `--controllers=*` includes it."""
+    """A controller of kube-controller-manager. `on` means that `--controllers=*` includes it."""
 
     aliases: Sequence[str]
     on: bool
@@ -38,7 +38,7 @@ class Controller:
 
 @dataclasses.dataclass(frozen=True)
 class Schema:
-    """What the components of one version accept. `flags`: by component, each with the type of its value."""
+    """The settings that one version's components accept. `flags` has each flag's type, by component."""
 
     version: str
     types: Types
@@ -53,17 +53,17 @@ class Schema:
 
     @property
     def minor(self) -> str:
-        """As in messages: `v1.37`."""
+        """The minor version as messages print it: `v1.37`."""
         return self.version.rpartition(".")[0]
 
     @property
     def previous_minor(self) -> str:
-        """The previous minor, as components write it: `1.36`."""
+        """The previous minor version, as components write it: `1.36`."""
         major, minor, _ = self.version.removeprefix("v").split(".")
         return f"{major}.{int(minor) - 1}"
 
     def is_on(self, gate: str, chosen: Mapping[str, object]) -> bool:
-        """Whether a gate is on with these settings. A gate that was removed is always on."""
+        """Return whether a gate is enabled with these settings. A removed gate is always enabled."""
         known = self.gates.get(gate)
         if known is None or known.locked:
             return known is None or known.default
@@ -72,14 +72,14 @@ class Schema:
 
 
 def for_version(version: str) -> Schema:
-    """The schema of this version; the newest one for a version that is not supported."""
+    """Return the schema of this version, or the newest schema if the version is not supported."""
     parsed = versions.parse(version)
     return for_minor(parsed.minor if parsed and versions.is_supported(parsed) else versions.NEWEST)
 
 
 @functools.cache
 def for_minor(minor: int) -> Schema:
-    """The schema of a supported minor."""
+    """Return the schema of a supported minor version."""
     file = resources.files("kubeboot").joinpath(f"artifacts/components-1.{minor}.json")
     data: dict[str, Any] = json.loads(file.read_bytes())
     fields: dict[str, Any] = {
@@ -91,5 +91,5 @@ def for_minor(minor: int) -> Schema:
 
 
 def other_schemas(schema: Schema) -> tuple[Schema, ...]:
-    """The schemas of the other supported minors, the newest first, to say which one has a field or flag."""
+    """Return the other supported schemas, newest first, to report which version has a field or flag."""
     return tuple(other for minor in reversed(versions.RELEASES) if (other := for_minor(minor)) is not schema)

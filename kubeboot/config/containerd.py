@@ -1,24 +1,24 @@
-"""containerd on a machine, for packages below `components`: its unit, socket, directories and client."""
+"""containerd's unit, socket, directories and client, for the packages that cannot import `components`."""
 
 UNIT = "containerd.service"
 CONFIG_DIR = "/etc/containerd"
 CONFIG = f"{CONFIG_DIR}/config.toml"
 DROP_IN_DIR = f"{CONFIG_DIR}/conf.d"
-"""Users' own settings; config.toml imports the files *.toml."""
+"""User-managed settings. config.toml imports the *.toml files in this directory."""
 KEPT = f"{CONFIG_DIR}/kept-by-kubeboot"
-"""On an adopted machine: config.toml is its owner's. If its first line is a version of Kubernetes, so is
-containerd itself, until the machine gets another minor."""
+"""Marks config.toml as user-managed on an adopted machine. If the first line is a Kubernetes version,
+containerd itself is also user-managed until the machine is upgraded to another minor version."""
 DATA_DIR = "/var/lib/containerd"
 RUN_DIR = "/run/containerd"
 OPT_DIR = "/opt/containerd"
 SOCKET = f"{RUN_DIR}/containerd.sock"
 ENDPOINT = f"unix://{SOCKET}"
-"""The socket as the kubelet's configuration names it."""
+"""The socket as it is written in the kubelet's configuration."""
 ENDPOINTS = (ENDPOINT, f"unix:///var{SOCKET}")
-"""Both ways in which kubeadm's documents write it: /var/run leads to /run."""
+"""Both spellings that occur in kubeadm's documents. /var/run is a link to /run."""
 
 NAMESPACE = "k8s.io"
-"""The kubelet's images and containers are in this one."""
+"""The containerd namespace of the kubelet's images and containers."""
 CTR = f"ctr -n {NAMESPACE}"
 SHIM = "containerd-shim"
-"""How the names of the processes that hold containers begin."""
+"""The name prefix of the shim processes that supervise containers."""

@@ -1,7 +1,7 @@
-"""Component flags, volumes and documents that follow from the spec.
+"""Component flags, volumes and documents that are derived from the spec.
 
-Every flag of a static pod that kubeadm does not set itself belongs here: both the pods and ConfigMap
-kubeadm-config are made from this module, and `kubeadm upgrade` drops what the ConfigMap does not have.
+Every static pod flag that kubeadm does not set itself belongs here. Both the pods and the ConfigMap
+kubeadm-config are built from this module, and `kubeadm upgrade` drops flags that the ConfigMap lacks.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ ENCRYPTION_CONFIG = "/etc/kubernetes/pki/encryption.yaml"
 AUDIT_STDOUT = "-"
 """The path of an audit log that goes to standard output."""
 ETCD_GATES = {"InitialCorruptCheck": True}
-"""As kubeadm sets them."""
+"""The etcd feature gates that kubeadm sets."""
 CONTROLLER_MANAGER_FLAGS = (("kube-api-qps", "100"), ("kube-api-burst", "300"))
-"""Its controllers' accounts take some 110 requests. At the default of 20 a second the first pod network waits
-five seconds for them. API Priority and Fairness protects the API server."""
+"""Creating the controllers' ServiceAccounts takes about 110 requests. At the default of 20 per second, this
+delays the pod network by five seconds. API Priority and Fairness protects the API server."""
 
 Flags = tuple[tuple[str, str], ...]
 
 
 def api_server(spec: ClusterSpec) -> ApiServer:
-    """`apiServer` with the flags and volumes that follow from other fields and the security profile."""
+    """Return `apiServer` with the flags and volumes derived from other fields and the security profile."""
     section = spec.api_server
     files = (*_audit_flags(spec), *_config_flags(spec), *encryption_flags(spec))
     flags = (
@@ -44,17 +44,17 @@ def api_server(spec: ClusterSpec) -> ApiServer:
 
 
 def controller_manager(spec: ClusterSpec) -> Component:
-    """`controllerManager` with the flags of feature gates and the security profile."""
+    """Return `controllerManager` with the flags for feature gates and the security profile."""
     return _with_flags(spec, spec.controller_manager)
 
 
 def scheduler(spec: ClusterSpec) -> Component:
-    """`scheduler` with the flags of feature gates and the security profile."""
+    """Return `scheduler` with the flags for feature gates and the security profile."""
     return _with_flags(spec, spec.scheduler)
 
 
 def etcd(spec: ClusterSpec) -> Etcd:
-    """`etcd` with its own feature gates, not Kubernetes', among its flags, all as its version calls them."""
+    """Return `etcd` with etcd's own feature gates among its flags, all spelled for its version."""
     gates = spec.etcd.feature_gates
     own = (("feature-gates", format_gates({**ETCD_GATES, **gates})),) if gates else ()
     given = (*own, *((each.name, each.value) for each in spec.etcd.extra_args))
@@ -64,17 +64,17 @@ def etcd(spec: ClusterSpec) -> Etcd:
 
 
 def format_gates(enabled: Mapping[str, bool]) -> str:
-    """The value of `--feature-gates`."""
+    """Return the value of `--feature-gates`."""
     return ",".join(f"{name}={str(is_on).lower()}" for name, is_on in sorted(enabled.items()))
 
 
 def kubelet_config(spec: ClusterSpec, defaults: Mapping[str, Any]) -> dict[str, Any]:
-    """KubeletConfiguration: kubeboot's defaults, the shared feature gates, the user's fields."""
+    """Merge a KubeletConfiguration from the defaults, the shared feature gates and the user's fields."""
     return _merge_settings(spec, defaults, spec.kubelet)
 
 
 def kube_proxy_config(spec: ClusterSpec, defaults: Mapping[str, Any]) -> dict[str, Any]:
-    """KubeProxyConfiguration: kubeboot's defaults, the shared feature gates, the user's fields."""
+    """Merge a KubeProxyConfiguration from the defaults, the shared feature gates and the user's fields."""
     return _merge_settings(spec, defaults, spec.kube_proxy)
 
 
@@ -86,7 +86,7 @@ def _merge_settings(
 
 
 def proxy_variables(spec: ClusterSpec, *own: str) -> Flags:
-    """containerd's proxy variables, if there is a proxy. `own` are the machine's addresses."""
+    """Return containerd's proxy variables, if there is a proxy. `own` are the machine's addresses."""
     containerd, networking = spec.containerd, spec.networking
     variables = (("HTTP_PROXY", containerd.http_proxy), ("HTTPS_PROXY", containerd.https_proxy))
     proxies = tuple((name, url) for name, url in variables if url)
@@ -120,7 +120,7 @@ def _config_flags(spec: ClusterSpec) -> Flags:
 
 
 def _config_files(spec: ClusterSpec) -> Iterator[tuple[str, str, str]]:
-    """Flag, volume and path of each further configuration file."""
+    """Yield the flag, volume and path of each additional configuration file."""
     if security.admission_config(spec):
         yield "admission-control-config-file", "admission-config", ADMISSION_CONFIG
     if security.authentication_config(spec):
@@ -128,7 +128,7 @@ def _config_files(spec: ClusterSpec) -> Iterator[tuple[str, str, str]]:
 
 
 def encryption_flags(spec: ClusterSpec) -> Flags:
-    """kube-apiserver's flags for encrypting Secrets in etcd."""
+    """Return kube-apiserver's flags for encrypting Secrets in etcd."""
     return (("encryption-provider-config", ENCRYPTION_CONFIG),) if spec.api_server.encrypt_secrets else ()
 
 
@@ -136,12 +136,12 @@ ASKS_FOR_CERTIFICATE, READS_NEW_CERTIFICATE = (
     "RotateKubeletServerCertificate",
     "ReloadKubeletServerCertificateFile",
 )
-"""Without the first gate a kubelet with `serverTLSBootstrap` does not start. Without the second that of a
-control plane reads its renewed certificate only when it starts."""
+"""Without the first gate, a kubelet with `serverTLSBootstrap` does not start. Without the second, a control
+plane's kubelet reads its renewed certificate only when it restarts."""
 
 
 def kubelet_gates(settings: Mapping[str, Any], arguments: Iterable[tuple[str, str]] = ()) -> dict[str, bool]:
-    """The feature gates that a kubelet is given: those of its flags over those of its configuration."""
+    """Return a kubelet's feature gates. Gates in its flags override gates in its configuration."""
     flags = ",".join(value for name, value in arguments if name == "feature-gates")
     items = (item.partition("=") for item in flags.split(",") if item)
     is_on = {name.strip(): value.strip().lower() in ("true", "t", "1") for name, _, value in items}
@@ -150,7 +150,7 @@ def kubelet_gates(settings: Mapping[str, Any], arguments: Iterable[tuple[str, st
 
 
 def missing_serving_gate(spec: ClusterSpec) -> str | None:
-    """The gate that is off, and without which not every kubelet keeps a valid certificate of the cluster."""
+    """Return a disabled gate that kubelets need to keep a valid serving certificate, or None."""
     flags = ((each.name, each.value) for each in spec.node.kubelet_extra_args)
     gates = {**spec.feature_gates, **kubelet_gates(spec.kubelet, flags)}
     schema = component_schema.for_version(spec.kubernetes_version)
@@ -159,9 +159,9 @@ def missing_serving_gate(spec: ClusterSpec) -> str | None:
 
 
 def kubelets_are_signed(spec: ClusterSpec) -> bool:
-    """Whether every kubelet gets a serving certificate of the cluster.
+    """Return whether every kubelet gets a serving certificate that is signed by the cluster CA.
 
-    Not where the user says otherwise, or a cloud gives Nodes names that the cluster has on no record.
+    This is false if the user opts out, or if a cloud provider gives Nodes names that cannot be verified.
     """
     in_cloud = any(each.name == "cloud-provider" and each.value for each in spec.node.kubelet_extra_args)
     own = spec.kubelet.get("tlsCertFile") or spec.kubelet.get("serverTLSBootstrap") is False
@@ -169,7 +169,7 @@ def kubelets_are_signed(spec: ClusterSpec) -> bool:
 
 
 def _kubelet_verification_flags(spec: ClusterSpec) -> Flags:
-    """Only once every kubelet has a certificate of the cluster: it would get no logs from others."""
+    """Return the flag that verifies kubelets, only if all have signed certificates. Otherwise logs fail."""
     has_certificates = spec.kubelet.get("tlsCertFile") or not missing_serving_gate(spec)
     if not (spec.api_server.verify_kubelets and has_certificates):
         return ()
@@ -178,7 +178,7 @@ def _kubelet_verification_flags(spec: ClusterSpec) -> Flags:
 
 
 def audit_directory(spec: ClusterSpec) -> str | None:
-    """The directory of the audit log; None if it has no file."""
+    """Return the directory of the audit log, or None if the log is not written to a file."""
     path = spec.audit.log.path
     return path.rpartition("/")[0] if security.audit_policy(spec) and path != AUDIT_STDOUT else None
 
@@ -209,7 +209,7 @@ def _with_flags(spec: ClusterSpec, component: Component) -> Component:
 
 
 def _prepend(flags: Flags, component: Component) -> tuple[Argument, ...]:
-    """The flags, and behind them the user's, which win."""
+    """Return the flags followed by the user's flags, which take precedence."""
     return (*(Argument(name=name, value=value) for name, value in flags), *component.extra_args)
 
 
@@ -226,7 +226,7 @@ def deep_merge(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, 
 
 
 def value_at(data: object, path: str) -> object:
-    """The value at a dotted path; None if there is none."""
+    """Return the value at a dotted path, or None if there is none."""
     for part in path.split("."):
         data = data.get(part) if isinstance(data, dict) else None
     return data

@@ -1,4 +1,4 @@
-"""The control plane endpoint and load balancer: addresses, ports and URLs that follow from the spec."""
+"""The addresses, ports and URLs of the control plane endpoint and load balancer, derived from the spec."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ _HAPROXY_ROLES: Mapping[str, frozenset[Role]] = {
 
 
 def runs_haproxy(spec: ClusterSpec, role: Role) -> bool:
-    """Whether machines of this role run haproxy."""
+    """Return whether machines of this role run haproxy."""
     return role in _HAPROXY_ROLES[spec.load_balancer.mode]
 
 
 def runs_keepalived(spec: ClusterSpec, role: Role) -> bool:
-    """Whether machines of this role run keepalived: haproxy must listen on the virtual IP."""
+    """Return whether machines of this role run keepalived. The virtual IP's holder must run haproxy."""
     return spec.load_balancer.virtual_ip is not None and role != "worker" and runs_haproxy(spec, role)
 
 
 def optional_images(spec: ClusterSpec) -> frozenset[str]:
-    """Images that this cluster needs and others may not."""
+    """Return the optional images that this cluster needs."""
     wanted = {
         "keepalived": spec.load_balancer.virtual_ip is not None,
         "kube-network-policies": spec.network_policies.enforced,
@@ -36,7 +36,7 @@ def optional_images(spec: ClusterSpec) -> frozenset[str]:
 
 
 def unused_components(spec: ClusterSpec) -> frozenset[str]:
-    """Binaries and images that other clusters need and this one does not."""
+    """Return the default binaries and images that this cluster does not need."""
     networking = spec.networking
     flannel = () if networking.has_flannel else ("flannel", "cni-flannel")
     dns = () if spec.dns.managed else ("coredns",)
@@ -44,13 +44,13 @@ def unused_components(spec: ClusterSpec) -> frozenset[str]:
 
 
 def default_port(spec: ClusterSpec) -> int:
-    """The port of an endpoint without one: haproxy's, or the API servers' with an external load balancer."""
+    """Return the endpoint's default port: haproxy's, or the API server's with an external load balancer."""
     external = spec.load_balancer.mode == "external"
     return spec.api_server.bind_port if external else spec.load_balancer.port
 
 
 def control_plane_endpoint(spec: ClusterSpec, address: str) -> str:
-    """HOST:PORT of the configured endpoint, else of the virtual IP, else of haproxy at this address."""
+    """Return HOST:PORT of the configured endpoint, else the virtual IP, else haproxy at this address."""
     host, port = addresses.split(
         spec.control_plane_endpoint or virtual_ip(spec) or address, default_port(spec)
     )
@@ -58,19 +58,19 @@ def control_plane_endpoint(spec: ClusterSpec, address: str) -> str:
 
 
 def admin_endpoint(spec: ClusterSpec, address: str) -> str:
-    """HOST:PORT for admin.conf on the control plane with this address, also before a load balancer exists."""
+    """Return HOST:PORT for a control plane's admin.conf, which works even before a load balancer exists."""
     if spec.load_balancer.mode == "machines":
         return addresses.join(address, spec.api_server.bind_port)
     return control_plane_endpoint(spec, address)
 
 
 def virtual_ip(spec: ClusterSpec) -> str:
-    """The virtual IP; empty if there is none."""
+    """Return the virtual IP, or an empty string if there is none."""
     return spec.load_balancer.virtual_ip.address if spec.load_balancer.virtual_ip else ""
 
 
 def router_id(spec: ClusterSpec) -> int:
-    """The VRRP router id: the configured one, else one that is unique for each address of a /24 network."""
+    """Return the configured VRRP router id, or else one that is unique for each address in a /24."""
     virtual_ip = spec.load_balancer.virtual_ip
     if virtual_ip is None:
         return 0
@@ -78,14 +78,14 @@ def router_id(spec: ClusterSpec) -> int:
 
 
 def worker_api_url(spec: ClusterSpec) -> str:
-    """The API URL for a machine without an API server: its own haproxy, else the endpoint."""
+    """Return the API URL for a machine without an API server: its local haproxy, or else the endpoint."""
     if runs_haproxy(spec, "worker"):
         return addresses.url("127.0.0.1", spec.load_balancer.port)
     return f"https://{control_plane_endpoint(spec, '127.0.0.1')}"
 
 
 def control_plane_api_urls(spec: ClusterSpec, own: str) -> tuple[str, ...]:
-    """The API URLs for a control plane's kubelet: its `own` API server, and its haproxy if it has one.
+    """Return the API URLs for a control plane's kubelet: its `own` API server and any local haproxy.
 
     haproxy prefers that API server too, and uses another one while it is not ready.
     """

@@ -36,13 +36,13 @@ class EtcdAccess:
 
     @property
     def files(self) -> tuple[bytes, bytes, bytes]:
-        """In the order of `pki.sealed.EXTERNAL`."""
+        """The contents of the files, in the order of `pki.sealed.EXTERNAL`."""
         return self.authority, self.certificate, self.key
 
 
 @dataclasses.dataclass(frozen=True)
 class EtcdInvitation:
-    """What a new member needs: client URLs, etcd's CA with its key, and the settings that members share."""
+    """The data for a new member: client URLs, the etcd CA with its key, and the members' shared settings."""
 
     endpoints: tuple[str, ...]
     authority: bytes
@@ -51,7 +51,7 @@ class EtcdInvitation:
 
 
 def encode(content: EtcdAccess | EtcdInvitation) -> bytes:
-    """The content of the file."""
+    """Return the content of the file."""
     fields = {"authority": content.authority.decode(), "endpoints": list(content.endpoints)}
     key = {"key": content.key.decode()}
     if isinstance(content, EtcdAccess):
@@ -64,7 +64,7 @@ def _dump(kind: str, fields: Mapping[str, Any]) -> bytes:
 
 
 def load_access(data: bytes, source: str) -> EtcdAccess:
-    """Read a file for control planes; ConfigInvalid (KB_ETCD_FILE) if it is not one."""
+    """Read a file for control planes. Raise ConfigInvalid (KB_ETCD_FILE) if it is invalid."""
     fields = _fields(data, source, ACCESS, ("authority", "certificate", "key"))
     return EtcdAccess(
         tuple(fields["endpoints"]),
@@ -75,7 +75,7 @@ def load_access(data: bytes, source: str) -> EtcdAccess:
 
 
 def load_invitation(data: bytes, source: str) -> EtcdInvitation:
-    """Read a file for new members; ConfigInvalid (KB_ETCD_FILE) if it is not one."""
+    """Read a file for new members. Raise ConfigInvalid (KB_ETCD_FILE) if it is invalid."""
     fields = _fields(data, source, INVITATION, ("authority", "key"))
     return EtcdInvitation(
         tuple(fields["endpoints"]),
@@ -121,42 +121,42 @@ def _invalid(source: str, why: str, kind: str) -> errors.ConfigInvalid:
 
 
 def shared_settings(spec: ClusterSpec) -> dict[str, Any]:
-    """The settings that all etcd machines share, as a mapping."""
+    """Return the settings that all etcd machines share, as a mapping."""
     return spec.model_dump(mode="json", by_alias=True, exclude_none=True, include=set(_SHARED))
 
 
 def recorded_settings(spec: ClusterSpec) -> dict[str, Any]:
-    """What a machine keeps for later runs: the shared settings, and its own that are not the defaults."""
+    """Return the settings that a machine stores: the shared ones, and its own non-default ones."""
     include: dict[str, Any] = {**dict.fromkeys(_PER_MACHINE, True), "artifacts": {"image_repository"}}
     own = spec.model_dump(mode="json", by_alias=True, exclude_defaults=True, include=include)
     return shared_settings(spec) | {name: value for name, value in own.items() if value}
 
 
 def load_shared_settings(data: object, source: str) -> ClusterSpec:
-    """Read shared or recorded settings; ConfigInvalid if this version does not support it."""
+    """Read shared or recorded settings. Raise ConfigInvalid if this version does not support them."""
     try:
         return ClusterSpec.model_validate_json(json.dumps(data or {}), by_alias=True, by_name=False)
     except (pydantic.ValidationError, TypeError) as error:
         raise errors.ConfigInvalid(
             f"this version of kubeboot cannot read {source}: {str(error).splitlines()[0]}",
-            hint="use the version of kubeboot that the other etcd machines have",
+            hint="use the same version of kubeboot as on the other etcd machines",
             reason="KB_ETCD_FILE",
         ) from None
 
 
 def with_local_etcd(spec: ClusterSpec) -> ClusterSpec:
-    """The cluster's spec as its dedicated etcd machines see it: they run etcd themselves."""
+    """Return the spec from the view of a dedicated etcd machine, for which etcd is local."""
     return spec.model_copy(update={"etcd": spec.etcd.model_copy(update={"external": None})})
 
 
 def with_etcd_settings(requested: ClusterSpec, existing: ClusterSpec) -> ClusterSpec:
-    """The requested settings of etcd machines; everything else from `existing`."""
+    """Return the requested settings for etcd machines, with all other settings from `existing`."""
     others = ClusterSpec.model_fields.keys() - {*_SHARED, *_PER_MACHINE, "node"}
     return with_local_etcd(requested).model_copy(update={name: getattr(existing, name) for name in others})
 
 
 def with_machine_settings(machine: ClusterSpec, cluster: ClusterSpec) -> ClusterSpec:
-    """The settings that etcd machines share, with those that are set or removed for this machine."""
+    """Return the etcd machines' shared settings, with this machine's own settings and removals applied."""
     own = {
         name: getattr(machine, name) for name in (*_PER_MACHINE, "node") if name in machine.model_fields_set
     }

@@ -1,6 +1,6 @@
-"""etcd's flags that differ between its minors. It exits when it finds one that it does not have.
+"""The etcd flags that differ between minor versions. etcd exits if it is given an unknown flag.
 
-From the upgrade guides of etcd.io, compared with the flags in etcd's source at v3.5.33, v3.6.16 and v3.7.3.
+The data is from the upgrade guides on etcd.io, compared with etcd's source at v3.5.33, v3.6.16 and v3.7.3.
 """
 
 from __future__ import annotations
@@ -31,41 +31,41 @@ _VERSION_2 = (
     "enable-v2", "experimental-enable-v2v3", "proxy", "proxy-dial-timeout", "proxy-failure-wait",
     "proxy-read-timeout", "proxy-refresh-interval", "proxy-write-timeout",
 )  # fmt: skip
-_WITHOUT_VERSION_2 = dict.fromkeys(_VERSION_2, "remove it: Kubernetes does not use etcd's API of version 2")
+_WITHOUT_VERSION_2 = dict.fromkeys(_VERSION_2, "remove it: Kubernetes does not use the etcd v2 API")
 _NEW_NAMES = {
     **{f"experimental-{name}": f"use `{name}`" for name in _RENAMED},
     **{flag: f"use etcd.featureGates.{gate}" for gate, flag in _GATE_FLAGS.items()},
 }
 WITHOUT_GATES = "3.5"
-"""The minor that has flags called `experimental-…` in the place of feature gates and of later flags."""
+"""The minor version that has `experimental-…` flags in place of feature gates and of later flags."""
 REMOVED: Mapping[str, Mapping[str, str]] = {
     "3.5": dict.fromkeys((*_ADDED_IN_3_6, "experimental-warning-unary-request-duration"), "remove it"),
     "3.6": _WITHOUT_VERSION_2,
     "3.7": {
         **_WITHOUT_VERSION_2,
         **_NEW_NAMES,
-        **dict.fromkeys(("discovery", "discovery-proxy"), "remove it: a cluster that exists does not use it"),
+        **dict.fromkeys(("discovery", "discovery-proxy"), "remove it: an existing cluster does not use it"),
     },
 }
-"""By etcd's minor, the flags that it lacks, and what to do instead. The minor before accepts that too."""
+"""The flags that each etcd minor version lacks, with a fix that the previous minor version accepts too."""
 DOUBLED: Mapping[str, Mapping[str, str]] = {
     "3.6": {
         name: _NEW_NAMES[name]
         for name in ("experimental-initial-corrupt-check", "experimental-watch-progress-notify-interval")
     }
 }
-"""The same for flags that it refuses beside their new names, which every member is started with."""
+"""Flags that each minor version rejects in combination with their new names, which kubeboot always sets."""
 
 
 def etcd_minor(kubernetes_version: str) -> str:
-    """The etcd that belongs to this Kubernetes version: `3.7`."""
+    """Return the etcd minor version that belongs to this Kubernetes version, such as `3.7`."""
     version = versions.parse(kubernetes_version)
     release = versions.RELEASES.get(version.minor) if version else None
     return (release or versions.RELEASES[versions.NEWEST]).etcd
 
 
 def spell(flags: Iterable[tuple[str, str]], kubernetes_version: str) -> tuple[tuple[str, str], ...]:
-    """The flags as the etcd of this Kubernetes version calls them: one configuration fits all minors."""
+    """Return the flags as this Kubernetes version's etcd spells them, so one configuration fits all."""
     if etcd_minor(kubernetes_version) != WITHOUT_GATES:
         return tuple(flags)
     return tuple(each for name, value in flags for each in _as_experimental(name, value))
@@ -79,11 +79,11 @@ def _as_experimental(name: str, value: str) -> Iterator[tuple[str, str]]:
 
 
 def read_gates(value: str) -> Iterator[tuple[str, str]]:
-    """Each gate in a value of `--feature-gates`, and its value."""
+    """Yield the name and value of each gate in a value of `--feature-gates`."""
     items = (item.partition("=") for item in value.split(",") if item)
     return ((gate.strip(), is_on.strip()) for gate, _, is_on in items)
 
 
 def lacks_gate(name: str, kubernetes_version: str) -> bool:
-    """Whether the etcd of this Kubernetes version has no feature gates, and no flag for this one either."""
+    """Return whether this Kubernetes version's etcd has neither feature gates nor a flag for this gate."""
     return etcd_minor(kubernetes_version) == WITHOUT_GATES and name not in _GATE_FLAGS

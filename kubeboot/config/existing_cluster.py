@@ -20,7 +20,7 @@ M = TypeVar("M", bound=Model)
 
 @dataclasses.dataclass(frozen=True)
 class Fixed:
-    """A field that an existing cluster cannot change. `instead`: why, or what to do."""
+    """A field that cannot change in an existing cluster. `instead` gives the reason or an alternative."""
 
     field: str
     attribute: str
@@ -28,15 +28,15 @@ class Fixed:
     flag: str = ""
 
     def value(self, spec: ClusterSpec) -> str:
-        """The value as text, in one notation."""
+        """Return the value as text, in a canonical notation."""
         return _format(self.field, functools.reduce(getattr, self.attribute.split("."), spec))
 
     def __str__(self) -> str:
         return f"{self.field} ({self.flag})" if self.flag else self.field
 
 
-_NEW = "only a new cluster can have another value"
-_RANGE = "`kubeboot up` can add an IPv6 range to an IPv4 one, and nothing else"
+_NEW = "a different value requires a new cluster"
+_RANGE = "the only possible change is to add an IPv6 range to an IPv4 range, with `kubeboot up`"
 
 
 def _format(field: str, value: object) -> str:
@@ -54,7 +54,7 @@ FIXED = (
     Fixed(
         "kubernetesVersion",
         "kubernetes_version",
-        "`kubeboot upgrade apply` changes it",
+        "use `kubeboot upgrade apply` to change it",
         "--kubernetes-version",
     ),
     Fixed("clusterName", "cluster_name", _NEW),
@@ -72,7 +72,7 @@ FIXED = (
     Fixed("apiServer.bindPort", "api_server.bind_port", "every machine uses it", "--apiserver-bind-port"),
     Fixed("apiServer.encryptSecrets", "api_server.encrypt_secrets", "stored Secrets would become unreadable"),
 )
-"""Machines that the current command does not change depend on each of these."""
+"""These fields are immutable, because machines that the current command does not change depend on them."""
 
 _LOCAL = ("node", "hosts", "hooks")
 """Fields about machines, which the cluster does not store."""
@@ -81,10 +81,10 @@ _OVERRIDABLE = ("artifacts", "patches", "containerd", "open_firewall")
 
 
 def apply_changes(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    """The cluster's spec with the requested changes; ConfigInvalid (KB_IMMUTABLE) if one is not possible.
+    """Return the spec with the requested changes. Raise ConfigInvalid (KB_IMMUTABLE) if one is impossible.
 
-    Only fields that were set count. Mappings are merged and lists replaced, so a setting is undone by
-    `null`, not by leaving it out. A Kubernetes minor without a patch means the cluster's own patch.
+    Only fields that were set apply. Mappings are merged and lists replaced, so a setting is undone by `null`,
+    not by omitting it. A Kubernetes version without a patch number means the cluster's current patch release.
     """
     is_same_minor = not versions.is_other_minor(existing.kubernetes_version, requested.kubernetes_version)
     if requested.leaves_patch_open and is_same_minor:
@@ -97,13 +97,13 @@ def apply_changes(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
 
 
 def _merge_with_local(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    """The result still names the removed settings, so that it can be applied again."""
+    """Merge the specs. The result still lists the removed settings, so that it can be applied again."""
     merged = merge(without_removed(existing, requested), requested).removing(requested.removed)
     return merged.model_copy(update={name: getattr(requested, name) for name in _LOCAL})
 
 
 def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    """The cluster's spec in which the settings that are `null` in the request are those of a new cluster.
+    """Return the cluster's spec, with each setting that is `null` in the request reset to its default.
 
     A removed section keeps its fixed fields. A removed addon is disabled, so that its objects are deleted.
     """
@@ -122,7 +122,7 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
 
 
 def _defaults(existing: ClusterSpec) -> ClusterSpec:
-    """A new cluster's settings. Kubelets are verified only once they are known to have certificates."""
+    """Return a new cluster's settings. Kubelets are verified only if they are known to have certificates."""
     networking = Networking(pod_network=existing.networking.pod_network)
     spec = new_cluster.with_defaults(
         ClusterSpec(kubernetes_version=existing.kubernetes_version, networking=networking)
@@ -132,7 +132,7 @@ def _defaults(existing: ClusterSpec) -> ClusterSpec:
 
 
 def _keep_notation(spec: M, existing: M, attribute: str) -> M:
-    """Write an unchanged value as the cluster does: another notation is not a change."""
+    """Keep the cluster's notation of an unchanged value, so that another notation is not a change."""
     name, _, rest = attribute.partition(".")
     value = getattr(existing, name)
     if name == "external":  # only its presence is fixed
@@ -141,9 +141,9 @@ def _keep_notation(spec: M, existing: M, attribute: str) -> M:
 
 
 def with_added_ipv6(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    """An IPv4 cluster's spec with the IPv6 ranges that are requested beside its own; else as it is.
+    """Return an IPv4 cluster's spec with the additional IPv6 ranges that are requested, if any.
 
-    Only `kubeboot up` can add them: all machines change in a certain order.
+    Only `kubeboot up` can add them, because all machines must change in a specific order.
     """
     own, asked = existing.networking, requested.networking
     pairs = ((own.pod_ranges, asked.pod_ranges), (own.service_ranges, asked.service_ranges))
@@ -154,9 +154,9 @@ def with_added_ipv6(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
 
 
 def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    """A kubeadm cluster's spec with what its owner can choose until it is adopted.
+    """Return a kubeadm cluster's spec with the choices that the user can make until it is adopted.
 
-    These are the load balancer, which nobody uses yet, and to keep the pod network, kube-proxy or CoreDNS.
+    The user chooses the load balancer, and whether to keep managing the pod network, kube-proxy or CoreDNS.
     """
     asked = merge(existing.networking, requested.networking)
     kept = {
@@ -174,13 +174,13 @@ def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> Clus
 
 
 def without_version(requested: ClusterSpec) -> ClusterSpec:
-    """The spec as if no Kubernetes version had been set in it."""
+    """Return the spec as if no Kubernetes version had been set in it."""
     fields = requested.model_fields_set - {"kubernetes_version"}
     return ClusterSpec.model_construct(_fields_set=fields, **dict(requested)).removing(requested.removed)
 
 
 def with_open_patch(requested: ClusterSpec, version: str) -> ClusterSpec:
-    """The spec with another patch of its minor for a new cluster. An existing cluster keeps its own."""
+    """Return the spec with another patch release for a new cluster. An existing cluster keeps its own."""
     changed = requested.model_copy(update={"kubernetes_version": version})
     return changed if "kubernetes_version" in requested.model_fields_set else without_version(changed)
 
@@ -201,14 +201,14 @@ def require_no_new_problems(existing: ClusterSpec, merged: ClusterSpec) -> None:
 
 
 def joining_spec(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
-    """The spec for a joining machine: the cluster's, with the fields that a machine may set itself."""
+    """Return the spec for a joining machine: the cluster's, with the fields that a machine may override."""
     merged = _merge_with_local(existing, requested)
     own = {name: getattr(merged, name) for name in (*_LOCAL, *_OVERRIDABLE)}
     return existing.model_copy(update=own).removing(requested.removed)
 
 
 def merge(lower: M, upper: M) -> M:
-    """The lower model with the fields that are set in the upper one."""
+    """Return the lower model with the fields that are set in the upper one."""
     names = sorted(upper.model_fields_set)
     return lower.model_copy(
         update={name: _merge(getattr(lower, name), getattr(upper, name)) for name in names}
@@ -232,7 +232,7 @@ def _without_null(data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def from_data(data: Mapping[str, Any]) -> ClusterSpec:
-    """A spec from plain data with the file's field names; None means unknown."""
+    """Build a spec from plain data with the file's field names. None means unknown."""
     return ClusterSpec.model_validate_json(json.dumps(_without_null(data)), by_alias=True, by_name=False)
 
 
@@ -246,7 +246,7 @@ def _require_fixed(existing: ClusterSpec, merged: ClusterSpec) -> None:
             f"not {fixed.value(merged)} ({fixed.instead})"
             for fixed in changed
         ),
-        hint=f"leave {' and '.join(map(str, changed))} out: fields that are not set keep their value",
+        hint=f"omit {' and '.join(map(str, changed))}: fields that are not set keep their current value",
         reason="KB_IMMUTABLE",
     )
 

@@ -1,4 +1,4 @@
-"""Reads the files that a configuration refers to into it, so that it is complete on any machine."""
+"""Inlines the files that a configuration refers to, so that the configuration is complete on any machine."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class _Report:
 
 
 def read(spec: ClusterSpec) -> tuple[ClusterSpec, list[Problem], list[str]]:
-    """The spec with the contents of its files, their problems, and warnings."""
+    """Return the spec with the contents of its files, together with their problems and warnings."""
     report = _Report()
     audit, admission, patches = spec.audit, spec.admission, spec.patches
     if audit.policy_file is not None:
@@ -49,7 +49,7 @@ def read(spec: ClusterSpec) -> tuple[ClusterSpec, list[Problem], list[str]]:
 
 
 def list_paths(spec: ClusterSpec) -> dict[str, str]:
-    """The paths that `read` would read on this machine, by field."""
+    """Return the paths that `read` would read on this machine, by field."""
     fields = {
         "audit.policyFile": spec.audit.policy_file,
         "admission.configFile": spec.admission.config_file,
@@ -60,7 +60,7 @@ def list_paths(spec: ClusterSpec) -> dict[str, str]:
 
 
 def move_to_file_field(problem: Problem) -> Problem:
-    """Move a problem in the content of a file to the field that names the file."""
+    """Attribute a problem in the content of a file to the field that refers to the file."""
     for content, field in ((("audit", "policy"), "policyFile"), (("admission", "config"), "configFile")):
         if problem.path[:2] == content:
             inner = ".".join(map(str, problem.path[2:]))
@@ -79,7 +79,7 @@ def _read_addons(directory: str, report: _Report) -> dict[str, AddonTemplate]:
         report.problems.append(Problem(at, message))
         return {}
     if not paths:
-        report.problems.append(Problem(at, f"{directory} has no NAME/{addons.DESCRIPTION}"))
+        report.problems.append(Problem(at, f"{directory} contains no NAME/{addons.DESCRIPTION}"))
     found = {}
     for path in paths:
         description = _read_mapping(at, str(path / addons.DESCRIPTION), report)
@@ -104,7 +104,7 @@ def _read_mapping(at: FieldPath, path: str, report: _Report) -> dict[str, Any]:
     if len(documents) == 1 and isinstance(documents[0].data, dict):
         return dict(tuples_to_lists(documents[0].data))
     if not problems:
-        report.problems.append(Problem(at, f"{path} must contain one YAML document, a mapping"))
+        report.problems.append(Problem(at, f"{path} must contain exactly one YAML document, a mapping"))
     return {}
 
 
@@ -136,7 +136,7 @@ def _read_patch(at: FieldPath, path: pathlib.Path, report: _Report) -> Patch | N
     stem, plus, kind = path.stem.partition("+")
     target = next((t for t in TARGETS if stem.startswith(t)), None)
     if path.suffix not in _SUFFIXES or target is None:
-        report.warnings.append(f"{path} is ignored: patches are named TARGET[SUFFIX][+TYPE].yaml")
+        report.warnings.append(f"{path} is ignored: patch files must be named TARGET[SUFFIX][+TYPE].yaml")
         return None
     if plus and kind not in PATCH_TYPES:
         message = f"{path.name}: `{kind}` is not one of {', '.join(PATCH_TYPES)}"

@@ -21,7 +21,7 @@ Scalar = str | int | float | bool | None
 
 MAX_DEPTH = 128
 MAX_ALIAS_BYTES = 3 << 20
-"""How much aliases may add to one document."""
+"""The maximum size that aliases may add to one document."""
 
 _TAG = "tag:yaml.org,2002:"
 _MERGE = "<<"
@@ -44,7 +44,7 @@ _INT64 = range(-(1 << 63), 1 << 63)
 
 
 def resolve(text: str) -> Scalar:
-    """The value of a scalar without quotes."""
+    """Return the value of an unquoted scalar."""
     if text in _WORDS:
         return _WORDS[text]
     if text[0] not in "+-.0123456789" or (text[0] == "." and _MISPLACED_UNDERSCORE.search(text)):
@@ -63,7 +63,7 @@ def resolve(text: str) -> Scalar:
 
 
 def to_json(value: Scalar) -> Scalar:
-    """The value after Kubernetes has converted it to JSON, where `1.0` and `1e+06` are integers."""
+    """Return the value as Kubernetes converts it to JSON, where `1.0` and `1e+06` are integers."""
     if isinstance(value, float):
         if not math.isfinite(value):
             raise ValueError("JSON has no infinite or undefined numbers; quote the value")
@@ -72,7 +72,7 @@ def to_json(value: Scalar) -> Scalar:
 
 
 def to_key(value: object) -> str:
-    """The string that a value becomes as the key of a mapping."""
+    """Return the string that a value becomes when it is used as a mapping key."""
     if isinstance(value, str):
         return value
     if isinstance(value, float):
@@ -83,7 +83,7 @@ def to_key(value: object) -> str:
 
 
 def _format_float32(value: float) -> str:
-    """Go's shortest notation of a number with single precision."""
+    """Return Go's shortest notation for a single-precision number."""
     packed = struct.pack("f", value) if abs(value) < 3.4e38 else None
     if packed is None:
         return ".nan" if math.isnan(value) else ".inf" if value > 0 else "-.inf"
@@ -97,10 +97,10 @@ def _is_string_in_yaml_1_1(text: str) -> bool:
 
 
 def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
-    """The documents that are not empty. A ValueError names the line, and never quotes a value.
+    """Yield the non-empty documents. A ValueError gives the line number, and never quotes a value.
 
-    `compatible` is for the templates of addons, which earlier versions wrote and read with PyYAML's types:
-    what was a string remains one, and a merge key does not replace the keys before it.
+    `compatible` is for addon templates, which earlier versions wrote and read with PyYAML's types:
+    strings remain strings, and a merge key does not replace the keys before it.
     """
     parser = yaml.CSafeLoader(text)
     reader = _Reader(parser.get_event, compatible)
@@ -117,7 +117,7 @@ def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
 
 @functools.lru_cache(4096)
 def _plain(text: str, compatible: bool) -> Scalar:
-    """The cache also lets the objects of a large chart share their keys."""
+    """Resolve an unquoted scalar. The cache also lets the objects of a large chart share their keys."""
     value = resolve(text)
     return text if compatible and value is not text and _is_string_in_yaml_1_1(text) else value
 
@@ -190,7 +190,7 @@ def _check_depth(depth: int) -> None:
 
 
 def _measure(value: object) -> tuple[int, int]:
-    """The approximate size of a value as JSON, and the number of its levels."""
+    """Return the approximate size of a value as JSON, and its nesting depth."""
     if not isinstance(value, dict | list):
         return len(str(value)) + 3, 0
     parts = [_measure(each) for each in ((*value, *value.values()) if isinstance(value, dict) else value)]
@@ -209,7 +209,7 @@ _SEQUENCE = yaml.SequenceStartEvent(None, None, True, flow_style=False), yaml.Se
 
 
 def dump(document: Mapping[str, Any]) -> str:
-    """One document that means the same to Kubernetes and to PyYAML."""
+    """Serialize one document so that Kubernetes and PyYAML read it in the same way."""
     events: list[yaml.Event] = [yaml.StreamStartEvent(), yaml.DocumentStartEvent()]
     _add_events(document, events.append)
     events += yaml.DocumentEndEvent(), yaml.StreamEndEvent()

@@ -28,7 +28,7 @@ class Setting:
 
 
 def from_settings(settings: Iterable[Setting]) -> Layer:
-    """One layer from single values; later ones win."""
+    """Build one layer from single values. Later values take precedence."""
     return merge(*map(_from_setting, settings))
 
 
@@ -40,7 +40,7 @@ def _from_setting(setting: Setting) -> Layer:
 
 
 def merge(*layers: Layer) -> Layer:
-    """One layer with the values of all; later ones win."""
+    """Merge layers into one. Later layers take precedence."""
     data: dict[str, Any] = {}
     origins: dict[FieldPath, Origin] = {}
     for layer in layers:
@@ -63,7 +63,7 @@ def _lay_over(
 
 
 def _forget(origins: dict[FieldPath, Origin], value: Any, at: FieldPath) -> None:  # noqa: ANN401
-    """Drop the origins of a value that is replaced, and of all that it contains."""
+    """Drop the origins of a replaced value and of everything in it."""
     origins.pop(at, None)
     if isinstance(value, dict):
         for key, inner in value.items():
@@ -74,11 +74,11 @@ def _forget(origins: dict[FieldPath, Origin], value: Any, at: FieldPath) -> None
 
 
 def _copied(value: Any) -> Any:  # noqa: ANN401 - not validated yet
-    """The value with mappings of its own, over which others can be laid."""
+    """Return the value with copies of its mappings, so that other layers can be merged into them."""
     return {key: _copied(inner) for key, inner in value.items()} if isinstance(value, dict) else value
 
 
-# What a command reads its configuration for.
+# The purposes for which commands read their configuration.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -86,7 +86,7 @@ class Purpose:
     """How a command reads its configuration.
 
     `ignored_kinds`: kubeadm documents for other commands, which are ignored with a warning.
-    `joins_cluster`: the cluster exists, and its own settings count instead of the defaults.
+    `joins_cluster`: the cluster exists, and its settings apply instead of the defaults.
     `cluster_may_exist`: the cluster may exist; conflicts with defaults are errors only if it does not.
     `include_files`: include the contents of files that the configuration refers to.
     """
@@ -111,7 +111,7 @@ ETCD_MACHINE = Purpose(
 """For dedicated etcd machines, to which the cluster's address ranges do not apply."""
 
 
-# Settings of one run instead of the cluster, which kubeadm's documents can contain.
+# Settings that apply to one run rather than to the cluster. kubeadm's documents can contain them.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -126,7 +126,7 @@ class ConfiguredSecret:
 
 @dataclasses.dataclass(frozen=True)
 class RunSettings:
-    """None or empty: not set. With `token_ttl` zero the token does not expire."""
+    """Settings of one run. None or empty means not set. A `token_ttl` of zero means no expiry."""
 
     token: ConfiguredSecret | None = None
     token_ttl: datetime.timedelta | None = None
@@ -139,7 +139,7 @@ class RunSettings:
     certificate_key: ConfiguredSecret | None = None
 
     def merged_over(self, lower: RunSettings) -> RunSettings:
-        """These settings over the lower ones; lists of phases and errors to skip are joined."""
+        """Merge these settings over the lower ones. The lists of phases and errors to skip are joined."""
         merged = {f.name: getattr(self, f.name) or getattr(lower, f.name) for f in dataclasses.fields(self)}
         for name in ("skip_phases", "ignore_preflight_errors"):
             merged[name] = tuple(dict.fromkeys((*getattr(lower, name), *getattr(self, name))))

@@ -52,7 +52,7 @@ class Sources:
 class LoadedConfig:
     """The spec, settings of this run, warnings, and the names of the files that were read.
 
-    `default_conflicts`: conflicts of values with defaults, which an existing cluster need not have.
+    `default_conflicts` are conflicts between values and defaults, which may not apply to an existing cluster.
     """
 
     spec: ClusterSpec
@@ -61,11 +61,11 @@ class LoadedConfig:
     sources: tuple[str, ...] = ()
     default_conflicts: tuple[Problem, ...] = ()
     implies_flannel: bool = False
-    """kubeadm's documents configure the network, and nothing says which pod network it is."""
+    """Whether kubeadm documents configure the network without anything selecting a pod network."""
 
 
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
-    """Load, merge and validate a configuration; ConfigProblems has all problems."""
+    """Load, merge and validate a configuration. Raise ConfigProblems with all problems."""
     default = [str(sources.default)] if sources.default is not None and sources.default.exists() else []
     base = _read_all(default, None, purpose.ignored_kinds)
     named = _read_all(sources.files, sources.stdin, purpose.ignored_kinds, sources.texts)
@@ -115,7 +115,7 @@ def _implies_flannel(merged: Layer, files: _Content) -> bool:
 def _split_doubts(
     problems: Iterable[Problem], origins: Mapping[FieldPath, Origin]
 ) -> tuple[list[Problem], list[Problem]]:
-    """Problems of values that were set, and conflicts with defaults."""
+    """Split problems into definite ones and conflicts with defaults."""
     certain: list[Problem] = []
     doubts: list[Problem] = []
     for problem in problems:
@@ -124,7 +124,7 @@ def _split_doubts(
 
 
 def _conflicts_with_default(problem: Problem, origins: Mapping[FieldPath, Origin]) -> bool:
-    """Whether the other value is an address range, version or endpoint that nobody has set."""
+    """Return whether the conflicting value is an address range, version or endpoint that was not set."""
     of_the_cluster = ("networking", "kubernetesVersion", "controlPlaneEndpoint")
     others = [path for path in problem.related_paths if path[0] in of_the_cluster]
     return bool(others) and not any(path in origins for path in others)
@@ -174,7 +174,7 @@ def _read_all(
 
 
 def _add_kubeadm_port(layer: Layer) -> Layer:
-    """Add the port that kubeadm's endpoints have by default: the API servers', not haproxy's."""
+    """Add kubeadm's default port to the endpoint, which is the API server's port and not haproxy's."""
     path = ("controlPlaneEndpoint",)
     text, origin = layer.data.get(path[0]), layer.origins.get(path)
     if not isinstance(text, str) or origin is None or origin.field is None:
@@ -190,7 +190,7 @@ def _add_kubeadm_port(layer: Layer) -> Layer:
 
 
 def _merge(parts: Sequence[_Content]) -> _Content:
-    """The content of all parts; later ones win."""
+    """Merge the content of all parts. Later parts take precedence."""
     return _Content(
         layers.merge(*(part.layer for part in parts)),
         functools.reduce(lambda lower, part: part.run.merged_over(lower), parts, RunSettings()),
@@ -201,7 +201,7 @@ def _merge(parts: Sequence[_Content]) -> _Content:
 
 
 def _read_source(source: str, stdin: BinaryIO | None) -> list[tuple[str, bytes, Problem | None]]:
-    """The texts of one --config: a file, the files of a directory in order, or standard input."""
+    """Return the texts of one --config: a file, the files of a directory in order, or standard input."""
     try:
         if source == "-":
             return [("<stdin>", stdin.read(yaml_document.MAX_BYTES + 1) if stdin is not None else b"", None)]
@@ -236,7 +236,7 @@ def _parse(source: str, text: bytes, unwanted: frozenset[str]) -> _Content:
 
 
 def _interpret(doc: Document, unwanted: frozenset[str]) -> _Content | Translation:
-    """Read one document as its apiVersion and kind say."""
+    """Read one document according to its apiVersion and kind."""
     if not isinstance(doc.data, dict):
         return _Content(
             problems=(*doc.problems, Problem((), "must be a mapping of fields", _HEAD, _origin(doc)))
@@ -277,7 +277,7 @@ def _explain_unknown(doc: Document, version: object, kind: object) -> list[Probl
 
 
 def _unknown_field(version: object, kind: object) -> tuple[str, object, list[str]]:
-    """The unknown field of the two, its value, and known values."""
+    """Return which of apiVersion and kind is unknown, its value, and the known values."""
     supported = [(API_VERSION, KIND), *kubeadm_documents.KINDS]
     if kinds := [known_kind for known_version, known_kind in supported if known_version == version]:
         return "kind", kind, kinds

@@ -1,4 +1,4 @@
-"""`saveMemory`: settings of the Go runtime with which a control plane needs less memory."""
+"""The Go runtime settings of `saveMemory`, which reduce the memory that a control plane needs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _SMALLER_HEAP = ("GOGC", "50")
 
 
 def variables(spec: ClusterSpec, program: str = "") -> Variables:
-    """The environment of a program on a control plane. Only the API server's heap is worth more CPU time."""
+    """Return a control plane program's environment. Only the API server's heap is worth more CPU time."""
     if not spec.save_memory:
         return ()
     return (NO_HUGE_PAGES, _SMALLER_HEAP) if program == "kube-apiserver" else (NO_HUGE_PAGES,)

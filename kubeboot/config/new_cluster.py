@@ -1,8 +1,7 @@
-"""The defaults that only a new cluster gets, and the versions that it can have.
+"""The defaults that apply only to new clusters, and the versions that a new cluster can have.
 
-The defaults of the model are those of a cluster that has no such field in its stored configuration. A field
-whose default for new clusters differs is set when the cluster is created, and then stored like any other: no
-later version changes it.
+The model's defaults apply to a cluster whose stored configuration lacks the field. A field with a different
+default for new clusters is set when the cluster is created and then stored, so no later version changes it.
 """
 
 from __future__ import annotations
@@ -20,13 +19,13 @@ DEFAULTS: Mapping[str, object] = {
     "ApiServer.encryptSecrets": True,
     "ApiServer.verifyKubelets": True,
 }
-"""By model and field, for the reference."""
+"""The defaults for new clusters by model and field, for the reference documentation."""
 
 
 def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSpec:
-    """The spec of a new cluster: fields that nobody set get the defaults for new clusters.
+    """Return the spec of a new cluster, in which unset fields have the defaults for new clusters.
 
-    `skipped`: phases that are left out. Without kube-proxy now, as with kubeadm, there is none later either.
+    `skipped` lists the skipped phases. As with kubeadm, skipping kube-proxy disables it permanently.
     """
     api_server = spec.api_server
     has_own_encryption = any(arg.name == "encryption-provider-config" for arg in api_server.extra_args)
@@ -52,15 +51,15 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
 
 
 def require_version(spec: ClusterSpec, *, has_ca: bool) -> None:
-    """ConfigInvalid (KB_VERSION) for a version that only existing clusters can have.
+    """Raise ConfigInvalid (KB_VERSION) for a version that only existing clusters can have.
 
-    `has_ca`: whether the first machine was given a cluster's keys, as it is for a restore.
+    `has_ca` tells whether the first machine was given an existing cluster's keys, as for a restore.
     """
     oldest = versions.OLDEST_FOR_NEW_CLUSTER
     if versions.is_before(spec.kubernetes_version, oldest) and not has_ca:
         raise errors.ConfigInvalid(
-            f"a new cluster cannot have Kubernetes {spec.kubernetes_version}: kubeboot has that version only"
-            " for clusters that exist, to adopt and upgrade them",
-            hint=f"set kubernetesVersion to 1.{oldest} or later, or leave it out for 1.{versions.NEWEST}",
+            f"cannot create a new cluster with Kubernetes {spec.kubernetes_version}: kubeboot supports this"
+            " version only for adopting and upgrading existing clusters",
+            hint=f"set kubernetesVersion to 1.{oldest} or later, or omit it to get 1.{versions.NEWEST}",
             reason="KB_VERSION",
         )

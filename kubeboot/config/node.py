@@ -1,4 +1,4 @@
-"""The settings of one machine, which follow from the spec and the machine's facts."""
+"""The settings of one machine, which are derived from the spec and the machine's facts."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ ROLES: Mapping[str, Role] = {
     "etcd": "etcd",
     "lb": "load_balancer",
 }
-"""By their names in flags and in the Cluster file."""
+"""The roles, by their names in flags and in the Cluster file."""
 
 
 @dataclasses.dataclass(frozen=True)
 class NodeSettings:
-    """What steps need to know about their machine; made by `plans.node_settings`."""
+    """The settings that steps need about their machine. Created by `plans.node_settings`."""
 
     name: str
     address: str
     role: Role
     ipv6_address: str = ""
-    """The second one of its Node, in a dual-stack cluster."""
+    """The Node's second address in a dual-stack cluster."""
     other_addresses: tuple[str, ...] = ()
-    """Further ones in its certificates: of the other IP family, and from before a move that has not ended."""
+    """More certificate addresses: of the other IP family, or the old ones during an address change."""
     former_sans: tuple[str, ...] = ()
-    """Names that the configuration removes from its certificates."""
+    """Names that the configuration removes from the machine's certificates."""
     interface: str = ""
     has_default_route: bool = True
-    """For the IP family of `address`; also a source address for Services that pods can answer."""
+    """Whether `address`'s IP family has a default route, with a source address that pods can reply to."""
     has_ipv6_default_route: bool = True
-    """For `ipv6_address`."""
+    """The same as `has_default_route`, for `ipv6_address`."""
     advertised_links: tuple[str, ...] = ()
-    """Interfaces whose default route for IPv6 the kernel has from router advertisements."""
+    """Interfaces whose IPv6 default route comes from router advertisements."""
     cpus: int = 1
     resolv_conf: str = "/etc/resolv.conf"
     nameservers: tuple[str, ...] = ()
@@ -56,7 +56,7 @@ class NodeSettings:
     taints: tuple[tuple[str, str, str], ...] = ()
     """(key, value, effect)."""
     keeps_taints: bool = False
-    """The Node exists, and its taints stay as they are."""
+    """The Node exists, and its taints are left unchanged."""
     was_single: bool = False
     """This run turns the cluster's setting `single` off."""
     former_taints: tuple[tuple[str, str, str], ...] = ()
@@ -65,26 +65,26 @@ class NodeSettings:
     runs_haproxy: bool = True
     """The machine runs haproxy."""
     protects_kernel_defaults: bool = False
-    """The kubelet does not start with other sysctls than those that kubeboot sets."""
+    """The kubelet refuses to start if the sysctls differ from the values that kubeboot sets."""
     signs_serving_certificate: bool = False
-    """Its kubelet signs its serving certificate itself: a cloud's names for it are on no record, or it lacks
-    the feature gate to ask for one."""
+    """The kubelet uses a self-signed serving certificate, because a cloud provider gives the Node names that
+    cannot be verified, or because the feature gate for requesting a certificate is disabled."""
     cri_socket: str = ""
-    """The endpoint of its external container runtime; empty if kubeboot provides containerd."""
+    """The endpoint of the external container runtime, or empty if kubeboot provides containerd."""
     keeps_containerd: bool = False
-    """containerd, its shim and runc are those that the machine had before it was adopted."""
+    """The machine keeps the containerd, shim and runc that it had before it was adopted."""
     keeps_containerd_config: bool = False
-    """The same for containerd's config.toml."""
+    """The machine keeps the config.toml that containerd had before the adoption."""
     memory_variables: tuple[tuple[str, str], ...] = dataclasses.field(default=(), kw_only=True)
-    """For the kubelet and containerd, whose shims inherit them."""
+    """Environment variables for the kubelet and containerd. containerd's shims inherit them."""
     proxy_variables: tuple[tuple[str, str], ...] = ()
     """Environment variables of containerd."""
     timeout_scale: float = 1.0
-    """By this factor its static pods have longer to start."""
+    """The factor by which the startup timeouts of static pods are extended."""
     keeps_timeouts: bool = False
     """The machine is already part of a running cluster, so `timeout_scale` changes no existing file."""
 
     @property
     def runtime_endpoint(self) -> str:
-        """The endpoint to which its kubelet connects."""
+        """The CRI endpoint to which the kubelet connects."""
         return self.cri_socket or containerd.ENDPOINT

@@ -20,7 +20,7 @@ GROUPS: Mapping[str, str] = {
     "virtual-ip": "keepalived",
     "etcd": "etcd",
     "defrag": "etcd's automatic defragmentation",
-    "snapshots": "etcd's snapshots by schedule",
+    "snapshots": "scheduled etcd snapshots",
     "control-plane": "API server, controller-manager and scheduler",
     "cluster": "ConfigMaps and RBAC",
     "token": "the bootstrap token",

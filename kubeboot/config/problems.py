@@ -14,9 +14,9 @@ FieldPath = tuple[str | int, ...]
 
 @dataclasses.dataclass(frozen=True)
 class Origin:
-    """Where a value comes from. `raw` is its text there, if known.
+    """The source of a value. `raw` is the value's text in that source, if known.
 
-    `field` is its name there, if that differs (a flag, kubeadm's field).
+    `field` is the value's name in that source if it differs, as for a flag or a kubeadm field.
     """
 
     source: str
@@ -31,9 +31,9 @@ class Origin:
 
 @dataclasses.dataclass(frozen=True)
 class Suggestion:
-    """A fix that names the known word that is most like another one, or `otherwise`.
+    """A fix that suggests the known word most similar to `word`, or else says `otherwise`.
 
-    It is looked for when it is shown, because that takes milliseconds.
+    The suggestion is computed only when it is displayed, because the search takes milliseconds.
     """
 
     word: str
@@ -46,9 +46,9 @@ class Suggestion:
 
 @dataclasses.dataclass(frozen=True)
 class Problem:
-    """One problem. `located` finds its `origin` from the path.
+    """One problem in a configuration. `with_origins` finds its `origin` from the path.
 
-    `related_paths`: other values that can cause it. A value that was set is named before a default.
+    `related_paths` are other values that can cause it. A value that was set is preferred to a default.
     """
 
     path: FieldPath
@@ -66,9 +66,9 @@ class Problem:
 
 
 _SHOWN = 50
-"""Problems in a message."""
+"""The maximum number of problems in a message."""
 _LONGEST = 1000
-"""Characters of a field's path or a message: a file that was pasted into a field is not printed."""
+"""The maximum length of a path or message, so that a file pasted into a field is not printed in full."""
 
 
 def _shortened(text: str) -> str:
@@ -111,7 +111,7 @@ def _order(problem: Problem) -> tuple[str, int, str]:
 
 
 def format_path(path: FieldPath) -> str:
-    """`apiServer.extraArgs[0].name`."""
+    """Format a path like `apiServer.extraArgs[0].name`."""
     text = ""
     for part in path:
         text += f"[{part}]" if isinstance(part, int) else f".{part}" if text else part
@@ -119,7 +119,7 @@ def format_path(path: FieldPath) -> str:
 
 
 def with_origins(problems: Iterable[Problem], origins: Mapping[FieldPath, Origin]) -> list[Problem]:
-    """The problems with the origin of their values, or of the nearest section around them."""
+    """Return the problems with the origin of their values, or of the nearest enclosing section."""
     return [p if p.origin else _locate(p, origins) for p in problems]
 
 
@@ -131,7 +131,7 @@ def _locate(problem: Problem, origins: Mapping[FieldPath, Origin]) -> Problem:
 
 
 def nearest_origin(path: FieldPath, origins: Mapping[FieldPath, Origin]) -> Origin | None:
-    """The origin of a path, or of the innermost section around it."""
+    """Return the origin of a path, or of the innermost enclosing section."""
     for length in range(len(path), -1, -1):
         if (origin := origins.get(path[:length])) is not None:
             return _extend_field(origin, path[length:])
@@ -147,12 +147,12 @@ def _extend_field(origin: Origin, rest: FieldPath) -> Origin:
 
 
 def escape_unprintable(text: str) -> str:
-    """The text with control characters and line breaks escaped."""
+    """Return the text with control characters and line breaks escaped."""
     return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
 
 
 def quote_value(value: object) -> str:
-    """A value in backticks, shortened."""
+    """Return a value in backticks, truncated if it is long."""
     match value:
         case dict():
             text = "{…}"
@@ -168,7 +168,7 @@ def quote_value(value: object) -> str:
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str | None:
-    """`did you mean …?`, if a known word is similar."""
+    """Return `did you mean …?` if a known word is similar, or else None."""
     words = list(known)
     by_letters = {_letters(known_word): known_word for known_word in words}
     same = by_letters.get(_letters(word))

@@ -96,7 +96,7 @@ node:
 
 
 def markdown() -> str:
-    """The text of docs/configuration.md."""
+    """Return the text of docs/configuration.md."""
     cluster = json_schema()
     models = cluster["$defs"]
     parts = [f"{_INTRO}\n```yaml\n{EXAMPLE}```\n", _section("Cluster", cluster, models)]
@@ -105,7 +105,7 @@ def markdown() -> str:
 
 
 def _referenced(model: Schema, models: Schema) -> list[str]:
-    """The names of models in the order in which their parents refer to them."""
+    """Return the names of models in the order in which their parents refer to them."""
     order: list[str] = []
     for field in model["properties"].values():
         for name in _refs(field):
@@ -176,7 +176,7 @@ def _default(model: str, field: str, shape: Schema, models: Schema) -> str:
 
 
 def _managed_fields() -> str:
-    """The fields of other programs' documents that kubeboot sets."""
+    """Return the table of the fields that kubeboot sets in other programs' documents."""
     spec = ClusterSpec()
     lines = ["## Fields that kubeboot sets", "", "| field | reason |", "|---|---|"]
     tables = (

@@ -1,4 +1,4 @@
-"""`null` in a configuration, which removes a setting from an existing cluster."""
+"""Handles `null` in a configuration, which removes a setting from an existing cluster."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _INCLUDED: Mapping[FieldPath, FieldPath] = {
     ("patches", "directory"): ("patches", "inline"),
     ("addonTemplates", "directory"): ("addonTemplates", "inline"),
 }
-"""Fields that name a file or directory, and the fields in which the cluster stores its content."""
+"""Fields that refer to a file or directory, and the fields in which the cluster stores that content."""
 
 
 def extract(layer: Layer) -> tuple[Layer, tuple[FieldPath, ...]]:
-    """The layer without its `null` values, and their paths.
+    """Return the layer without its `null` values, and the paths of those values.
 
-    An unknown field stays, so that validation reports it. So does a key without any value: YAML reads it as
+    An unknown field is kept, so that validation reports it. So is a key without any value: YAML reads it as
     null too, but it is usually a section whose lines were commented out.
     """
 
@@ -50,7 +50,7 @@ def extract(layer: Layer) -> tuple[Layer, tuple[FieldPath, ...]]:
 
 
 def insert(document: Mapping[str, Any], paths: Iterable[FieldPath]) -> dict[str, Any]:
-    """The document with `null` at these paths, as it was before `extract`."""
+    """Return the document with `null` at these paths, as it was before `extract`."""
     result = copy.deepcopy(dict(document))
     for *parents, name in paths:
         section = result
@@ -61,12 +61,12 @@ def insert(document: Mapping[str, Any], paths: Iterable[FieldPath]) -> dict[str,
 
 
 def covers(paths: Iterable[FieldPath], *field: str) -> bool:
-    """Whether the field is removed, by itself or with its section."""
+    """Return whether the field is removed, either directly or with its section."""
     return any(path == field[: len(path)] for path in paths)
 
 
 def apply(model: M, paths: Iterable[FieldPath], defaults: M) -> M:
-    """The model without these settings: a field gets its value in `defaults`, and a mapping loses the key."""
+    """Return the model without these settings. A field is reset to `defaults`; a mapping loses the key."""
     for path in paths:
         model = _remove(model, _INCLUDED.get(path, path), defaults)
     return model
@@ -80,7 +80,7 @@ def _remove(value: Any, path: FieldPath, defaults: object) -> Any:  # noqa: ANN4
                 default = getattr(defaults, name, field.default)
                 inner = _remove(getattr(value, name), rest, default) if rest else default
                 return value.model_copy(update={name: inner})
-    # A null that an earlier version has stored stays: without it a component would restart for nothing.
+    # A null that an earlier version has stored is kept, because removing it would restart a component.
     if not isinstance(value, dict) or value.get(key) is None:
         return value
     if rest:

@@ -1,4 +1,4 @@
-"""Converts a spec to a configuration document, and makes the JSON Schema of such documents."""
+"""Converts a spec to a configuration document, and builds the JSON Schema of such documents."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ _HEAD = {"apiVersion": API_VERSION, "kind": KIND}
 
 
 def to_full_document(spec: ClusterSpec) -> dict[str, Any]:
-    """A Cluster document with all fields that have a value, defaults included."""
+    """Return a Cluster document with all fields that have a value, including defaults."""
     return {**_HEAD, **spec.model_dump(mode="json", by_alias=True, exclude_none=True)}
 
 
 def to_document(spec: ClusterSpec) -> dict[str, Any]:
-    """A Cluster document with only the fields that were set."""
+    """Return a Cluster document with only the fields that were set."""
     return {**_HEAD, **spec.model_dump(mode="json", by_alias=True, exclude_unset=True)}
 
 
 def suggest_flags(run: RunSettings) -> list[str]:
-    """For each setting of a run in kubeadm's documents: the flag to use with a Cluster document."""
+    """Return the flag that replaces each run setting of kubeadm's documents with a Cluster document."""
     ttl = syntax.format_duration(run.token_ttl) if run.token_ttl else "0"
     table: tuple[tuple[str, object, str], ...] = (
         ("the bootstrap token", run.token, "use --token-file"),
@@ -49,7 +49,7 @@ def suggest_flags(run: RunSettings) -> list[str]:
 
 
 def json_schema() -> dict[str, Any]:
-    """The JSON Schema of the values in a configuration file."""
+    """Return the JSON Schema of the values in a configuration file."""
     inner = ClusterSpec.model_json_schema(by_alias=True)
     _describe("ClusterSpec", inner["properties"])
     for name, model in inner["$defs"].items():
@@ -65,7 +65,7 @@ def json_schema() -> dict[str, Any]:
 
 
 def editor_schema() -> dict[str, Any]:
-    """The same for editors: it also allows `null`, which removes a section, a setting or a mapping's key."""
+    """Return the schema for editors, which also allows `null` to remove a section, setting or key."""
     schema = json_schema()
     for model in (schema, *schema["$defs"].values()):
         for name, shape in model["properties"].items():
@@ -96,68 +96,70 @@ def _describe(model: str, properties: dict[str, Any]) -> None:
 
 DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
-    "ClusterSpec.kubernetesVersion": "the version; a minor alone, `1.37`, means its newest patch",
+    "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
+    "newest patch release",
     "ClusterSpec.controlPlaneEndpoint": "a stable `HOST[:PORT]` for all control planes; by default the first "
     "machine's haproxy",
-    "ClusterSpec.profile": "security settings: `default` is made for audits, `hardened` also refuses some "
-    "workloads, `kubeadm` has kubeadm's; an existing cluster keeps its own",
-    "ClusterSpec.saveMemory": "run control planes with smaller heaps; off with `profile: kubeadm`",
+    "ClusterSpec.profile": "the security profile: `default` is designed for audits, `hardened` also rejects "
+    "some workloads, and `kubeadm` uses kubeadm's settings; an existing cluster keeps its profile",
+    "ClusterSpec.saveMemory": "run control planes with smaller heaps; disabled with `profile: kubeadm`",
     "ClusterSpec.openFirewall": "allow the cluster's traffic in the machines' firewalls",
-    "ClusterSpec.single": "a cluster of one machine: the control plane gets no taint",
-    "ClusterSpec.networking": "address ranges, the DNS domain, and what connects pods",
+    "ClusterSpec.single": "create a single-machine cluster, whose control plane has no taint",
+    "ClusterSpec.networking": "address ranges, the DNS domain, and the pod network",
     "ClusterSpec.apiServer": "kube-apiserver",
     "ClusterSpec.controllerManager": "kube-controller-manager",
     "ClusterSpec.scheduler": "kube-scheduler",
     "ClusterSpec.etcd": "etcd, on the control planes or external",
     "ClusterSpec.loadBalancer": "the load balancer of the API servers",
     "ClusterSpec.certificates": "keys and validity of certificates",
-    "ClusterSpec.artifacts": "where binaries and images come from",
-    "ClusterSpec.registries": "where containerd gets the images of workloads",
-    "ClusterSpec.registryCredentialsFile": "a file with registries' passwords, for the kubelet",
+    "ClusterSpec.artifacts": "the sources of binaries and images",
+    "ClusterSpec.registries": "the registries and mirrors from which containerd pulls workload images",
+    "ClusterSpec.registryCredentialsFile": "a file with registry credentials for the kubelet",
     "ClusterSpec.featureGates": "feature gates of all Kubernetes components",
     "ClusterSpec.kubelet": "any field of KubeletConfiguration, overriding kubeboot's own, for all machines",
     "ClusterSpec.kubeProxy": "any field of KubeProxyConfiguration, overriding kubeboot's own",
     "ClusterSpec.dns": "CoreDNS",
-    "ClusterSpec.networkPolicies": "who may connect to which pods",
-    "ClusterSpec.audit": "which requests the API server logs",
+    "ClusterSpec.networkPolicies": "the enforcement of NetworkPolicies",
+    "ClusterSpec.audit": "the API server's audit log",
     "ClusterSpec.admission": "configuration of admission plugins",
-    "ClusterSpec.containerd": "how containerd reaches registries",
+    "ClusterSpec.containerd": "the proxies through which containerd reaches registries",
     "ClusterSpec.patches": "patches for manifests and component configs, as in kubeadm",
     "ClusterSpec.addons": "the enabled addons by name, each with its options; see [addons.md](addons.md)",
-    "ClusterSpec.addonTemplates": "addons of your own",
-    "ClusterSpec.node": "the machine that the command runs on",
-    "Networking.podNetwork": "what connects pods; `none`: a pod network that you install yourself; cannot be "
-    "changed later",
-    "Networking.kubeProxy": "whether kube-proxy forwards Services; false where the pod network does it; "
-    "cannot be changed later",
-    "Networking.podSubnet": "the pods' range, or one of each IP family: `10.244.0.0/16,fd00:244::/56`. With "
-    "`podNetwork: none` there is none by default, and Nodes get no ranges. "
-    "Each Node gets a /24 of IPv4 and a /64 of IPv6, or what node-cidr-mask-size (with two ranges: "
-    "node-cidr-mask-size-ipv4 and -ipv6) in controllerManager.extraArgs sets",
-    "Networking.serviceSubnet": "the services' range, or one of each IP family: "
-    "`10.96.0.0/12,fd00:96::/112`; the tenth address of the first is the DNS server's",
-    "Networking.dnsDomain": "the suffix of all names in the cluster",
+    "ClusterSpec.addonTemplates": "user-defined addons",
+    "ClusterSpec.node": "settings of the machine that the command runs on",
+    "Networking.podNetwork": "the pod network; with `none` you install one yourself; cannot be changed later",
+    "Networking.kubeProxy": "whether to run kube-proxy; set it to false if the pod network implements "
+    "Services; cannot be changed later",
+    "Networking.podSubnet": "the pod range, or one range of each IP family: `10.244.0.0/16,fd00:244::/56`. "
+    "With `podNetwork: none` there is no default, and Nodes then get no ranges. "
+    "Each Node gets an IPv4 /24 and an IPv6 /64, unless controllerManager.extraArgs sets "
+    "node-cidr-mask-size (with two ranges: node-cidr-mask-size-ipv4 and -ipv6)",
+    "Networking.serviceSubnet": "the Service range, or one range of each IP family: "
+    "`10.96.0.0/12,fd00:96::/112`; the cluster DNS gets the tenth address of the first range",
+    "Networking.dnsDomain": "the suffix of all DNS names in the cluster",
     "Networking.flannelMode": "how flannel writes its packet rules; an adopted cluster keeps its mode",
     "Networking.mtu": "the MTU of pods; by default that of each machine's interface, less 50 bytes for VXLAN",
-    "ClusterSpec.hosts": "the machines of the fleet, where there is no Ansible inventory",
+    "ClusterSpec.hosts": "the machines of the fleet, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",
-    "Hooks.before_host": "before kubeboot changes anything on the machine",
-    "Hooks.after_host": "after all changes on the machine",
-    "Hooks.before_init": "on the first control plane alone, before the cluster is made",
-    "Hooks.after_init": "once for the cluster, on the first control plane, once it exists",
-    "Hooks.before_reset": "before `up` or `down` resets a machine",
+    "Hooks.before_host": "runs before kubeboot changes anything on the machine",
+    "Hooks.after_host": "runs after all changes on the machine",
+    "Hooks.before_init": "runs only on the first control plane, before the cluster is created",
+    "Hooks.after_init": "runs once on the first control plane, after the cluster is created",
+    "Hooks.before_reset": "runs before `up` or `down` resets a machine",
     "HostEntry.name": "the name of the machine and its Node",
-    "HostEntry.role": "its role",
-    "HostEntry.address": "the address for the other machines; default: that of its default route",
+    "HostEntry.role": "the machine's role",
+    "HostEntry.address": "the address at which other machines reach it; default: the address of its default "
+    "route",
     "HostEntry.ssh": "SSH settings",
-    "HostEntry.labels": "labels of its Node",
-    "HostEntry.taints": "taints of its Node; default: those of its role",
-    "HostEntry.criSocket": "the socket of its own container runtime; default: `node.criSocket`",
+    "HostEntry.labels": "labels of the machine's Node",
+    "HostEntry.taints": "taints of the machine's Node; default: the taints of its role",
+    "HostEntry.criSocket": "the socket of a user-managed container runtime; default: `node.criSocket`",
     "SshOptions.host": "name or address to connect to; default: `address`, else the name",
     "SshOptions.user": "the user to log in as; users other than root need sudo",
     "SshOptions.port": "SSH port",
     "SshOptions.keyFile": "private key",
-    "SshOptions.hostKey": "its public host key, or the fingerprint (`SHA256:…`): no other is trusted",
+    "SshOptions.hostKey": "the machine's public host key or its fingerprint (`SHA256:…`); no other key is "
+    "trusted",
     "SshOptions.jump": "the jump hosts, [user@]host[:port], separated by commas",
     "SshOptions.options": "options of ssh_config",
     "SshOptions.local": "whether this is the machine that kubeboot runs on",
@@ -165,53 +167,56 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Component.extraEnvs": "environment variables of the container; their values are stored in Secret "
     "kube-system/kubeboot-environment",
     "Component.extraVolumes": "files and directories of the machine to mount into the container",
-    "Component.featureGates": "feature gates of this component, over the shared ones (etcd has its own)",
-    "ApiServer.certSANs": "additional names and addresses in its certificate",
-    "ApiServer.bindPort": "its port on every control plane",
+    "Component.featureGates": "feature gates of this component, which override the shared ones (etcd has "
+    "separate gates)",
+    "ApiServer.certSANs": "additional names and addresses in the API server's certificate",
+    "ApiServer.bindPort": "the API server's port on every control plane",
     "ApiServer.encryptSecrets": "encrypt Secrets in etcd; cannot be changed later",
-    "ApiServer.verifyKubelets": "accept only kubelets with a certificate of the cluster",
+    "ApiServer.verifyKubelets": "accept only kubelets whose serving certificate is signed by the cluster CA",
     "Etcd.external": "an external etcd",
-    "ExternalEtcd.endpoints": "client URLs of its members, `https://HOST:2379`",
-    "ExternalEtcd.httpEndpoints": "URLs of its HTTP requests, if they differ",
-    "ExternalEtcd.caFile": "the CA of its server certificates",
+    "ExternalEtcd.endpoints": "client URLs of the etcd members, `https://HOST:2379`",
+    "ExternalEtcd.httpEndpoints": "URLs for HTTP requests to etcd, if they differ from `endpoints`",
+    "ExternalEtcd.caFile": "the CA that signs the etcd server certificates",
     "ExternalEtcd.certFile": "the API servers' client certificate",
-    "ExternalEtcd.keyFile": "its private key",
-    "Etcd.dataDir": "the data directory, for etcd alone",
-    "Etcd.serverCertSANs": "additional names in its server certificate",
-    "Etcd.peerCertSANs": "additional names in its peer certificate",
-    "Etcd.snapshots": "snapshots by schedule",
-    "Snapshots.enabled": "whether they are made",
-    "Snapshots.schedule": "when, in UTC, in the syntax of a CronJob",
-    "Snapshots.keep": "how many each machine keeps",
-    "Snapshots.maxAgeDays": "remove older ones, but never the newest; 0: the number alone counts",
-    "Snapshots.directory": "where they are, on each machine",
+    "ExternalEtcd.keyFile": "the private key of the client certificate",
+    "Etcd.dataDir": "the data directory, which must be dedicated to etcd",
+    "Etcd.serverCertSANs": "additional names in the etcd server certificate",
+    "Etcd.peerCertSANs": "additional names in the etcd peer certificate",
+    "Etcd.snapshots": "scheduled snapshots",
+    "Snapshots.enabled": "whether scheduled snapshots are taken",
+    "Snapshots.schedule": "the schedule, in CronJob syntax and in UTC",
+    "Snapshots.keep": "the number of snapshots that each machine keeps",
+    "Snapshots.maxAgeDays": "delete snapshots older than this, except for the newest; 0: no age limit",
+    "Snapshots.directory": "the directory for snapshots on each machine",
     "Snapshots.recipients": "age or SSH public keys; each snapshot then becomes a complete, encrypted backup",
     "Etcd.defragmentation": "automatic defragmentation",
     "Defragmentation.enabled": "whether members are defragmented automatically",
-    "Defragmentation.schedule": "when their free space is checked, in UTC, in the syntax of a CronJob",
-    "Defragmentation.minFreeMegabytes": "the space that defragmenting a member must free, in MiB",
-    "Defragmentation.minFreePercent": "the share of its database that this must be",
-    "Snapshots.s3": "a bucket that gets a copy of each",
+    "Defragmentation.schedule": "the schedule for checking reclaimable space, in CronJob syntax and in UTC",
+    "Defragmentation.minFreeMegabytes": "defragment a member only if that frees at least this many MiB",
+    "Defragmentation.minFreePercent": "defragment a member only if that frees at least this percentage of "
+    "its database",
+    "Snapshots.s3": "an S3 bucket to which each snapshot is copied",
     "Snapshots.command": 'a shell command for each new snapshot, whose path is `"$1"`',
-    "ObjectStore.endpoint": "its URL, `https://HOST[:PORT]`",
-    "ObjectStore.bucket": "the bucket, which exists",
+    "ObjectStore.endpoint": "the URL of the object store, `https://HOST[:PORT]`",
+    "ObjectStore.bucket": "the name of an existing bucket",
     "ObjectStore.region": "the bucket's region",
-    "ObjectStore.folder": "the beginning of the objects' names; the machine's name follows",
-    "ObjectStore.caFile": "the CA of its certificate, if the machines do not trust it",
+    "ObjectStore.folder": "the prefix of the object keys, which is followed by the machine's name",
+    "ObjectStore.caFile": "the CA of the object store's certificate, if the machines do not trust it already",
     "ObjectStore.credentialsFile": "the file with the access key",
-    "LoadBalancer.mode": "where it runs",
+    "LoadBalancer.mode": "where the load balancer runs",
     "LoadBalancer.virtualIP": "an IP address that moves to another machine when one fails",
-    "VirtualIp.address": "an unused address in the machines' network; the default endpoint",
+    "VirtualIp.address": "an unused address in the machines' network, which becomes the default endpoint",
     "VirtualIp.routerId": "the VRRP router id, unique in that network; by default derived from the address",
-    "VirtualIp.peers": "for networks without multicast; fixes the group to these machines",
-    "LoadBalancer.port": "on all addresses of control planes, 127.0.0.1 of workers; the next port too",
-    "Certificates.algorithm": "of all keys",
-    "Certificates.validityDays": "of certificates",
-    "Certificates.caValidityDays": "of CAs",
+    "VirtualIp.peers": "the unicast peers for networks without multicast; only these machines can take part",
+    "LoadBalancer.port": "haproxy's port, on all addresses of control planes and on 127.0.0.1 of workers; "
+    "haproxy also uses the next port",
+    "Certificates.algorithm": "the algorithm of all keys",
+    "Certificates.validityDays": "the validity period of certificates",
+    "Certificates.caValidityDays": "the validity period of CA certificates",
     "Artifacts.bundle": "a bundle with all artifacts; nothing is downloaded",
     "Artifacts.directory": "a directory with all artifacts",
-    "Artifacts.imageRepository": "the repository of Kubernetes' images",
-    "Artifacts.mirrors": "for the beginning of a URL, its mirrors in order",
+    "Artifacts.imageRepository": "the repository of the Kubernetes images",
+    "Artifacts.mirrors": "maps a URL prefix to its mirrors, which are tried in order",
     "Artifacts.caFile": "additional CAs for downloads",
     "Artifacts.credentialsFile": "a file with passwords for downloads",
     "Artifacts.lockFile": "your own lock file: versions, URLs, checksums",
@@ -221,62 +226,65 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Registry.host": "the registry in image names, or `_default` for all others",
     "Registry.server": "replaces the registry for images that no mirror has",
     "Registry.mirrors": "mirrors that are tried first, in order",
-    "Registry.caFile": "the CA of its certificate",
+    "Registry.caFile": "the CA of the registry's certificate",
     "NodeOptions.name": "the Node's name; by default the hostname",
-    "NodeOptions.advertiseAddress": "the address for the other machines",
-    "NodeOptions.ipv6Address": "the second address, in a dual-stack cluster; by default one of the same "
-    "interface",
+    "NodeOptions.advertiseAddress": "the address at which other machines reach this one",
+    "NodeOptions.ipv6Address": "the second address in a dual-stack cluster; by default an address of the "
+    "same interface",
     "NodeOptions.criSocket": "the socket of your own container runtime; by default kubeboot installs "
     "containerd",
     "NodeOptions.labels": "labels of the Node",
-    "NodeOptions.taints": "taints; an empty list means none; by default control planes get the usual one",
+    "NodeOptions.taints": "taints of the Node; an empty list means none; by default control planes get the "
+    "standard taint",
     "NodeOptions.kubeletExtraArgs": "flags of this machine's kubelet",
-    "Taint.key": "its key",
-    "Taint.value": "its value",
-    "Taint.effect": "what it does to pods",
-    "Argument.name": "the flag without dashes",
-    "Argument.value": "its value, always a string",
-    "Variable.name": "its name",
-    "Variable.value": "its value",
+    "Taint.key": "the taint's key",
+    "Taint.value": "the taint's value",
+    "Taint.effect": "the taint's effect on pods",
+    "Argument.name": "the flag's name, without leading dashes",
+    "Argument.value": "the flag's value, always a string",
+    "Variable.name": "the variable's name",
+    "Variable.value": "the variable's value",
     "HostPathMount.name": "the volume's name in the pod",
     "HostPathMount.hostPath": "the path on the machine",
     "HostPathMount.mountPath": "the path in the container",
-    "HostPathMount.readOnly": "whether the container may not write to it",
+    "HostPathMount.readOnly": "whether the volume is mounted read-only",
     "HostPathMount.pathType": "as in a Pod's hostPath; with `File` a change of the file restarts the pod",
     "AuditLog.path": "the file, in a separate directory; `-` for the pod's log",
-    "AuditLog.format": "of each line",
+    "AuditLog.format": "the format of each log line",
     "AuditLog.maxAgeDays": "how long old files are kept; 0: forever",
     "AuditLog.maxBackups": "how many old files are kept; 0: all",
     "AuditLog.maxSizeMegabytes": "maximum size of a file",
     "Audit.policy": "the policy, with its apiVersion and kind",
-    "Audit.policyFile": "or a file with it",
+    "Audit.policyFile": "a file with the policy, instead of `policy`",
     "Audit.log": "the log file",
     "Admission.config": "the AdmissionConfiguration, with its apiVersion and kind",
-    "Admission.configFile": "or a file with it",
+    "Admission.configFile": "a file with the AdmissionConfiguration, instead of `config`",
     "Dns.managed": "false: kubeboot neither installs nor upgrades CoreDNS, and the other fields are unused",
     "Dns.replicas": "number of pods",
     "Dns.upstream": "addresses of name servers for all other names; by default those of the machine",
     "Dns.extraCorefile": "server blocks that are added to the Corefile",
     "Dns.corefile": "the whole Corefile, instead of kubeboot's",
-    "NetworkPolicies.enforced": "whether they are enforced; false where another component does it, "
-    "which is the default of a new cluster with `podNetwork: none`",
-    "NetworkPolicies.whenDown": "they are refused, or allowed whatever the policies say",
+    "NetworkPolicies.enforced": "whether kubeboot enforces NetworkPolicies; set it to false if another "
+    "component does; false by default in a new cluster with `podNetwork: none`",
+    "NetworkPolicies.whenDown": "whether new connections are refused, or allowed regardless of the policies, "
+    "while the policy enforcer is down",
     "Containerd.httpProxy": "proxy for http://",
     "Containerd.httpsProxy": "proxy for https://",
-    "Containerd.noProxy": "names, addresses and ranges without a proxy, besides the cluster's own",
-    "Patch.target": "what to patch",
+    "Containerd.noProxy": "names, addresses and ranges that bypass the proxy, besides the cluster's own",
+    "Patch.target": "the manifest or component config to patch",
     "Patch.type": "the type of the patch",
     "Patch.patch": "the patch, as YAML or JSON text",
-    "AddonTemplates.directory": "a directory with a directory for each addon",
+    "AddonTemplates.directory": "a directory with a subdirectory for each addon",
     "AddonTemplates.inline": "addons by name, instead of a directory",
     "AddonTemplate.description": "the content of addon.yaml",
     "AddonTemplate.objects": "the text of objects.yaml.j2",
-    "Patches.directory": "a directory of files named TARGET[SUFFIX][+TYPE].yaml or .json, in their order",
-    "Patches.inline": "inline patches, applied after those of the directory",
+    "Patches.directory": "a directory of files named TARGET[SUFFIX][+TYPE].yaml or .json, applied in name "
+    "order",
+    "Patches.inline": "inline patches, applied after the patches from the directory",
 }
 """By model and field name in the file. ApiServer and Etcd inherit the fields of Component."""
 
 
 def describe_field(model: str, field: str) -> str:
-    """The description of a field; KeyError if it has none."""
+    """Return the description of a field. Raise KeyError if it has none."""
     return DESCRIPTIONS.get(f"{model}.{field}") or DESCRIPTIONS[f"Component.{field}"]

@@ -1,4 +1,4 @@
-"""What the security profiles add to kubeadm's own settings: flags, files and kubelet fields.
+"""The flags, files and kubelet fields that the security profiles add to kubeadm's settings.
 
 `kubeadm` adds nothing. `default` must not break an ordinary workload. `hardened` may refuse workloads.
 """
@@ -17,7 +17,7 @@ Flags = tuple[tuple[str, str], ...]
 
 NEW_CLUSTER_PROFILE = "default"
 SYSTEM_NAMESPACES = ("kube-system", "kube-flannel")
-"""Their pods use the machine's network, which Pod Security's levels do not allow."""
+"""Pods in these namespaces use the host network, which the Pod Security levels do not allow."""
 TLS_VERSION = "VersionTLS12"
 TLS_CIPHER_SUITES = (
     "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
@@ -25,14 +25,14 @@ TLS_CIPHER_SUITES = (
     "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
     "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
 )
-"""For TLS 1.2; those of TLS 1.3 are always on."""
+"""The cipher suites for TLS 1.2. The TLS 1.3 suites are always enabled."""
 ANONYMOUS_PATHS = (
     "/livez",
     "/readyz",
     "/healthz",
     "/api/v1/namespaces/kube-public/configmaps/cluster-info",
 )
-"""For probes and load balancers, and for machines that join."""
+"""The paths that probes, load balancers and joining machines request anonymously."""
 
 _COMPONENT_FLAGS: Flags = (
     ("profiling", "false"),
@@ -42,12 +42,12 @@ _COMPONENT_FLAGS: Flags = (
 _API_SERVER_FLAGS: Flags = (
     *_COMPONENT_FLAGS,
     ("service-account-extend-token-expiration", "false"),
-    # Without it an API server that ends waits for clients that watch, until the kubelet kills it after 30 s.
+    # Without this, a terminating API server waits for open watches until the kubelet kills it after 30 s.
     ("shutdown-watch-termination-grace-period", "5s"),
 )
 _HARDENED_PLUGINS = "NodeRestriction,DenyServiceExternalIPs,EventRateLimit"
-"""Without AlwaysPullImages: a node that got its images from a bundle could not start them. Kubelets check the
-credentials for images that they have pulled."""
+"""AlwaysPullImages is omitted, because a node could not start images from a bundle with it. Kubelets check
+the credentials for images that they have pulled."""
 _EVENT_LIMITS = (
     {"type": "Namespace", "qps": 50, "burst": 100, "cacheSize": 2000},
     {"type": "User", "qps": 50, "burst": 100, "cacheSize": 2000},
@@ -55,27 +55,27 @@ _EVENT_LIMITS = (
 _AUDIT_FLAGS = frozenset({"audit-policy-file", "audit-log-path"})
 _AUTHENTICATION_FLAGS = frozenset({"authentication-config", "anonymous-auth"})
 _AUTHENTICATION_V1 = 34
-"""The minor from which the AuthenticationConfiguration has version v1."""
+"""The minor version from which the AuthenticationConfiguration has version v1."""
 
 
 def is_on(spec: ClusterSpec) -> bool:
-    """Whether the cluster has a profile with settings of its own."""
+    """Return whether the cluster's profile adds settings to kubeadm's."""
     return spec.profile != "kubeadm"
 
 
 def component_flags(spec: ClusterSpec, component: Component) -> Flags:
-    """For kube-controller-manager and kube-scheduler; without flags that the user sets."""
+    """Return the flags for kube-controller-manager and kube-scheduler, except those that the user sets."""
     return without_configured(_COMPONENT_FLAGS, component) if is_on(spec) else ()
 
 
 def api_server_flags(spec: ClusterSpec) -> Flags:
-    """For kube-apiserver; without flags that the user sets."""
+    """Return the flags for kube-apiserver, except those that the user sets."""
     plugins = (("enable-admission-plugins", _HARDENED_PLUGINS),) if spec.profile == "hardened" else ()
     return without_configured((*_API_SERVER_FLAGS, *plugins), spec.api_server) if is_on(spec) else ()
 
 
 def without_configured(flags: Flags, component: Component) -> Flags:
-    """The flags that the user does not set."""
+    """Return the flags that the user does not set."""
     configured = _flag_names(component)
     return tuple((name, value) for name, value in flags if name not in configured)
 
@@ -85,7 +85,7 @@ def _flag_names(component: Component) -> frozenset[str]:
 
 
 def audit_policy(spec: ClusterSpec) -> Mapping[str, Any]:
-    """The user's audit policy, else the profile's; empty: there is no audit log, or the user's flags say."""
+    """Return the user's or the profile's audit policy. It is empty without a log, or if flags set it up."""
     if spec.audit.policy or not is_on(spec) or _flag_names(spec.api_server) & _AUDIT_FLAGS:
         return spec.audit.policy
     return _default_audit_policy()
@@ -98,9 +98,9 @@ def _default_audit_policy() -> Mapping[str, Any]:
 
 
 def authentication_config(spec: ClusterSpec) -> Mapping[str, Any]:
-    """The AuthenticationConfiguration: anonymous requests for a few paths only.
+    """Return the AuthenticationConfiguration, which allows anonymous requests for only a few paths.
 
-    Empty where the user authenticates with OIDC flags, which the API server does not accept beside it.
+    It is empty if the user sets OIDC flags, which the API server does not accept together with it.
     """
     flags = _flag_names(spec.api_server)
     if not is_on(spec) or flags & _AUTHENTICATION_FLAGS or any(name.startswith("oidc-") for name in flags):
@@ -114,7 +114,7 @@ def authentication_config(spec: ClusterSpec) -> Mapping[str, Any]:
 
 
 def admission_config(spec: ClusterSpec) -> Mapping[str, Any]:
-    """The AdmissionConfiguration: the user's, with the profile's plugins that it does not configure."""
+    """Return the user's AdmissionConfiguration, plus the profile's plugins that it does not configure."""
     admission: Admission = spec.admission
     if not is_on(spec) or "admission-control-config-file" in _flag_names(spec.api_server):
         return admission.config
@@ -143,7 +143,7 @@ def _plugins(spec: ClusterSpec) -> tuple[dict[str, Any], ...]:
 
 
 def _pod_security(enforce: str, warn: str) -> dict[str, Any]:
-    """Pod Security's levels for namespaces without labels."""
+    """Return the Pod Security configuration for namespaces without labels."""
     levels = {"enforce": enforce, "audit": warn, "warn": warn}
     configuration = {
         "apiVersion": "pod-security.admission.config.k8s.io/v1",
@@ -155,12 +155,12 @@ def _pod_security(enforce: str, warn: str) -> dict[str, Any]:
 
 
 def kubelet_fields(spec: ClusterSpec) -> dict[str, Any]:
-    """For the KubeletConfiguration that all nodes share."""
+    """Return the profile's fields for the KubeletConfiguration that all nodes share."""
     if not is_on(spec):
         return {}
     return {
         "enableProfilingHandler": False,
-        # the kubelet's chains keep other machines away from what listens on 127.0.0.1
+        # the kubelet's chains block other machines from reaching services that listen on 127.0.0.1
         "makeIPTablesUtilChains": True,
         "tlsCipherSuites": list(TLS_CIPHER_SUITES),
         "tlsMinVersion": TLS_VERSION,

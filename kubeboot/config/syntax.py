@@ -25,18 +25,18 @@ _REPOSITORY = re.compile(
 
 
 def check_label(name: str) -> str | None:
-    """An RFC 1123 label."""
+    """Check an RFC 1123 label."""
     if not name:
         return "is empty"
     if _LABEL.match(name):
         return None
     if len(name) > 63:
         return "is longer than 63 characters"
-    return "must consist of lower-case letters, digits and inner `-`"
+    return "must consist of lower-case letters, digits and `-`, and must not begin or end with `-`"
 
 
 def check_subdomain(name: str) -> str | None:
-    """An RFC 1123 subdomain: labels with dots between them."""
+    """Check an RFC 1123 subdomain, which consists of labels separated by dots."""
     if len(name) > 253:
         return "is longer than 253 characters"
     if "." not in name:
@@ -48,29 +48,29 @@ def check_subdomain(name: str) -> str | None:
 
 
 def check_label_key(key: str) -> str | None:
-    """A Kubernetes label or taint key: an optional DNS prefix, a slash, a name."""
+    """Check a Kubernetes label or taint key: an optional DNS prefix, a slash, and a name."""
     prefix, slash, name = key.rpartition("/")
     if slash and (wrong := check_subdomain(prefix)):
         return f"prefix {wrong}"
     if not _LABEL_NAME.match(name):
-        return "is not a key: up to 63 letters, digits, `-`, `_` and `.`, with a DNS prefix and `/` before it"
+        return "is not a valid key: up to 63 letters, digits, `-`, `_` and `.`, after an optional DNS prefix"
     return None
 
 
 def check_label_value(value: str) -> str | None:
-    """A Kubernetes label or taint value."""
+    """Check a Kubernetes label or taint value."""
     if _LABEL_VALUE.match(value):
         return None
-    return "is not a label value: up to 63 letters, digits, `-`, `_` and `.`"
+    return "is not a valid label value: up to 63 letters, digits, `-`, `_` and `.`"
 
 
 def check_variable_name(name: str) -> str | None:
-    """The name of an environment variable, as Kubernetes accepts it."""
+    """Check the name of an environment variable by the rules of Kubernetes."""
     return None if _VARIABLE.match(name) else "is not a valid variable name"
 
 
 def parse_ip(text: str) -> Address | None:
-    """Parse an IP address without a zone; None if it is not one."""
+    """Parse an IP address without a zone. Return None if it is invalid."""
     try:
         return None if "%" in text else ipaddress.ip_address(text)
     except ValueError:
@@ -78,14 +78,14 @@ def parse_ip(text: str) -> Address | None:
 
 
 def is_reachable(address: Address) -> bool:
-    """Whether other machines can reach a machine at an address of this kind."""
+    """Return whether other machines can reach a machine at an address of this kind."""
     return not (
         address.is_loopback or address.is_unspecified or address.is_multicast or address.is_link_local
     )
 
 
 def parse_cidr(text: str) -> tuple[Network | None, str | None, str | None]:
-    """Parse one CIDR range: the network, what is wrong, and the fix."""
+    """Parse one CIDR range. Return the network, the problem, and the fix."""
     address, slash, length = text.partition("/")
     if not slash:
         fix = f"write it as {text}/16" if parse_ip(address) else "write it like 10.244.0.0/16"
@@ -100,9 +100,9 @@ def parse_cidr(text: str) -> tuple[Network | None, str | None, str | None]:
 
 
 def normalize_ranges(text: str, *, lenient: bool = False) -> str:
-    """Ranges as Kubernetes prints them; what is not valid is returned unchanged.
+    """Return ranges as Kubernetes prints them. Invalid ranges are returned unchanged.
 
-    `lenient`: as in kubeadm, a range may have spaces around it, and be named by any of its addresses.
+    With `lenient`, as in kubeadm, a range may have surrounding spaces and may be given by any address in it.
     """
     parsed = ((part, *parse_cidr(part.strip() if lenient else part)) for part in text.split(","))
     return ",".join(
@@ -111,23 +111,23 @@ def normalize_ranges(text: str, *, lenient: bool = False) -> str:
 
 
 def parse_ranges(text: str) -> tuple[Network, ...]:
-    """The valid ones of one or two CIDR ranges with a comma between them."""
+    """Return the valid ranges among one or two comma-separated CIDR ranges."""
     parsed = (parse_cidr(part) for part in text.split(","))
     return tuple(network for network, wrong, _ in parsed if network is not None and wrong is None)
 
 
 def check_port(number: int) -> str | None:
-    """A TCP port."""
+    """Check a TCP port."""
     return None if 1 <= number <= 65535 else "is not between 1 and 65535"
 
 
 def is_port(text: str) -> bool:
-    """Whether a text is a TCP port number in ASCII digits."""
+    """Return whether a text is a TCP port number in ASCII digits."""
     return re.fullmatch(r"[0-9]{1,5}", text) is not None and check_port(int(text)) is None
 
 
 def check_host(text: str) -> str | None:
-    """An IP address or a DNS name."""
+    """Check an IP address or a DNS name."""
     if parse_ip(text) is not None:
         return None
     if re.fullmatch(r"[0-9.]+", text):
@@ -136,7 +136,7 @@ def check_host(text: str) -> str | None:
 
 
 def check_machine_address(text: str) -> str | None:
-    """An address that a machine can have: not 0.0.0.0, multicast or broadcast. Names are not checked."""
+    """Check that an address is not 0.0.0.0, multicast or broadcast. Names are not checked."""
     address = parse_ip(text)
     if address is None or not (address.is_unspecified or address.is_multicast or text == "255.255.255.255"):
         return None
@@ -144,7 +144,7 @@ def check_machine_address(text: str) -> str | None:
 
 
 def check_san(text: str) -> str | None:
-    """A subject alternative name: an IP address, a DNS name, or a wildcard."""
+    """Check a subject alternative name: an IP address, a DNS name, or a wildcard."""
     return "is neither an IP address nor a DNS name" if check_host(text.removeprefix("*.")) else None
 
 
@@ -154,13 +154,13 @@ def split_endpoint(text: str, default_port: int | None = None) -> tuple[str, int
         raise ValueError(f"is a URL; write only `{text.split('://', 1)[1].split('/', 1)[0] or 'HOST:PORT'}`")
     name, number = _split(text)
     if wrong := check_host(name):
-        raise ValueError(f"has the host `{name}`: it {wrong}")
+        raise ValueError(f"has an invalid host: `{name}` {wrong}")
     if number is None:
         return name, default_port
     if not re.fullmatch(r"[0-9]{1,5}", number):
-        raise ValueError(f"has the port `{number}`: it is not a number")
+        raise ValueError(f"has an invalid port: `{number}` is not a number")
     if wrong := check_port(int(number)):
-        raise ValueError(f"has the port {number}: it {wrong}")
+        raise ValueError(f"has an invalid port: {number} {wrong}")
     return name, int(number)
 
 
@@ -181,12 +181,12 @@ def _split(text: str) -> tuple[str, str | None]:
 
 
 def check_token_id(text: str) -> str | None:
-    """The id of a bootstrap token, which is its public part."""
+    """Check the id of a bootstrap token, which is its public part."""
     return None if _TOKEN_ID.match(text) else "is not a token id: 6 lower-case letters or digits"
 
 
 def check_repository(text: str) -> tuple[str | None, str | None]:
-    """An image repository without a tag: what is wrong, and the fix."""
+    """Check an image repository without a tag. Return the problem and the fix."""
     if "://" in text:
         return "is a URL", f"write it as `{text.split('://', 1)[1].rstrip('/')}`"
     if text.endswith("/"):
@@ -197,7 +197,7 @@ def check_repository(text: str) -> tuple[str | None, str | None]:
 
 
 def check_absolute_path(text: str) -> str | None:
-    """An absolute path without `..`."""
+    """Check for an absolute path without `..`."""
     if not text.startswith("/"):
         return "is not an absolute path"
     if "\0" in text or "\n" in text:
@@ -219,7 +219,7 @@ _GO_LONGEST = (2**63 - 1) / 1e9
 
 
 def parse_duration(text: str) -> datetime.timedelta | None:
-    """Parse a duration like `24h`; None if it is not valid, or longer than 100 years."""
+    """Parse a duration like `24h`. Return None if it is invalid or longer than 100 years."""
     if text == "0":
         return datetime.timedelta(0)
     if not _WHOLE.match(text):
@@ -229,7 +229,7 @@ def parse_duration(text: str) -> datetime.timedelta | None:
 
 
 def parse_go_duration(text: str) -> float | None:
-    """Seconds of a duration as Go parses it, without days or a bare `30`; None if it is not valid."""
+    """Parse a duration into seconds as Go does, without days or a bare `30`. Return None if invalid."""
     match = _GO_WHOLE.match(text)
     if match is None:
         return None
@@ -238,7 +238,7 @@ def parse_go_duration(text: str) -> float | None:
 
 
 def format_duration(duration: datetime.timedelta) -> str:
-    """A duration for messages: `23h59m`, `4m0s`, `12s`."""
+    """Format a duration for messages: `23h59m`, `4m0s`, `12s`."""
     seconds = max(0, round(duration.total_seconds()))
     hours, minutes = seconds // 3600, seconds % 3600 // 60
     if hours:
@@ -259,7 +259,7 @@ _QUANTITY_UNITS = {
 
 
 def parse_quantity(text: str) -> Decimal | None:
-    """Parse a quantity; None if it is not valid."""
+    """Parse a quantity. Return None if it is invalid."""
     match = _QUANTITY.match(text)
     if match is None:
         return None

@@ -1,4 +1,4 @@
-"""Validates plain data as a ClusterSpec, and words all problems in it."""
+"""Validates plain data as a ClusterSpec, and describes all problems in it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _ROUNDS = 8
 def validate(
     data: Mapping[str, Any], origins: Mapping[FieldPath, Origin]
 ) -> tuple[ClusterSpec | None, list[Problem]]:
-    """The spec (None if a value has the wrong type) and all problems with their origins.
+    """Return the spec (None if a value has the wrong type) and all problems with their origins.
 
     Values of the wrong type are removed, and the rules check the rest, so that one run reports everything.
     """
@@ -62,7 +62,7 @@ def validate(
 
 
 def _without(data: dict[str, Any], paths: Iterable[FieldPath]) -> dict[str, Any]:
-    """The data without these paths; lists are removed whole, because indices would shift."""
+    """Return the data without these paths. Lists are removed entirely, because indices would shift."""
     removed: dict[str | int, list[FieldPath]] = {}
     for path in paths:
         if not path:
@@ -96,10 +96,10 @@ def _explain(detail: ErrorDetails, shown: str, path: FieldPath) -> tuple[str, st
     if kind in _TYPES:
         return _wrong_type(kind, value, shown)
     if value is None:
-        return "must have a value, and is empty", "give a value, or remove the line"
+        return "must have a value, but is empty", "set a value, or remove the line"
     if kind in _BOUNDS:
         limit = context.get("ge", context.get("le"))
-        return f"must be {_BOUNDS[kind]} {limit}, and is {shown}", None
+        return f"must be {_BOUNDS[kind]} {limit}, but is {shown}", None
     if kind == "literal_error":
         expected = str(context.get("expected", "")).replace("'", "`")
         options = [word.strip("` ") for word in expected.replace(" or ", ",").split(",")]
@@ -107,7 +107,7 @@ def _explain(detail: ErrorDetails, shown: str, path: FieldPath) -> tuple[str, st
     if kind == "string_pattern_mismatch":
         bare = str(value).lstrip("-").partition("=")[0].lower()
         fix = f"write it without dashes and value: `{bare}`" if bare.replace("-", "").isalnum() else None
-        return f"{shown} is not a flag's name", fix
+        return f"{shown} is not a valid flag name", fix
     return f"{shown}: {detail['msg'][:1].lower()}{detail['msg'][1:]}", None
 
 
@@ -129,10 +129,10 @@ _BOUNDS = {"greater_than_equal": "at least", "less_than_equal": "at most"}
 def _wrong_type(kind: str, value: object, shown: str) -> tuple[str, str | None]:
     expected = _TYPES[kind]
     if value is None:
-        return f"must be {expected}, and is empty", "give a value, or remove the line"
-    message = f"must be {expected}, and {shown} is {yaml_document.type_name(value)} in YAML"
+        return f"must be {expected}, but is empty", "set a value, or remove the line"
+    message = f"must be {expected}, but {shown} is {yaml_document.type_name(value)} in YAML"
     if isinstance(value, float) and expected == "a whole number":
-        return f"must be a whole number, and {shown} is not one", None
+        return f"must be a whole number, but is {shown}", None
     if expected == "a string" and not isinstance(value, dict | tuple):
         return message, f'quote it: "{shown.strip("`")}"'
     if expected == "a list" and isinstance(value, str):
@@ -143,7 +143,7 @@ def _wrong_type(kind: str, value: object, shown: str) -> tuple[str, str | None]:
 
 
 def field_names(path: FieldPath) -> list[str]:
-    """The names of the fields in a section; empty if any name is allowed."""
+    """Return the names of the fields in a section, or an empty list if any name is allowed."""
     model: object = ClusterSpec
     for part in path:
         model = _type_at(model, part)
@@ -162,7 +162,7 @@ def _type_at(model: object, part: str | int) -> object:
 
 
 def _without_none(annotation: object) -> object:
-    """The annotation without `| None`."""
+    """Return the annotation without `| None`."""
     if isinstance(annotation, types.UnionType) or typing.get_origin(annotation) is typing.Union:
         return next((a for a in typing.get_args(annotation) if a is not type(None)), None)
     return annotation

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 @dataclasses.dataclass(frozen=True)
 class Release:
-    """The newest patch of a minor, and the etcd minor that kubeadm uses with it."""
+    """The newest patch release of a minor version, and the etcd minor version that kubeadm uses with it."""
 
     version: str
     etcd: str
@@ -22,11 +22,11 @@ RELEASES: Mapping[int, Release] = {
     36: Release("v1.36.8", etcd="3.6"),
     37: Release("v1.37.3", etcd="3.7"),
 }
-"""By minor."""
+"""The supported releases, by minor version."""
 
 OLDEST, NEWEST = min(RELEASES), max(RELEASES)
 OLDEST_FOR_NEW_CLUSTER = 34
-"""Earlier minors are for clusters that exist: to adopt them, to run them, and to upgrade them."""
+"""Earlier minor versions are supported only for adopting, running and upgrading existing clusters."""
 MAX_KUBELET_SKEW = 3
 MAX_CONTROL_PLANE_SKEW = 1
 OLDEST_CONTAINERD = (2, 0)
@@ -60,48 +60,48 @@ def parse(text: str) -> Version | None:
 
 
 def normalize(text: str) -> str:
-    """The version as Kubernetes writes it; any other text is returned unchanged."""
+    """Return the version as Kubernetes writes it. Any other text is returned unchanged."""
     version = parse(text)
     return str(version) if version else text
 
 
 def is_minor(text: str) -> bool:
-    """Whether this is a version without a patch, such as `1.37`."""
+    """Return whether this is a version without a patch number, such as `1.37`."""
     match = _VERSION.match(text)
     return match is not None and match[3] is None
 
 
 def is_other_minor(running: str, target: str) -> bool:
-    """Whether both are versions, of different minors."""
+    """Return whether both texts are valid versions with different minor versions."""
     old, new = parse(running), parse(target)
     return old is not None and new is not None and old.minor != new.minor
 
 
 def is_before(text: str, minor: int) -> bool:
-    """Whether this is a version of an earlier minor."""
+    """Return whether this is a valid version with an earlier minor version."""
     version = parse(text)
     return version is not None and version.minor < minor
 
 
 def upgrade_path(source: Version, target: Version) -> tuple[Version, ...]:
-    """The versions to install one after the other, the target last: no minor can be skipped."""
+    """Return the versions to install in order, up to the target. No minor version can be skipped."""
     between = (parse(RELEASES[minor].version) for minor in range(source.minor + 1, target.minor))
     return (*filter(None, between), target)
 
 
 def is_supported(version: Version) -> bool:
-    """Whether kubeboot can install this version."""
+    """Return whether kubeboot can install this version."""
     return version.major == 1 and version.minor in RELEASES
 
 
 def list_supported() -> str:
-    """The supported versions for messages: `v1.36.x and v1.37.x`."""
+    """Return the supported versions for messages: `v1.36.x and v1.37.x`."""
     *others, newest = (f"v1.{minor}.x" for minor in sorted(RELEASES))
     return f"{', '.join(others)} and {newest}"
 
 
 def kubelet_skew(apiserver: Version, kubelet: Version) -> str | None:
-    """The problem of a kubelet with an API server of this version; None if there is none."""
+    """Return the version skew problem between a kubelet and an API server, or None."""
     if (kubelet.major, kubelet.minor) > (apiserver.major, apiserver.minor):
         return f"kubelet {kubelet} is newer than the API server, {apiserver}"
     if apiserver.minor - kubelet.minor > MAX_KUBELET_SKEW:
@@ -110,7 +110,7 @@ def kubelet_skew(apiserver: Version, kubelet: Version) -> str | None:
 
 
 def control_plane_skew(newest: Version, other: Version) -> str | None:
-    """The problem of two control plane components with these versions; None if there is none."""
+    """Return the version skew problem between two control plane components, or None."""
     if other > newest:
         return control_plane_skew(other, newest)
     if newest.minor - other.minor > MAX_CONTROL_PLANE_SKEW:

@@ -25,7 +25,7 @@ _TAG = "tag:yaml.org,2002:"
 _SCALARS = ("str", "int", "float", "bool", "null")
 _OF_KUBEADM = ("kubeadm.k8s.io/", "kubelet.config.k8s.io/", "kubeproxy.config.k8s.io/")
 _ALWAYS_STRINGS = ("name", "value", "clusterName")
-"""In these fields earlier versions accepted `n` and `1e3` without quotes, which kubeadm refuses."""
+"""Fields in which earlier versions accepted an unquoted `n` or `1e3`, which kubeadm rejects."""
 _AMBIGUOUS_NUMBER = re.compile(r"[-+]?(0[0-7_]+|[0-9_]+:[0-9:_]+)")
 """YAML 1.1 reads 06443 as octal, and 1:30 as 90."""
 
@@ -38,7 +38,7 @@ class Misread:
 
 
 UNREADABLE = Misread("broken")
-"""In place of a value that could not be read; a Problem reports it."""
+"""The placeholder for a value that could not be read. A Problem reports the error."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,7 +53,7 @@ class Document:
 
 
 def parse(text: bytes, source: str) -> tuple[list[Document], list[Problem]]:
-    """The documents of a text that are not empty, and the problems of the text as a whole."""
+    """Return the non-empty documents of a text, and the problems of the text as a whole."""
     misread: list[Problem] = []
     try:
         render.check_size(text)
@@ -76,7 +76,7 @@ def parse(text: bytes, source: str) -> tuple[list[Document], list[Problem]]:
 
 
 def type_name(value: object) -> str:
-    """The type that YAML reads a value as, for people who meant another one."""
+    """Describe the type that YAML reads a value as, for users who meant another type."""
     if isinstance(value, bool):
         return str(value).lower()
     names: tuple[tuple[type | types.UnionType, str], ...] = (
@@ -98,7 +98,7 @@ class _TooManyValues(Exception):
 
 
 def _count_values(node: yaml.Node, known: dict[int, int]) -> int:
-    """The values in a node, those of aliases each time; `known` has the counts of nodes by id."""
+    """Count the values in a node, including every use of an alias. `known` caches counts by node id."""
     if id(node) not in known:
         known[id(node)] = 1  # an alias that contains itself is not followed
         inner = node.value if isinstance(node, yaml.CollectionNode) else ()
@@ -113,9 +113,9 @@ def _syntax_problem(error: yaml.YAMLError, text: bytes, source: str) -> Problem:
     lines = [mark.line for mark in marks if mark]
     if explained := characters.find_bad_line(text, [*lines, *(line - 1 for line in lines)]):
         line, what, fix = explained
-        return Problem((), f"not YAML: the line {what}", fix, Origin(source, line + 1))
-    what = getattr(error, "problem", None) or getattr(error, "reason", None) or "not YAML"
-    return Problem((), f"not YAML: {what}", None, Origin(source, lines[0] + 1 if lines else 0))
+        return Problem((), f"invalid YAML: the line {what}", fix, Origin(source, line + 1))
+    what = getattr(error, "problem", None) or getattr(error, "reason", None) or "syntax error"
+    return Problem((), f"invalid YAML: {what}", None, Origin(source, lines[0] + 1 if lines else 0))
 
 
 class _Reader:
@@ -153,7 +153,7 @@ class _Reader:
             raise _TooManyValues
         self._origins[path] = self._origin(node)
         if id(node) in self._ancestors:
-            self._problem(node, path, "an alias that contains itself")
+            self._problem(node, path, "an alias must not contain itself")
             return UNREADABLE
         self._ancestors.append(id(node))
         try:
@@ -203,7 +203,7 @@ class _Reader:
 
     def _key(self, key: yaml.Node, path: FieldPath) -> str | None:
         if not isinstance(key, yaml.ScalarNode):
-            self._problem(key, path, "a key that is a list or a mapping")
+            self._problem(key, path, "a key must not be a list or a mapping")
         elif key.tag == f"{_TAG}merge":
             self._problem(key, path, "merge keys (`<<`) are not supported", "write out the fields")
         elif key.tag != f"{_TAG}str":

@@ -1,6 +1,6 @@
-"""Whether a machine is still in the state that a line of its log reports.
+"""Checks whether a machine is still in the state that a log line reports.
 
-They rule out causes that are not, or no longer, the case.
+These checks rule out known causes that do not apply, or no longer apply.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def has_swap(host: HostView, line: str) -> bool:
 
 
 def has_disk_pressure(host: HostView, line: str) -> bool:
-    """Below the thresholds at which the kubelet evicts pods."""
+    """Return whether free space or inodes are below the kubelet's eviction thresholds."""
     spaces = ((host.space(path), share) for path, share in commands.EVICTION_THRESHOLDS.items())
     return any(
         commands.is_low_on_bytes(space, share) or commands.is_low_on_inodes(space) for space, share in spaces
@@ -51,7 +51,7 @@ def is_containerd_down(host: HostView, line: str) -> bool:
 
 
 def has_containerd(host: HostView, line: str) -> bool:
-    """Whether the runtime is kubeboot's."""
+    """Return whether the container runtime is the containerd that kubeboot manages."""
     return not host.cri_socket()
 
 
@@ -71,37 +71,37 @@ def lacks_cni_config(host: HostView, line: str) -> bool:
 
 
 def lacks_image(host: HostView, line: str) -> bool:
-    """Whether an image that the line names is not on the machine; True if it names none."""
+    """Return whether an image in the line is missing on the machine, or True if the line has no image."""
     names = _IMAGE.findall(line)
     return not names or not {*names} <= {image.name for image in host.images()}
 
 
 def lacks_file(host: HostView, line: str) -> bool:
-    """Whether a file of the cluster that the line names is missing; True if it names none."""
+    """Return whether a cluster file in the line is missing, or True if the line mentions no such file."""
     plugins = (f"{directory}/{name}" for name, directory in _CNI_PLUGIN.findall(line))
     paths = [*_CLUSTER_FILE.findall(line), *plugins]
     return not paths or any(host.stat(path) is None for path in paths)
 
 
 def is_disk_full(host: HostView, line: str) -> bool:
-    """The file system of the path in the line, or else those of the cluster's data."""
+    """Check the file system of the path in the line, or else the file systems of the cluster's data."""
     spaces = [host.space(path) for path in _FULL_PATH.findall(line) or DATA_DIRS]
     return any(space.free < MIN_FREE_BYTES or commands.is_low_on_inodes(space) for space in spaces)
 
 
 def is_disk_slow(host: HostView, line: str) -> bool:
-    """Measured now, because etcd warns of single slow writes on every busy machine."""
+    """Measure the disk now, because etcd warns about single slow writes on every busy machine."""
     return (host.sync_seconds(ETCD_DIR) or 0.0) > SLOW_SYNC_SECONDS
 
 
 def is_port_in_use(host: HostView, line: str) -> bool:
-    """Whether a process listens on a port in the line; True if it has none."""
+    """Return whether a process listens on a port in the line, or True if the line mentions no port."""
     ports = {int(port) for port in _PORT.findall(line)}
     return not ports or any(listener.port in ports for listener in host.listeners())
 
 
 def is_noexec(host: HostView, line: str) -> bool:
-    """Whether the program in the line is on a file system that is mounted noexec."""
+    """Return whether the program in the line is on a file system that is mounted noexec."""
     return any("noexec" in _mount_of(host, path).options for path in _PROGRAM.findall(line))
 
 
@@ -111,7 +111,7 @@ def is_fapolicyd_active(host: HostView, line: str) -> bool:
 
 
 def has_damaged_program(host: HostView, line: str) -> bool:
-    """Whether the program in the line is an empty file, or an unpacked image has damaged files."""
+    """Return whether the program in the line is an empty file, or an unpacked image has damaged files."""
     empty = (host.stat(path) for path in _PROGRAM.findall(line))
     return any(stat is not None and stat.size == 0 for stat in empty) or bool(host.damaged_images())
 
@@ -127,9 +127,9 @@ def is_arm64(host: HostView, line: str) -> bool:
 
 
 def has_early_certificate(host: HostView, line: str) -> bool:
-    """Whether a certificate of the machine is not valid yet, although the clock is right.
+    """Return whether a certificate on the machine is not valid yet, although the clock is correct.
 
-    It cannot be, if the authority is not valid yet either.
+    If the CA is not valid yet either, the clock cannot be correct.
     """
     now = datetime.datetime.fromtimestamp(host.facts().clock, datetime.UTC)
     paths = (f"{profiles.PKI_DIRECTORY}/{row.file}.crt" for row in profiles.CERTIFICATES)
@@ -139,7 +139,7 @@ def has_early_certificate(host: HostView, line: str) -> bool:
 
 
 def _start(host: HostView, path: str) -> datetime.datetime | None:
-    """Since when a certificate is valid; None if there is none."""
+    """Return the start of a certificate's validity, or None if there is no certificate."""
     try:
         return pem.certificates(host.read(path) or b"")[0].not_valid_before_utc
     except ValueError:
@@ -147,6 +147,6 @@ def _start(host: HostView, path: str) -> datetime.datetime | None:
 
 
 def _mount_of(host: HostView, path: str) -> Mount:
-    """The mount that holds a path; of several at one mount point the last counts."""
+    """Return the mount that holds a path. Of several mounts at one mount point, the last one applies."""
     mounts = [mount for mount in host.mounts() if f"{path}/".startswith(f"{mount.point.rstrip('/')}/")]
     return max(reversed(mounts), key=lambda mount: len(mount.point), default=Mount("", "/", ""))

@@ -1,8 +1,8 @@
 """Finds the known cause of a failed wait in the logs of its machine, and in the cluster's events.
 
-The engine does this for every wait, so no condition has to. A cause is only named with evidence: a log line
-or an event from the time of the failure, of a component that the wait is about, or a line of the kubelet or
-containerd below it. Causes that the state of the machine contradicts are ruled out.
+The engine does this for every wait, so conditions do not have to. A cause is reported only with evidence from
+the time of the failure: a log line or an event of a component that the wait concerns, or a log line of the
+kubelet or containerd. Causes that contradict the current state of the machine are ruled out.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from kubeboot.kube.clients.api import ApiView, NoApi, Object
 LOG_DIR = "/var/log/pods"
 MAX_LINES = 40
 RECENT = 30.0
-"""Seconds, before scaling, that an error of a running component counts: one that persists is logged again."""
+"""Maximum age of a running component's error, in unscaled seconds. A persistent error is logged again."""
 BEFORE_WAIT = 15.0
-"""Seconds, before scaling, that the error of a stopped component may be older than the wait."""
+"""Unscaled seconds by which a stopped component's error may precede the start of the wait."""
 
 _API = r"\bAPI\b|does not answer"
 _NETWORK = r"pod network|\bcni\b|flannel|\bDNS\b"
@@ -40,21 +40,21 @@ COMPONENTS = {
     "coredns": r"coredns|\bDNS\b",
     "kube-network-policies": r"kube-network-policies",
 }
-"""The cluster's containers, and a pattern for the descriptions of waits that are about them."""
+"""The cluster's containers, each with a pattern for the descriptions of waits that concern it."""
 
 _PROGRESS = frozenset({"SuccessfulCreate", "Scheduled", "Pulled", "Created", "Started"})
-"""Reasons of events after which earlier failures of the same object are over."""
+"""Event reasons which show that earlier failures of the same object are resolved."""
 
 _LOG_LINE = re.compile(r'[IWEF]\d{4} |\{"|time="|\[(ALERT|WARNING|NOTICE|INFO|ERROR|FATAL)\]')
 _NO_NETWORK = re.compile(r"NetworkPluginNotReady|cni plugin not initialized")
 _CRASHING = re.compile(r"restarting failed container=(\S+) pod=([a-z0-9.-]+)_([a-z0-9-]+)\(([\w-]+)\)")
-"""In the message of a container that is in CrashLoopBackOff, such as one of an addon."""
+"""Matches the message of a container in CrashLoopBackOff, such as an addon's container."""
 _POD = re.compile(r"(?:\bpods?=[\[\"]+|/etc/kubernetes/manifests/)(?:([a-z0-9-]+)/)?([a-z0-9.-]+)")
 
 
 @dataclasses.dataclass(frozen=True)
 class FailedWait:
-    """A failed wait: its condition, the last state, and what the condition has explained."""
+    """A failed wait: its condition, the last observed state, and the condition's explanation."""
 
     sentence: str
     last: str
@@ -64,7 +64,7 @@ class FailedWait:
 
     @property
     def messages(self) -> tuple[str, ...]:
-        """What the condition reports, without the logs that it quotes: those are read with their times."""
+        """The condition's messages without the logs that it quotes, which are read with their timestamps."""
         return (*(line for line in self.explanation.splitlines() if not _LOG_LINE.match(line)), self.last)
 
     @property
@@ -72,12 +72,12 @@ class FailedWait:
         return "\n".join((self.sentence, *self.messages))
 
     def concerns(self, component: str) -> bool:
-        """Whether the wait is about a component or its function."""
+        """Return whether the wait concerns a component or its function."""
         pattern = COMPONENTS.get(component)
         return pattern is not None and re.search(pattern, self.text, re.IGNORECASE) is not None
 
     def concerns_object(self, namespace: str, name: str) -> bool:
-        """Whether it is about an object: a component's, or one whose owner it names as `namespace/name`."""
+        """Return whether the object is a relevant component's, or the wait mentions its owner."""
         owners = re.findall(rf"\b{re.escape(namespace)}/([a-z0-9][a-z0-9.-]*)", self.text)
         return self.concerns(_component_of(name)) or name.startswith(tuple(owners))
 
@@ -104,7 +104,7 @@ class LikelyCause:
 
 
 def diagnose(host: HostView, wait: FailedWait, api: ApiView | None = None) -> LikelyCause | None:
-    """The most specific known cause of a failed wait, if there is evidence of one."""
+    """Return the most specific known cause of a failed wait, if there is evidence of one."""
     messages = [LogLine("the failed condition", text) for text in wait.messages]
     try:
         events = _read_events(api or NoApi(), wait, host.facts().clock)
@@ -115,7 +115,7 @@ def diagnose(host: HostView, wait: FailedWait, api: ApiView | None = None) -> Li
 
 
 def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> LikelyCause | None:
-    """The most specific cause that matches a line, with its latest line. `host` can rule causes out."""
+    """Return the most specific matching cause, with its latest line. `host` is used to rule out causes."""
     matches: dict[str, LikelyCause] = {}
     for line in lines:
         for cause in CAUSES:
@@ -127,7 +127,7 @@ def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> Likely
 
 
 def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
-    """Lines that can be evidence: from the time of the failure, of components that the wait is about."""
+    """Yield the log lines from the time of the failure, of the components that the wait concerns."""
     stopped_age = wait.seconds + BEFORE_WAIT * wait.timeout_scale
     running_age = min(stopped_age, RECENT * wait.timeout_scale)
     for unit in ("containerd", "kubelet"):
@@ -153,7 +153,7 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
 
 
 def _read_events(api: ApiView, wait: FailedWait, now: float) -> Iterator[LogLine]:
-    """What the cluster's events say of the objects that the wait is about."""
+    """Yield the messages of the cluster's events for the objects that the wait concerns."""
     try:
         failures = read_failures(api, now - wait.seconds - BEFORE_WAIT * wait.timeout_scale)
     except errors.KubebootError:  # there is no API server, or it denies the request
@@ -179,7 +179,7 @@ class Failure:
 
 
 def read_failures(api: ApiView, since: float, namespace: str | None = None) -> Iterator[Failure]:
-    """The failures of each object, oldest first. Events are kept for an hour."""
+    """Return the failures of each object, oldest first. Kubernetes keeps events for an hour."""
     events = sorted(api.list("v1", "Event", namespace), key=_last_seen)
     failures: dict[str, list[Failure]] = {}
     for event in events:
@@ -194,16 +194,16 @@ def read_failures(api: ApiView, since: float, namespace: str | None = None) -> I
 
 
 def _last_seen(event: Object) -> float:
-    """When an event was reported last; controllers use one of several fields."""
+    """Return when an event was last reported. Controllers use one of several fields for this."""
     series = event.get("series") or {}
     times = (series.get("lastObservedTime"), event.get("lastTimestamp"), event.get("eventTime"))
     return _parse_timestamp(next(filter(None, times), ""))
 
 
 def _is_relevant(text: str, wait: FailedWait) -> bool:
-    """Whether a line of the kubelet names no pod, or only pods that the wait is about.
+    """Return whether a kubelet log line mentions no pod, or only pods that the wait concerns.
 
-    Every kubelet complains of the pod network until flannel runs: that matters to who waits for the network.
+    Every kubelet logs pod network errors until flannel runs. They only matter when waiting for the network.
     """
     if _NO_NETWORK.search(text) and not wait.concerns("kube-flannel") and "Ready" not in wait.sentence:
         return False
@@ -224,7 +224,7 @@ def _running_containers(host: HostView) -> frozenset[str]:
 
 
 def _read_pod_logs(host: HostView, directory: str, since: float) -> Iterator[LogLine]:
-    """The end of each container's two newest logs: after a restart the newest may still be empty."""
+    """Yield the end of each container's two newest logs. After a restart, the newest may still be empty."""
     for container in host.listdir(directory):
         logs = sorted(host.listdir(f"{directory}/{container}"), key=lambda name: (len(name), name))[-2:]
         for log in logs:
@@ -236,7 +236,7 @@ def _read_pod_logs(host: HostView, directory: str, since: float) -> Iterator[Log
 
 
 def _parse_timestamp(timestamp: str) -> float:
-    """Seconds since the epoch; 0 if it is not a timestamp, so that the line counts as old."""
+    """Return seconds since the epoch, or 0 for an invalid timestamp, so that the line counts as old."""
     try:
         return datetime.datetime.fromisoformat(timestamp).timestamp()
     except ValueError:

@@ -22,9 +22,9 @@ def preview(
     emit: Emit,
     fetch: Callable[[], None] = lambda: None,
 ) -> bool:
-    """Report every step in the order of the run; True if a run would change nothing.
+    """Report every step in execution order. Return True if a run would change nothing.
 
-    `fetch` loads together what the views have raised Unread for; then those checks are repeated.
+    `fetch` loads, in one batch, the data for which the views raised NotFetchedYet. Those checks are repeated.
     """
     began = time.monotonic()
     hosts = tuple(host for host in views if host != CLUSTER)
@@ -43,7 +43,7 @@ def preview(
 
 
 class _Checks:
-    """The checks of a plan. Those that could not be completed are repeated, the others are not."""
+    """The checks of a plan. Only the checks that could not be completed are repeated."""
 
     def __init__(self, plan: Plan, views: Mapping[str, View], began: float) -> None:
         self._steps = {step_key(step): step for step in plan.steps}
@@ -57,7 +57,7 @@ class _Checks:
         self._written: dict[str, journal.Written] = {}
 
     def run_pending(self) -> bool:
-        """Run the checks that are not complete yet; True if all data that they read was there."""
+        """Run the incomplete checks. Return True if all data that they read was available."""
         unread = [key for key in self._order if key in self._pending and not self._run(key)]
         return not unread
 
@@ -79,7 +79,7 @@ class _Checks:
         return True
 
     def _with_edits(self, step: Step, drift: Drift) -> Drift:
-        """The drift with the manual edits that the step would overwrite, if the journal can be read."""
+        """Add the manual edits that the step would overwrite to the drift, if the journal can be read."""
         view = self._views[step.on]
         try:
             if step.on not in self._written:
@@ -91,11 +91,11 @@ class _Checks:
         return dataclasses.replace(drift, summary=drift.summary + "".join(remarks))
 
     def events(self) -> list[StepFinished]:
-        """The results in the order of the run."""
+        """Return the results in execution order."""
         return [self._with_trigger(key) for key in self._order]
 
     def _with_trigger(self, key: StepKey) -> StepFinished:
-        """A step that is Ok now still acts if one that triggers it will change something."""
+        """Return a step's result. A step that is Ok still acts if one of its triggers makes a change."""
         event, step = self._results[key], self._steps[key]
         triggers = sorted(ref for ref in step.triggered_by if (key[0], ref) in self._triggers)
         if event.state != "ok" or not triggers:

@@ -16,7 +16,7 @@ class RunStarted:
     steps: int
     hosts: tuple[str, ...]
     fleet: bool = False
-    """Progress is counted in machines: the number of steps is not known yet."""
+    """Whether progress is counted in machines, because the number of steps is not known yet."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -35,7 +35,7 @@ class StepWaiting:
     sentence: str
     deadline: float
     last: str
-    """The current state of what is waited for."""
+    """The last observed state of the condition."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -56,7 +56,7 @@ class StepFinished:
     diff: str | None = None
     reason: str | None = None
     hint: str | None = None
-    """In a dry run: what the user must do about a step that is blocked."""
+    """In a dry run, the action that the user must take for a blocked step."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -83,7 +83,7 @@ HostState = Literal["ok", "changed", "failed", "unreachable", "skipped", "drift"
 
 @dataclasses.dataclass(frozen=True)
 class HostStage:
-    """What a machine of a fleet does now: `connecting`, `joining` …"""
+    """The current activity of a machine in a fleet, such as `connecting` or `joining`."""
 
     host: str
     stage: str

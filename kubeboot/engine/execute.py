@@ -22,28 +22,28 @@ from kubeboot.host.api import HOST_WRITES, ConnectionLost, HostTarget, HostView
 from kubeboot.host.model import Stat
 
 MAX_ATTEMPTS = 5
-"""Of a step whose connection is lost; an upload resumes where it was interrupted."""
+"""Attempts for a step whose connection is lost. An upload resumes where it was interrupted."""
 POLL_SECONDS = 0.1
-"""Seconds between two polls of a condition; one of a local API server takes about 3 ms."""
+"""Seconds between two polls of a condition. Polling a local API server takes about 3 ms."""
 MAX_CPU_SHARE = 0.05
 """Maximum share of one CPU that polling may take: slow machines are polled less often."""
 FAILURE_CHECK_INTERVAL = 5.0
-"""Seconds, before scaling, between two checks whether the condition can still be met."""
+"""Unscaled seconds between two checks of whether the condition can still be met."""
 GRACE = 15.0
-"""Seconds, before scaling, that a wait continues after another step has failed, which may be its cause."""
+"""Unscaled seconds for which a wait continues after another step, possibly its cause, has failed."""
 
 
 class StepJournal(Protocol):
     """The part of the journal that the execution of a step needs."""
 
     def record_undo(self, step: str, changes: tuple[Undo, ...]) -> None:
-        """Write how to undo what `step` is about to change."""
+        """Record how to undo the changes that `step` is about to make."""
         ...
 
 
 @dataclasses.dataclass(frozen=True)
 class RunContext:
-    """What all steps of a run share."""
+    """The state that all steps of a run share."""
 
     values: Values
     emit: Callable[[Event], None]
@@ -57,7 +57,7 @@ class RunContext:
 
 
 def execute_step(step: Step, target: Target, journal: StepJournal, run: RunContext) -> Drift | None:
-    """Apply a step if its check finds a difference, which is returned."""
+    """Apply a step if its check finds a difference, and return that difference."""
     cache = ReadCache(target.host)
     view = dataclasses.replace(target.view, host=cache.view())
     result = step.check(view, run.values)
@@ -89,7 +89,7 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
 
 
 def edit_guard(step: Step, target: Target, journal: StepJournal, run: RunContext) -> EditGuard | None:
-    """What protects manual edits from a step; None in a run that leaves no journal."""
+    """Return the guard that protects manual edits from a step, or None if the run leaves no journal."""
     if not (isinstance(journal, Journal) and journal.outlasts_run):
         return None
     return EditGuard(target.host, journal, lambda message: _warn(step, run, message))
@@ -100,9 +100,9 @@ def _warn(step: Step, run: RunContext, message: str) -> None:
 
 
 def _apply(step: Step, target: Target, cache: ReadCache, guard: EditGuard | None, run: RunContext) -> None:
-    """Apply a step, again if only the connection was lost: steps are safe to repeat.
+    """Apply a step, and retry if only the connection was lost. Steps are safe to repeat.
 
-    After an error the machine is checked first: the change may have succeeded although its answer was lost.
+    After an error, the machine is checked first: the change may have succeeded though the response was lost.
     """
     cached = run.failpoints.wrap(step.id, dataclasses.replace(target, host=cache.target()))
     for attempts_left in reversed(range(MAX_ATTEMPTS)):
@@ -127,8 +127,9 @@ def _verify(step: Step, target: Target, run: RunContext) -> None:
         if result.if_persistent is not None:
             raise _cannot_apply(step, result.if_persistent)
         raise errors.KubebootError(
-            f"{step.title}: applied, but the machine still differs: {result.summary}",
-            hint="another program on this machine may change it back; run the same command again to find out",
+            f"{step.title}: the change was applied, but the machine is still not in the desired state: "
+            f"{result.summary}",
+            hint="another program may be reverting the change; run the same command again to find out",
             reason="KB_NOT_CONVERGED",
         )
     if not isinstance(result, Ok):
@@ -148,9 +149,9 @@ def _cannot_apply(step: Step, result: Later | Blocked) -> errors.KubebootError:
 def wait_for(
     step: Step, condition: Condition, target: Target, run: RunContext, *, may_give_up: bool = True
 ) -> None:
-    """Poll a condition until it holds; TimedOut has its last state and what the logs say about it.
+    """Poll a condition until it holds, or raise TimedOut with its last state and the relevant logs.
 
-    `may_give_up`: end the wait when the condition says that it can certainly not be met.
+    With `may_give_up`, the wait ends as soon as the condition reports that it can never be met.
     """
     timeout = condition.deadline * run.timeout_scale
     check_interval = FAILURE_CHECK_INTERVAL * run.timeout_scale
@@ -194,12 +195,12 @@ def _timed_out(
     )
 
 
-# The read cache of one step: what its check has read is not read again by its undo and apply.
+# The read cache of one step: the undo and apply reuse the data that the check has read.
 
 _UNCACHED = frozenset({"dial", "facts", "journal_tail", "sync_seconds"})
 """Connections, measurements, and logs."""
 _ABSENT: Mapping[str, Any] = {"read": None, "sha256": None, "listdir": ()}
-"""What these methods return for a path that does not exist."""
+"""The results of these methods for a path that does not exist."""
 
 
 class ReadCache:
@@ -210,11 +211,11 @@ class ReadCache:
         self._results: dict[tuple[Any, ...], Any] = {}
 
     def view(self) -> HostView:
-        """The machine for `check` and `undo`: every read is done once."""
+        """Return the machine for `check` and `undo`, on which every read is done only once."""
         return cast(HostView, _CachedView(self._host, self._results))
 
     def target(self) -> HostTarget:
-        """The machine for `apply`: a cached result is used once more, and none after a write."""
+        """Return the machine for `apply`, which reuses each cached result once, and none after a write."""
         return cast(HostTarget, _CachedTarget(self._host, self._results))
 
     def clear(self) -> None:
@@ -231,7 +232,7 @@ class _CachedView:
         return self._cached(name, attribute) if callable(attribute) and name not in _UNCACHED else attribute
 
     def stat(self, path: str) -> Stat | None:
-        """Reads the parents as well: an undo needs to know which directories do not exist."""
+        """Stat the path and its parents, because an undo must know which directories do not exist."""
         if ("stat", path) not in self._results:
             stats = self._host.stats((path, *map(str, PurePosixPath(path).parents)))
             self._results |= {("stat", name): stat for name, stat in stats.items()}
@@ -250,7 +251,7 @@ class _CachedView:
 
 
 class _CachedTarget:
-    """A second read of the same thing is done on the machine: its caller expects a change."""
+    """A host on which a repeated read bypasses the cache, because its caller expects a change."""
 
     def __init__(self, host: HostTarget, results: dict[tuple[Any, ...], Any]) -> None:
         self._host = host

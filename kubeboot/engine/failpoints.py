@@ -1,6 +1,6 @@
 """Failpoints: places where a test can make a run fail, with KUBEBOOT_FAIL=STEP:OPERATION:MODE.
 
-The target of each step is wrapped, so every call that changes something is a place, also in new steps.
+The target of each step is wrapped, so every call that changes something is a failpoint, even in new steps.
 OPERATION is one of
 
     journal    the undo is on disk, nothing is changed yet
@@ -9,8 +9,8 @@ OPERATION is one of
     after-N    the change is made, but the step has not received the result yet
     settle     everything is done, and the step waits
 
-MODE is `kill` (SIGKILL), `error` or `hang`. Of several places, separated by commas, the first that the run
-reaches counts; it is printed on stderr. `KUBEBOOT_FAIL=record:FILE` appends every place that a run passes to
+MODE is `kill` (SIGKILL), `error` or `hang`. Of several comma-separated failpoints, the first one reached
+fires and is printed on stderr. `KUBEBOOT_FAIL=record:FILE` appends every failpoint that a run passes to
 FILE, as STEP:OPERATION. Nothing is wrapped unless the variable is set.
 """
 
@@ -51,21 +51,21 @@ class Failpoint:
     mode: Literal["kill", "error", "hang"]
 
     def fail(self, leave: LeavePartialState) -> None:
-        """Print the place on stderr, unbuffered, and fail."""
+        """Print the failpoint on stderr, unbuffered, and fail."""
         leave()
         os.write(2, f"{MESSAGE_PREFIX}{self.step}:{self.operation}\n".encode())
         if self.mode == "kill":
             os.kill(os.getpid(), signal.SIGKILL)
         if self.mode == "error":
             raise errors.KubebootError(
-                f"failing at {self.operation}, as {VARIABLE} demands", reason="KB_FAILPOINT"
+                f"failing at {self.operation}, as requested by {VARIABLE}", reason="KB_FAILPOINT"
             )
         threading.Event().wait()
 
 
 @dataclasses.dataclass(frozen=True)
 class Failpoints:
-    """Fails at the first of these places that the run reaches."""
+    """Fails at the first of these failpoints that the run reaches."""
 
     points: tuple[Failpoint, ...]
 
@@ -77,18 +77,18 @@ class Failpoints:
 
 @dataclasses.dataclass(frozen=True)
 class Recorder:
-    """Appends the places that a run passes to a file."""
+    """Appends each failpoint that a run passes to a file."""
 
     path: str
 
     def reach(self, step: str, operation: str, leave: LeavePartialState) -> None:
-        """Write one line, in one short append: lines of several threads do not mix."""
+        """Write one line with a single short append, so that the lines of several threads do not mix."""
         with Path(self.path).open("a") as file:
             file.write(f"{step}:{operation}\n")
 
 
 def parse(text: str) -> Failpoints | Recorder:
-    """Parse the value of the variable; UsageProblem if it is not valid."""
+    """Parse the value of the variable. Raise UsageProblem if it is invalid."""
     if text.startswith(_RECORD) and len(text) > len(_RECORD):
         return Recorder(text.removeprefix(_RECORD))
     return Failpoints(tuple(_parse_failpoint(entry, text) for entry in text.split(",")))
@@ -98,22 +98,24 @@ def _parse_failpoint(entry: str, text: str) -> Failpoint:
     step, operation, mode = ("", "", *entry.rsplit(":", 2))[-3:]  # a step's id may have colons
     if not step or not _OPERATION.fullmatch(operation) or mode not in MODES:
         problem = (
-            f"{mode!r} is not one of {', '.join(MODES)}" if step and mode not in MODES else "no such place"
+            f"{mode!r} is not one of {', '.join(MODES)}"
+            if step and mode not in MODES
+            else "no such failpoint"
         )
         raise errors.UsageProblem(f"{VARIABLE}={text}: {problem}", hint=_HINT, reason="KB_FAILPOINT")
     return Failpoint(step, operation, cast(Literal["kill", "error", "hang"], mode))
 
 
 def parse_environment(environ: Mapping[str, str]) -> Failpoints | Recorder | None:
-    """The failpoints in the environment, if any; UsageProblem if the variable is not valid."""
+    """Return the failpoints in the environment, if any. Raise UsageProblem if the variable is invalid."""
     text = environ.get(VARIABLE)
     return parse(text) if text else None
 
 
 def create_hook(environ: Mapping[str, str], steps: Iterable[str] | None = None) -> FailpointHook:
-    """The hook for a run with these steps; UsageProblem if a failpoint names another step.
+    """Return the hook for a run with these steps. Raise UsageProblem if a failpoint refers to another step.
 
-    In a fleet that may be a step of another machine, so `steps` are not given.
+    In a fleet, a failpoint may refer to a step of another machine, so `steps` is omitted there.
     """
     failpoints = parse_environment(environ)
     if failpoints is None:
@@ -127,12 +129,12 @@ def create_hook(environ: Mapping[str, str], steps: Iterable[str] | None = None) 
     return FailpointCallback(failpoints.reach)
 
 
-# The places of a run: around each change that a step makes, and between the phases of the engine.
+# The failpoints of a run: around each change that a step makes, and between the phases of the engine.
 
 LeavePartialState = Callable[[], object]
-"""Creates the partial state of a place, such as a temporary file, before the run fails there."""
+"""Creates the partial state of a failpoint, such as a temporary file, before the run fails there."""
 PlaceCallback = Callable[[str, str, LeavePartialState], None]
-"""Called at each place, with the step's id and the operation."""
+"""Called at each failpoint, with the step's id and the operation."""
 API_WRITES = write_methods(Api, ApiView)
 ETCD_WRITES = write_methods(Etcd, EtcdView) - {"exclusively"}
 _ATOMIC_WRITES = frozenset({"write", "put", "symlink"})
@@ -140,11 +142,11 @@ _ATOMIC_WRITES = frozenset({"write", "put", "symlink"})
 
 
 class FailpointHook(Protocol):
-    """What the engine calls at each place of a run."""
+    """The interface that the engine calls at each failpoint of a run."""
 
     def reached(self, step: str, operation: str) -> None: ...
     def wrap(self, step: str, target: Target) -> Target:
-        """The target for `apply`, wrapped if there are failpoints."""
+        """Return the target for `apply`, wrapped if there are failpoints."""
         ...
 
 
@@ -161,7 +163,7 @@ NO_FAILPOINTS = _NoFailpoints()
 
 @dataclasses.dataclass(frozen=True)
 class FailpointCallback:
-    """Calls a function at every place of every step."""
+    """Calls a function at every failpoint of every step."""
 
     reach: PlaceCallback
 
@@ -169,7 +171,7 @@ class FailpointCallback:
         self.reach(step, operation, lambda: None)
 
     def wrap(self, step: str, target: Target) -> Target:
-        """Changes of the machine, the API and etcd are counted together."""
+        """Wrap the target. Changes to the machine, the API and etcd share one counter."""
         count = itertools.count(1)
         return Target(
             cast(HostTarget, _Wrapper(target.host, HOST_WRITES, step, count, self.reach)),
@@ -179,7 +181,7 @@ class FailpointCallback:
 
 
 class _Wrapper:
-    """Forwards to another object; there is a place before and after each method in `writes`."""
+    """Forwards to another object, with a failpoint before and after each method in `writes`."""
 
     def __init__(
         self,
@@ -214,7 +216,7 @@ class _Wrapper:
         return call
 
     def _write_temporary(self, name: str, path: str, content: object, *_: object, **__: object) -> None:
-        """Leave the temporary file as it is before its rename; a streamed one is still empty."""
+        """Create the temporary file as it is before its rename. A streamed file is still empty."""
         directory, base = posixpath.split(path)
         temporary = posixpath.join(directory, transfer.temporary_name(base, "0" * 8))
         host = cast(HostTarget, self._inner)

@@ -1,10 +1,10 @@
 """The journal: how to undo each change, written and synced before the change is made.
 
-`reset` goes through it backwards. It is never used to skip a step: only the machine's state decides that.
-Of several undos for one subject the oldest counts, so only one is written.
+`reset` replays the journal backwards. It is never used to skip a step: only the machine's state decides that.
+The oldest undo for a subject is the one that applies, so only that one is written.
 
-A run that adopts another installer's cluster writes two for each change: `undo`, with which a reset leaves
-nothing of that cluster, and `before`, which gives it back.
+A run that adopts another installer's cluster writes two undos for each change: `undo`, with which a reset
+removes that cluster completely, and `before`, which rolls back the adoption.
 
 Entries with `wrote` record the files and objects that steps have written, so that manual edits can be found.
 """
@@ -33,7 +33,7 @@ SAVED_FILES_DIR = f"{STATE_DIR}/before"
 DIR_MODE = 0o700
 LOCK = "/run/kubeboot.lock"
 _CACHED = 4
-"""Parsed journals: one command reads the same content several times."""
+"""The number of cached journals. One command reads the same content several times."""
 Kind = Literal["undo", "before"]
 
 
@@ -45,11 +45,11 @@ class Version(NamedTuple):
 
 
 Written = Mapping[str, tuple[Version, ...]]
-"""By path or object name. An interrupted write leaves several versions, and a removal none."""
+"""Versions by path or object name. An interrupted write leaves several versions, and a removal none."""
 
 
 def read_entries(host: HostView) -> tuple[dict[str, Any], ...]:
-    """The lines of the journal, without an incomplete last line, as a power failure leaves it."""
+    """Return the journal's entries, ignoring an incomplete last line such as a power failure leaves."""
     return _entries(host.read(PATH) or b"")
 
 
@@ -65,23 +65,23 @@ def _entries(data: bytes) -> tuple[dict[str, Any], ...]:
         except ValueError:
             if number < len(lines):
                 raise errors.KubebootError(
-                    f"{PATH}:{number} is not JSON: the journal is damaged",
-                    hint=f"look at {PATH}; a damaged line can be removed by hand",
+                    f"the journal is damaged: {PATH}:{number} is not valid JSON",
+                    hint=f"inspect {PATH}; you can remove the damaged line manually",
                     reason="KB_JOURNAL",
                 ) from None
     return tuple(parsed)
 
 
 def read_undos(host: HostView, kind: Kind = "undo") -> tuple[tuple[str, Undo], ...]:
-    """(step id, undo), newest first, one for each subject: what `reset` does, in this order.
+    """Return one (step id, undo) for each subject, newest first, in the order in which `reset` runs them.
 
-    `before`: what gives an adopted machine back to the installer of its cluster.
+    With the kind `before`, the undos return an adopted machine to the installer of its cluster.
     """
     return _undos(host.read(PATH) or b"", kind)
 
 
 def read_written(host: HostView) -> Written:
-    """What steps on this machine wrote last."""
+    """Return the versions that steps on this machine wrote last."""
     return _written(host.read(PATH) or b"")
 
 
@@ -121,12 +121,12 @@ class Journal:
         self._versions: dict[str, tuple[Version, ...]] = {}
         self._unwritten_versions: dict[str, tuple[Version, ...]] = {}
         self.outlasts_run = False
-        """The run has begun, and is not a reset, which removes the journal and all copies beside it."""
+        """True once a run other than a reset has begun. A reset removes the journal and the saved copies."""
 
     def begin(self, command: str, *, remove_leftovers: bool = True, adopted: Collection[str] = ()) -> None:
-        """Read the journal and write the start of a run; remove temporary files of killed runs if asked.
+        """Read the journal and record the start of a run. Optionally remove killed runs' temporary files.
 
-        `adopted`: as in `undo.without_cluster`, for a run that adopts the machine.
+        `adopted` is set for a run that adopts the machine; see `undo.without_cluster`.
         """
         data = self._host.read(PATH) or b""
         undos = _undos(data, "before" if adopted else "undo")
@@ -140,7 +140,7 @@ class Journal:
         self._append([_with_time({"run": command})])
 
     def record_undo(self, step: str, changes: Sequence[Undo]) -> None:
-        """Write how to undo what `step` is about to change; it is on disk when this returns."""
+        """Record how to undo the changes that `step` is about to make. The record is on disk on return."""
         for change in self._new(changes):
             self._save_file(change)
         with self._lock:
@@ -151,21 +151,21 @@ class Journal:
 
     @property
     def written(self) -> Written:
-        """What steps on this machine wrote last, including those of this run."""
+        """The versions that steps on this machine wrote last, including the steps of this run."""
         return self._versions
 
     def was_changed_earlier(self, path: str) -> bool:
-        """Whether an earlier run created or replaced this file."""
+        """Return whether an earlier run created or replaced this file."""
         return f"path:{path}" in self._earlier_subjects
 
     def record_written(self, subject: str, *versions: Version) -> None:
-        """Record a file or an object. It gets on disk with the next undo, or with `flush`."""
+        """Record a file or an object. The record is written to disk with the next undo, or by `flush`."""
         with self._lock:
             if self._versions.get(subject) != versions:
                 self._versions[subject] = self._unwritten_versions[subject] = versions
 
     def written_below(self, path: str) -> list[str]:
-        """The recorded files at or below a path."""
+        """Return the recorded files at or below a path."""
         with self._lock:
             return [file for file in self._versions if f"{file}/".startswith(f"{path}/")]
 
@@ -223,14 +223,14 @@ class Journal:
             self._host.write(PATH, complete + b"\n" if complete else b"", 0o600)
 
     def _create_home(self) -> None:
-        """Only root may read it. `reset` restores the mode of one that existed, such as a mount point."""
+        """Create the state directory for root only. `reset` restores the mode of an existing directory."""
         stat = self._host.stat(STATE_DIR)
         if stat and stat.kind == "dir" and stat.mode != DIR_MODE:
             self.record_undo("journal", (RestoreMode(STATE_DIR, stat.mode, f"{stat.uid}:{stat.gid}"),))
         self._host.mkdir(STATE_DIR, DIR_MODE)
 
     def _remove_temporary_files(self, *, uploads: bool) -> None:
-        """Remove what killed runs have left beside our files; partial uploads only if none is resumed."""
+        """Remove the temporary files of killed runs. Partial uploads are removed only with `uploads`."""
         subjects = (subject.partition(":") for subject in self._subjects)
         ours = {path for kind, _, path in subjects if kind in ("path", "mode")}
         for directory in sorted({STATE_DIR, SAVED_FILES_DIR} | {posixpath.dirname(path) for path in ours}):

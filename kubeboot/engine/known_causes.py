@@ -13,7 +13,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 
 Still = Callable[[HostView, str], bool]
-"""Whether a machine is in the state that a line of its log reports."""
+"""A function that tells whether a machine is in the state that a log line reports."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,18 +30,18 @@ class Cause:
     """The fix with the commands of a machine's distribution."""
 
     def for_machine(self, host: HostView) -> Cause:
-        """The cause with the fix for this machine."""
+        """Return the cause with the fix for this machine."""
         return (
             dataclasses.replace(self, fix=self.fix_on_machine(host.facts())) if self.fix_on_machine else self
         )
 
     @property
     def hint(self) -> str:
-        """The fix, and to run the command again if that is not the fix itself."""
+        """The fix, followed by the advice to run the command again unless the fix already says so."""
         return self.fix if "again:" in self.fix else f"{self.fix}; then run the same command again"
 
     def is_possible(self, host: HostView, line: str) -> bool:
-        """Whether the state of the machine does not rule it out."""
+        """Return whether the cause is consistent with the state of the machine."""
         return self.is_still_true is None or self.is_still_true(host, line)
 
 
@@ -54,14 +54,14 @@ def cause(
     *,
     on_machine: Callable[[Facts], str] | None = None,
 ) -> Cause:
-    """A cause whose pattern ignores case."""
+    """Return a cause whose pattern ignores case."""
     return Cause(id, re.compile(pattern, re.IGNORECASE), meaning, fix, still, on_machine)
 
 
 # Images, certificates and etcd.
 
 _NOT_OF_CLIENTS = r"^(?!.*(Unable to authenticate the request|TLS handshake error from)).*"
-"""Excludes what an API server logs about its clients, which may be anyone."""
+"""Excludes the messages that an API server logs about its clients, which may be anyone."""
 
 CLUSTER = (
     cause(
@@ -80,7 +80,7 @@ CLUSTER = (
         "sandbox-image",
         r"failed to get sandbox image|sandbox image .* not found",
         "the pause image is missing",
-        "run the same command again: it imports and pins it",
+        "run the same command again: it imports and pins the image",
     ),
     cause(
         "proxy",
@@ -92,7 +92,8 @@ CLUSTER = (
     cause(
         "resolv-conf",
         r"could not open resolv conf|no nameservers found",
-        "the resolv.conf for pods is missing or names no server, as when systemd-resolved is stopped",
+        "the resolv.conf for pods is missing or lists no name server, for example because systemd-resolved "
+        "is stopped",
         "run the same init or join again: it uses the machine's current name servers",
     ),
     cause(
@@ -114,7 +115,7 @@ CLUSTER = (
     cause(
         "early",
         r"is not yet valid: current time \S+ is before",
-        "a certificate of this machine is not valid yet: a clock was ahead when it was signed",
+        "a certificate on this machine is not valid yet, because it was issued while a clock was ahead",
         "on a control plane: sudo kubeboot certs renew; on a worker: run the same join again",
         cause_checks.has_early_certificate,
     ),
@@ -130,7 +131,7 @@ CLUSTER = (
         "bootstrap",
         r"unable to load bootstrap kubeconfig|existing bootstrap client certificate .* is expired",
         "the kubelet's client certificate has expired or is missing",
-        "run the same init or join again: it creates a new one",
+        "run the same init or join again: it creates a new certificate",
     ),
     cause(
         "expired",
@@ -143,13 +144,13 @@ CLUSTER = (
         "authority",
         rf"{_NOT_OF_CLIENTS}(x509: certificate signed by unknown authority|certificate is not trusted|"
         r"tls: (bad certificate|unknown certificate authority))",
-        "a certificate is signed by another CA than the one that it is verified with",
+        "a certificate is signed by a different CA than the one used to verify it",
         "run `sha256sum /etc/kubernetes/pki/ca.crt` on all control planes: the sums must be equal",
     ),
     cause(
         "names",
         r"x509: certificate is valid for .*, not|doesn't contain any IP SANs",
-        "a certificate is not valid for the name or address that is used",
+        "a certificate is not valid for the name or address that the client connects to",
         "add the name with --apiserver-cert-extra-sans, then run init again",
     ),
     cause(
@@ -164,26 +165,26 @@ CLUSTER = (
         "permission",
         r"(open|mkdir|stat|unlinkat) /\S+: permission denied|"
         r"cannot open configuration file/directory \S+ : permission denied",
-        "a process has no permission for a file, because of its mode, its owner, SELinux or AppArmor",
+        "a process is denied access to a file by the file's mode or owner, or by SELinux or AppArmor",
         "run the same init or join again: it restores file modes; journalctl -k | grep -iE 'denied|apparmor'",
     ),
     cause(
         "etcd-lost",
         r"member \S+ has already been bootstrapped",
-        "this machine's etcd data is missing, but the cluster still lists it as a member",
-        "kubeboot reset, then join again as a control plane: the old member is replaced",
+        "this machine's etcd data is missing, but the etcd cluster still lists the machine as a member",
+        "run kubeboot reset, then join again as a control plane, which replaces the old member",
     ),
     cause(
         "etcd-cluster",
         r"cluster ID mismatch|ignored \(cluster ID",
         "/var/lib/etcd holds the data of another etcd cluster",
-        "kubeboot reset; or move /var/lib/etcd/member away, if its data is not needed",
+        "run kubeboot reset; or move /var/lib/etcd/member elsewhere, if its data is not needed",
     ),
     cause(
         "etcd-removed",
         r"the member has been permanently removed from the cluster|member has been removed",
         "this machine was removed from the etcd cluster, but its data still exists",
-        "kubeboot reset, then join again",
+        "run kubeboot reset, then join again",
     ),
     cause(
         "etcd-space",
@@ -194,8 +195,8 @@ CLUSTER = (
     cause(
         "etcd-members",
         r"etcdserver: unhealthy cluster|not enough started members",
-        "etcd accepts no new member while another member is down",
-        "kubeboot etcd status; start the member that is down, or remove its node: kubeboot node remove NAME",
+        "etcd does not accept a new member while another member is down",
+        "find that member with kubeboot etcd status, and start it or remove it: kubeboot node remove NAME",
     ),
     cause(
         "etcd-learner",
@@ -207,7 +208,7 @@ CLUSTER = (
         "etcd-slow",
         r"slow fdatasync.*\"took\":\"(?!1\.|\d+ms)",
         "the disk is too slow for etcd",
-        "kubeboot preflight measures the disk (EtcdDisk)",
+        "run kubeboot preflight to measure the disk (finding EtcdDisk)",
         cause_checks.is_disk_slow,
     ),
     cause(
@@ -221,7 +222,7 @@ CLUSTER = (
     cause(
         "etcd-leader",
         r"etcdserver: no leader",
-        "etcd has no leader: most members do not answer",
+        "etcd has no leader, because a majority of its members do not respond",
         "run kubeboot doctor on each control plane; TCP 2379 and 2380 must be open between them",
     ),
 )
@@ -237,7 +238,7 @@ MACHINE = (
     cause(
         "swap",
         r"running with swap on is not supported",
-        "swap is on",
+        "swap is enabled",
         "swapoff -a, remove swap from /etc/fstab, then systemctl restart kubelet",
         cause_checks.has_swap,
     ),
@@ -252,7 +253,7 @@ MACHINE = (
         "kubelet-settings",
         r"failed to validate kubelet configuration|failed to load kubelet config file.*failed to decode",
         "the kubelet's configuration is not valid",
-        "correct the field that the log names, below `kubelet` in the configuration",
+        "correct the field that the log mentions, in the `kubelet` section of the configuration",
     ),
     cause(
         "cgroup-driver",
@@ -288,9 +289,8 @@ MACHINE = (
     cause(
         "manifest",
         r"Could not process manifest file|couldn't parse as pod",
-        "a file in /etc/kubernetes/manifests is not a valid pod: it was edited or created by hand",
-        "run the same command again: with --dry-run -v it shows the difference, without them it restores the "
-        "file",
+        "a file in /etc/kubernetes/manifests is not a valid pod manifest: it was edited or created manually",
+        "run the same command again: it restores the file (add --dry-run -v to see the difference first)",
     ),
     cause(
         "inotify",
@@ -301,16 +301,15 @@ MACHINE = (
     cause(
         "haproxy",
         r"\[ALERT\].*(parsing \[|error\(s\) found in configuration)",
-        "haproxy's configuration is not valid: it was edited by hand",
-        "run the same command again: with --dry-run -v it shows the difference, without them it restores the "
-        "file",
+        "the haproxy configuration is not valid: it was edited manually",
+        "run the same command again: it restores the file (add --dry-run -v to see the difference first)",
     ),
     cause(
         "etcd-disk",
         r"(/var/lib/etcd|\.wal|\bwal:).*no space left on device|"
         r"no space left on device.*(/var/lib/etcd|\.wal)",
         "the disk that holds etcd's data is full, so etcd has stopped",
-        "free disk space: df -h /var/lib/etcd; etcd then starts by itself",
+        "free disk space: df -h /var/lib/etcd; etcd then restarts automatically",
         cause_checks.is_disk_full,
     ),
     cause(
@@ -330,7 +329,7 @@ MACHINE = (
         "files",
         r"cannot raise FD limit|setrlimit.*nofile",
         "a process needs more open files than its limit allows",
-        "systemctl show containerd -p LimitNOFILE; in a container: --ulimit nofile=1048576",
+        "check the limit: systemctl show containerd -p LimitNOFILE; in a container: --ulimit nofile=1048576",
     ),
     cause(
         "kmsg",
@@ -343,7 +342,7 @@ MACHINE = (
         r"failed to create new OS thread|pthread_create failed|"
         r"fork/exec .*: resource temporarily unavailable",
         "the limit on processes and threads is reached",
-        "sysctl kernel.pid_max kernel.threads-max; in a container, also check the container's own limit",
+        "check `sysctl kernel.pid_max kernel.threads-max` and, in a container, the container's own limit",
     ),
     cause(
         "disk-pressure",
@@ -378,8 +377,8 @@ MACHINE = (
         "damaged-program",
         r"exec format error|accessing a corrupted shared library|error while loading shared libraries.*"
         r"(file too short|invalid ELF header|cannot read file data)",
-        "a program or a library is damaged, as by a power loss soon after it was installed",
-        "run the same init or join again: it installs the binary, or unpacks the image, again",
+        "a program or a library is damaged, for example by a power loss soon after its installation",
+        "run the same init or join again: it reinstalls the binary or unpacks the image again",
         cause_checks.has_damaged_program,
     ),
     cause(
@@ -425,7 +424,7 @@ MACHINE = (
         r"not found in the host's network interfaces|could not find valid interface|"
         r"failed to find interface to use",
         "no interface of this machine has the configured address",
-        "choose one that `ip address` lists, with --apiserver-advertise-address",
+        "set --apiserver-advertise-address to an address that `ip address` lists",
     ),
     cause(
         "family",
@@ -438,7 +437,7 @@ MACHINE = (
         r"bind: address already in use|listen tcp.*address already in use|"
         r"cannot bind socket \(Address already in use",
         "another process uses a port that the cluster needs",
-        "find it with kubeboot preflight or ss -ltnp, and stop it",
+        "find the process with kubeboot preflight or ss -ltnp, and stop it",
         cause_checks.is_port_in_use,
     ),
     cause(
@@ -452,8 +451,8 @@ MACHINE = (
     cause(
         "address-bits",
         r"MmapAligned\(\) failed",
-        "Envoy's memory allocator needs a kernel with 48 bits of virtual addresses, and this one has fewer, "
-        "as on Raspberry Pi OS",
+        "Envoy's memory allocator needs a kernel with 48-bit virtual addresses, but this kernel has fewer "
+        "bits, as on Raspberry Pi OS",
         "boot a kernel that was built with CONFIG_ARM64_VA_BITS_48, such as Debian's or Ubuntu's",
         cause_checks.is_arm64,
     ),
@@ -468,7 +467,7 @@ MACHINE = (
         "flags",
         r"^(?!.*lenient decoding).*(unknown flag: |failed to parse kubelet flag|strict decoding error|"
         r"unrecognized feature gate|invalid argument .* for .*--)",
-        "a component does not know a flag, a field or a feature gate in this version",
+        "a component does not recognize a flag, a field or a feature gate in this version",
         "remove it from extraArgs, featureGates or patches in the configuration",
     ),
     cause(
@@ -507,25 +506,25 @@ NODES = (
     cause(
         "webhook",
         r"^(?!.*failing open).*(failed calling webhook|failed to call webhook)",
-        "the API server must call an admission webhook that does not answer",
+        "a required admission webhook does not respond to the API server",
         f"start the webhook's service, or delete its configuration: {_LIST_WEBHOOKS}",
     ),
     cause(
         "webhook-denied",
         r"admission webhook \S+ denied the request",
-        "an admission webhook refuses pods that the cluster needs",
-        f"exempt kube-system and kube-flannel from it, or delete its configuration: {_LIST_WEBHOOKS}",
+        "an admission webhook rejects pods that the cluster needs",
+        f"exempt kube-system and kube-flannel from the webhook, or delete the webhook: {_LIST_WEBHOOKS}",
     ),
     cause(
         "quota",
         r"forbidden: (exceeded|failed) quota|insufficient quota to match",
-        "a ResourceQuota allows no further pod",
+        "a ResourceQuota prevents further pods from being created",
         "raise or delete the quota: kubectl get resourcequotas -A",
     ),
     cause(
         "pod-security",
         r"forbidden: violates PodSecurity",
-        "the namespace's Pod Security level refuses pods that the cluster needs",
+        "the namespace's Pod Security level rejects pods that the cluster needs",
         "kubectl label namespace NAMESPACE pod-security.kubernetes.io/enforce-",
     ),
     cause(
@@ -545,7 +544,7 @@ NODES = (
         "cni",
         r"cni plugin not initialized|no networks found in /etc/cni/net\.d|NetworkPluginNotReady",
         "the pod network of this node is not configured yet",
-        "the pod network's pods must run: kubectl get pods -A -o wide; if there is none, install it",
+        "check that the pod network's pods run (kubectl get pods -A -o wide), or install a pod network",
         cause_checks.lacks_cni_config,
     ),
     cause(
@@ -588,11 +587,12 @@ NODES = (
     cause(
         "no-node",
         r"\d+/\d+ nodes are available: ",
-        "no Node can take a pod",
-        "free what the pods lack, remove a Node's taint, or join another machine: kubectl describe nodes",
+        "a pod cannot be scheduled on any Node",
+        "free the resources that the pod needs, remove a taint, or join another machine; see kubectl "
+        "describe nodes",
     ),
 )
 
 
 CAUSES: tuple[Cause, ...] = (*MACHINE, *CLUSTER, *NODES)
-"""Specific causes first: only the first that matches a line counts."""
+"""Specific causes come first, because only the first cause that matches a line is used."""

@@ -1,4 +1,4 @@
-"""What last worked: restored if a component does not start with its new configuration or executable."""
+"""The last working configuration and executables, which are restored if a component fails to start."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from kubeboot.engine.step import RollbackGuard, Step, Target, View
 from kubeboot.engine.undo import RemovePath, RestoreFile, RestoreLink, Undo
 
 STAGED_DIR = f"{journal.STATE_DIR}/staged"
-"""Executables by their sha256, beside those in use: an upgrade installs and restores them from here."""
+"""Staged executables, by sha256. An upgrade installs and restores executables from this directory."""
 _MAX_FILE = 1 << 20
 """Larger files are restored from a staged copy, or not at all."""
 
 
 def staged_path(sha256: str) -> str:
-    """Where the staged copy of an executable is, if there is one."""
+    """Return the path at which an executable is staged."""
     return f"{STAGED_DIR}/{sha256}"
 
 
 @dataclasses.dataclass(frozen=True)
 class _File:
-    """A path before the run. Without data, sha256 and link target it did not exist."""
+    """The state of a path before the run. Without data, sha256 and link target, it did not exist."""
 
     path: str
     data: bytes | None = dataclasses.field(default=None, repr=False)
@@ -31,11 +31,11 @@ class _File:
     owner: str = ""
     link_target: str | None = None
     sha256: str = ""
-    """Its content is staged."""
+    """Set if the content is staged."""
     guard: RollbackGuard | None = None
 
     def problem(self, view: View) -> str | None:
-        """Why it must not be restored."""
+        """Return why the file must not be restored, or None."""
         return None if self.guard is None or self.data is None else self.guard.problem(view, self.data)
 
     def restore(self, target: Target) -> None:
@@ -51,16 +51,16 @@ class _File:
 
 @dataclasses.dataclass(frozen=True)
 class Restored:
-    """`any`: whether something was restored. `kept`: why some files were not."""
+    """The result of a restore. `any`: whether anything was restored. `kept`: why some files were not."""
 
     any: bool
     kept: tuple[str, ...] = ()
 
 
 class LastWorkingConfig:
-    """The files of one machine, from before the run changed them. Thread-safe.
+    """The files of one machine as they were before the run changed them. Thread-safe.
 
-    Files of a unit that was not running are not saved: a run that repairs them would restore the error.
+    Files of a unit that was not running are not saved, because restoring them would undo a repair.
     """
 
     def __init__(self) -> None:
@@ -89,9 +89,9 @@ class LastWorkingConfig:
                 self._units_to_restart[unit] = None
 
     def restore(self, target: Target) -> Restored:
-        """Restore the saved files with which their components still work; the units that ran run again.
+        """Restore the saved files that their components can still use, and start the units that ran before.
 
-        Nothing is restored where no file existed before.
+        Nothing is restored if none of the files existed before the run.
         """
         problems = {path: file.problem(target.view) for path, file in self._files.items()}
         kept = tuple(filter(None, problems.values()))

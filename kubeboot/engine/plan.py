@@ -28,7 +28,7 @@ class Plan:
     skipped: frozenset[str] = frozenset()
     """The ids of steps that the user has excluded."""
     adopted: frozenset[str] = frozenset()
-    """What belongs to a cluster of another installer, which this plan adopts: directories and units."""
+    """The directories and units of another installer's cluster that this plan adopts."""
 
     @functools.cached_property
     def _index(self) -> _StepIndex:
@@ -50,9 +50,9 @@ class Plan:
         return _find_remaining(self, self._predecessors)
 
     def without(self, phases: Iterable[str], *, strict: bool = False) -> Plan:
-        """The plan without some steps, named by their id or by its part before the slash.
+        """Return the plan without some steps, specified by their id or by its part before the slash.
 
-        `strict`: raise UsageProblem for an unknown name. In a fleet it may be a step of another machine.
+        With `strict`, an unknown name raises UsageProblem. In a fleet, it may be a step of another machine.
         """
         names = frozenset(phases)
         excluded = {step.id for step in self.steps if step.id in names or step.id.split("/")[0] in names}
@@ -62,7 +62,7 @@ class Plan:
         return dataclasses.replace(self, steps=steps, skipped=self.skipped | excluded)
 
     def only(self, is_wanted: Callable[[Step], bool]) -> Plan:
-        """The plan with the wanted steps, and with those that produce a value which one of them uses."""
+        """Return the plan with only the wanted steps and the steps that produce the values they use."""
         kept = {step_key(step): step for step in self.steps if is_wanted(step)}
         while True:
             used = {key for step in kept.values() for key in step.consumes}
@@ -89,17 +89,17 @@ def step_key(step: Step) -> StepKey:
 
 
 def predecessors(plan: Plan) -> Mapping[StepKey, frozenset[StepKey]]:
-    """For each step, the steps that must have ended before it. ValueError for a reference to no step."""
+    """Return the steps that must finish before each step. Raise ValueError for an unknown reference."""
     return plan._predecessors
 
 
 def required_steps(plan: Plan) -> Mapping[StepKey, frozenset[StepKey]]:
-    """For each step, the steps that must have succeeded before it."""
+    """Return the steps that must succeed before each step."""
     return plan._requirements
 
 
 def remaining_seconds(plan: Plan) -> Mapping[StepKey, float]:
-    """Estimated seconds from the start of each step to the end of the plan, along the longest path."""
+    """Return the estimated seconds from each step's start to the end of the plan, along the longest path."""
     return plan._remaining
 
 
@@ -118,7 +118,7 @@ def _find_requirements(plan: Plan, index: _StepIndex) -> dict[StepKey, frozenset
 
 
 class _StepIndex:
-    """Finds the steps that a reference names: by id, or by the beginning of ids up to a slash."""
+    """Resolves references to steps, which are ids or id prefixes that end with a slash."""
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
@@ -129,11 +129,11 @@ class _StepIndex:
                 self._by_name.setdefault((step.on, name), []).append(step_key(step))
 
     def find_all(self, step: Step, refs: Iterable[StepRef]) -> frozenset[StepKey]:
-        """The steps that the references of a step name, without itself."""
+        """Return the steps that a step refers to, excluding the step itself."""
         return frozenset(key for ref in refs for key in self._find(step, ref)) - {step_key(step)}
 
     def _find(self, step: Step, ref: StepRef) -> list[StepKey]:
-        """ValueError if the reference names no step."""
+        """Resolve a reference. Raise ValueError if it matches no step."""
         qualifier, _, qualified_name = ref.partition(":")
         hosts = self._hosts_of(qualifier) if qualified_name else None
         name = ref if hosts is None else qualified_name
@@ -146,12 +146,12 @@ class _StepIndex:
         return [key for host in hosts for key in self._by_name.get((host, name), ())]
 
     def _find_unqualified(self, step: Step, ref: StepRef) -> list[StepKey]:
-        """On the same host, else in the cluster. A step of the cluster refers to all hosts."""
+        """Search the same host, then the cluster. A cluster step's references also match on all hosts."""
         steps = self._find_on((step.on,), ref) or self._find_on((CLUSTER,), ref)
         return steps or (self._find_on(self._hosts, ref) if step.on == CLUSTER else [])
 
     def _hosts_of(self, qualifier: str) -> frozenset[str] | None:
-        """The hosts with this name or role; None if there are none."""
+        """Return the hosts with this name or role, or None if there are none."""
         roles = self._plan.roles
         if qualifier == CLUSTER or qualifier in roles:
             return frozenset({qualifier})
@@ -179,5 +179,5 @@ def _find_remaining(plan: Plan, order: Mapping[StepKey, frozenset[StepKey]]) -> 
 
 
 def topological_order(order: Mapping[StepKey, frozenset[StepKey]]) -> list[StepKey]:
-    """The steps in an order in which they can run one after the other."""
+    """Return the steps in an order in which they can run sequentially."""
     return list(graphlib.TopologicalSorter(order).static_order())

@@ -24,7 +24,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import PRIORITY, ConnectionLost
 
 MAX_RUNNING = 24
-"""Steps at the same time; most of them wait for a machine or an API."""
+"""The maximum number of concurrent steps. Most of them wait for a machine or an API."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,10 +45,10 @@ def run(
     timeout_scale: float = 1.0,
     failpoints: FailpointHook = NO_FAILPOINTS,
 ) -> Outcome:
-    """Run all steps of the plan; `hosts` has each of its hosts by name, and CLUSTER.
+    """Run all steps of the plan. `hosts` maps each host name, and CLUSTER, to its context.
 
-    If a step fails, only those that depend on it are skipped. An error that is no KubebootError is a bug: it
-    is raised when the running steps have ended.
+    If a step fails, only the steps that depend on it are skipped. Any error other than KubebootError is a
+    bug, and is raised when the running steps have finished.
     """
     context = RunContext(values or Values(), emit, stop or threading.Event(), timeout_scale, failpoints)
     names = tuple(name for name in hosts if name != CLUSTER)
@@ -90,7 +90,7 @@ class _Run:
         return self._stats.outcome()
 
     def _flush_journals(self) -> None:
-        """A failure loses no undo, only records of written files, which the next run makes up for."""
+        """Flush the journals. A failure loses only records of written files, which the next run recreates."""
         for host in self._hosts.values():
             if isinstance(host.journal, Journal) and not self._stats.has_lost_connection:
                 with contextlib.suppress(errors.KubebootError):
@@ -110,7 +110,7 @@ class _Run:
             )
             if step.settle is not None:
                 not_failed = RunContext(context.values, context.emit, context.stop, context.timeout_scale)
-                # the crashes that are counted are those of the new configuration
+                # the recorded crashes were caused by the new configuration
                 wait_for(step, step.settle, target, not_failed, may_give_up=False)
             rest = "the rest of " if restored.kept else ""
             error.message += f"; {rest}the previous configuration was restored, and works"
@@ -118,7 +118,7 @@ class _Run:
             error.message += f"; restoring the previous configuration failed: {problem.message}"
 
     def _collect_ready(self) -> None:
-        """Put the steps that can start into the heap. Those whose requirements have failed are skipped."""
+        """Push the steps that can start onto the heap, and skip the steps whose requirements have failed."""
         while keys := self._sorter.get_ready():
             for key in keys:
                 if self._is_stopping() or self._requirements[key] & self._failed_or_skipped:
@@ -154,7 +154,7 @@ class _Run:
         return {(key[0] if slot.scope == "host" else CLUSTER, slot) for slot in self._steps[key].semaphores}
 
     def _execute(self, step: Step) -> None:
-        """Runs in a worker thread: it never raises and always reports a result."""
+        """Execute a step in a worker thread. This never raises, and always reports a result."""
         began = time.monotonic()
         try:
             PRIORITY.set(self._remaining[step_key(step)])
@@ -186,7 +186,7 @@ class _Run:
         self._finish_without_success(result)
 
 
-# The results of a run: reported as steps end, and counted.
+# The results of a run, which are reported and counted as steps finish.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -197,7 +197,7 @@ class Outcome:
     changed: int
     skipped: int
     failures: tuple[errors.KubebootError, ...]
-    """In the order in which they happened."""
+    """The failures, in the order in which they happened."""
     seconds: float
     interrupted: bool
     values: Values
@@ -228,14 +228,14 @@ class RunStats:
         self._failures: list[errors.KubebootError] = []
         self._began = time.monotonic()
         self.bug: BaseException | None = None
-        """The first error that is no KubebootError."""
+        """The first error that is not a KubebootError."""
 
     @property
     def has_lost_connection(self) -> bool:
         return any(isinstance(error, ConnectionLost) for error in self._failures)
 
     def add(self, step: Step, result: StepResult) -> None:
-        """Count and report a step that has ended."""
+        """Count and report a step that has finished."""
         self._counts[result.state] += 1
         drift, error = result.drift, result.error
         self._context.emit(

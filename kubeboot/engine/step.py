@@ -18,11 +18,11 @@ StepRef = str
 """`"id"` on the same host, `"cp-1:id"`, `"control_plane:id"` on every host of a role, `"@cluster:id"`."""
 
 CLUSTER = "@cluster"
-"""The host of steps that run once for the whole cluster, through any control plane that answers."""
+"""The host of steps that run once for the whole cluster, through any control plane that responds."""
 
 
 class Impact(enum.StrEnum):
-    """How a step disturbs what already runs on its machine."""
+    """How a step disrupts what is already running on its machine."""
 
     NONE = "none"
     RESTART = "restart"
@@ -31,12 +31,12 @@ class Impact(enum.StrEnum):
 
 
 class Part(enum.StrEnum):
-    """The parts of a member, which upgrades and other staged runs replace one after the other."""
+    """The parts of a cluster member, which upgrades and other staged runs replace one after the other."""
 
     PREPARATION = "preparation"
-    """Images and executables: nothing that runs is disturbed."""
+    """Images and executables. Staging them disrupts nothing."""
     PREREQUISITES = "prerequisites"
-    """Directories, certificates and timers: they come with both the API server and the machine."""
+    """Directories, certificates and timers, which are applied with both the API server and the machine."""
     API_SERVER = "api-server"
     CONTROLLERS = "controllers"
     """The controller manager and the scheduler, which are never newer than an API server."""
@@ -73,14 +73,14 @@ class Drift:
     objects: tuple[Object, Object] | None = dataclasses.field(default=None, repr=False, compare=False)
     """The live and the desired API object, in which the engine looks for manual edits."""
     if_persistent: Blocked | None = None
-    """The error if this difference is still there after `apply`, where the step knows what that means."""
+    """The error to raise if this difference remains after `apply`, if the step knows what that means."""
     warning: str = ""
-    """A consequence of the change that a run warns of before it makes the change."""
+    """A consequence of the change, which the run prints as a warning before it makes the change."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Later:
-    """The state cannot be read before something else exists: `Later("the API server")`."""
+    """The state cannot be read until a prerequisite exists: `Later("the API server")`."""
 
     prerequisite: str
 
@@ -99,11 +99,11 @@ Check = Ok | Drift | Later | Blocked
 
 @dataclasses.dataclass(frozen=True)
 class ConfiguredUnit:
-    """The systemd unit that runs what a step's file configures."""
+    """The systemd unit whose service is configured by a step's file."""
 
     unit: str
     needs_restart: bool = False
-    """It must be restarted to use a changed file."""
+    """Whether the unit must be restarted to use a changed file."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -134,7 +134,7 @@ class Condition(Protocol):
 
     @property
     def sentence(self) -> str:
-        """What completes "waited 30s for …"."""
+        """The text that completes "waited 30s for …"."""
         ...
 
     @property
@@ -143,11 +143,11 @@ class Condition(Protocol):
         ...
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        """None if the condition holds, else the current state in one line."""
+        """Return None if the condition holds, or else the current state in one line."""
         ...
 
     def explain(self, view: View) -> str:
-        """Logs of the component that should have met the condition, for the error after the deadline."""
+        """Return the logs of the component that should have met the condition, for the timeout error."""
         ...
 
 
@@ -156,21 +156,21 @@ class GivesUp(Protocol):
     """A condition that can fail before its deadline."""
 
     def give_up(self, view: View) -> errors.KubebootError | None:
-        """The error if the condition can certainly not be met any more."""
+        """Return an error if the condition can definitely no longer be met."""
         ...
 
 
 class RollbackGuard(Protocol):
-    """Whether a component still works with its earlier configuration: its data may have changed since."""
+    """Decides whether a component still works with its earlier configuration. Its data may have changed."""
 
     def problem(self, view: View, earlier: bytes) -> str | None:
-        """Why this earlier content of the step's file must not be restored; None if it can be."""
+        """Return why this earlier content of the step's file must not be restored, or None if it can be."""
         ...
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Step:
-    """One desired state on one machine. Printable: it has no secrets and no values from the run.
+    """One desired state on one machine. A step is safe to print: it holds no secrets or run-time values.
 
     Subclasses implement `check` and `apply`, and `undo` if something on the machine changes.
     """
@@ -182,9 +182,9 @@ class Step:
     requires: frozenset[StepRef] = frozenset()
     """Steps that must succeed first: if one of them fails, this one is skipped."""
     after: frozenset[StepRef] = frozenset()
-    """Steps that must have ended first, whether they succeeded or not."""
+    """Steps that must have finished first, whether they succeeded or not."""
     triggered_by: frozenset[StepRef] = frozenset()
-    """Steps on the same machine whose changes trigger this one, although its check is Ok before them."""
+    """Steps on the same machine whose changes trigger this one, even if its check was Ok before they ran."""
     consumes: frozenset[Key[Any]] = frozenset()
     """Values that other steps produce. Those steps must succeed first."""
     produces: frozenset[Key[Any]] = frozenset()
@@ -195,20 +195,20 @@ class Step:
     configures: ConfiguredUnit | None = None
     """Set if the step's file is part of a unit's configuration."""
     rollback_on_failure: bool = False
-    """If this step fails, the machine gets back the configuration that last worked."""
+    """If this step fails, the machine is rolled back to the last working configuration."""
     rollback_guard: RollbackGuard | None = None
-    """Decides whether that includes this step's file."""
+    """Decides whether the rollback includes this step's file."""
     settle: Condition | None = None
-    """What must hold before the step is finished."""
+    """The condition that must hold before the step is finished."""
     semaphores: frozenset[Semaphore] = frozenset()
     cost: float = 0.05
     """Estimated seconds. The steps with the longest remaining path start first."""
     converges: ClassVar[bool] = True
-    """After `apply` the check must find nothing to do. False for a wait, and where others may have made more
-    to do meanwhile."""
+    """Whether the check must find nothing to do after `apply`. False for a wait, and for a step to which
+    others may have added work in the meantime."""
 
     def exact_file(self) -> str | None:
-        """The file that has no manual edit if the check is Ok."""
+        """Return the file that is known to have no manual edit if the check is Ok."""
         return None
 
     def check(self, view: View, values: Values) -> Check:
@@ -216,11 +216,11 @@ class Step:
         raise NotImplementedError
 
     def undo(self, view: View) -> Sequence[Undo]:
-        """How to restore the current state; written to the journal before `apply`."""
+        """Return the undos that restore the current state. They are written to the journal before `apply`."""
         return ()
 
     def undo_without_change(self, view: View) -> Sequence[Undo]:
-        """What `reset` must undo although this step found nothing to do: a directory that fills up later."""
+        """Return undos for `reset` even if nothing changes now, as for a directory that fills up later."""
         return ()
 
     def apply(self, target: Target, values: Values) -> None:
@@ -228,9 +228,9 @@ class Step:
         raise NotImplementedError
 
     def before_restore(self, target: Target) -> None:
-        """What must end before the machine gets back the configuration that last worked.
+        """Stop whatever must not be running during a rollback to the last working configuration.
 
-        It is asked of the steps that have changed something in the same run.
+        This is called on the steps that have changed something in the same run.
         """
 
     def read(self, view: View, key: Key[Any]) -> Any:  # noqa: ANN401 - the key carries the type
@@ -239,5 +239,5 @@ class Step:
 
 
 def effective_impact(step: Step, drift: Drift | None) -> str:
-    """How running a step disturbs its machine; a change that no process notices does not."""
+    """Return how running a step disrupts its machine. A change that no process notices has no impact."""
     return Impact.NONE.value if drift is not None and drift.no_impact else step.impact.value

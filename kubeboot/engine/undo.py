@@ -61,7 +61,7 @@ class RemoveOthers:
 
     path: str
     names: tuple[str, ...]
-    """What was in the directory before."""
+    """The names that the directory contained before."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -120,7 +120,7 @@ _KINDS: dict[str, type[Undo]] = {kind.__name__: kind for kind in get_args(Undo)}
 
 
 def subject(undo: Undo) -> str:
-    """What an undo restores. Of several undos for one subject only the oldest counts."""
+    """Return the subject that an undo restores. Only the oldest undo for each subject applies."""
     match undo:
         case RestoreMode(path):
             return f"mode:{path}"
@@ -139,9 +139,9 @@ def subject(undo: Undo) -> str:
 
 
 def without_cluster(undo: Undo, adopted: Collection[str]) -> Undo:
-    """The undo that leaves nothing of a cluster which another installer has made.
+    """Return the undo that completely removes a cluster which another installer has created.
 
-    `adopted`: the directories that hold it, and the units that run it.
+    `adopted` lists the directories that hold that cluster and the units that run it.
     """
     match undo:
         case RestoreUnit(unit) if unit in adopted:
@@ -154,12 +154,12 @@ def without_cluster(undo: Undo, adopted: Collection[str]) -> Undo:
 
 
 def encode(undo: Undo) -> dict[str, Any]:
-    """A JSON object with the kind and the fields."""
+    """Return a JSON object with the undo's kind and fields."""
     return {"undo": type(undo).__name__, **dataclasses.asdict(undo)}
 
 
 def decode(data: dict[str, Any]) -> Undo:
-    """The inverse of `encode`; ValueError for a kind that this version does not know."""
+    """Reverse `encode`. Raise ValueError for a kind that this version does not know."""
     fields: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in data.items()
     }

@@ -1,4 +1,4 @@
-"""Values that steps pass to later steps of the same run (a CA, a token, etcd's members).
+"""Values that steps pass to later steps of the same run, such as a CA, a token or the etcd members.
 
 They are typed, stay in memory and are never printed. A step reads its values from the machine, whether it has
 changed something or not.
@@ -29,7 +29,7 @@ class Secret(Generic[T]):
         self._value = value
 
     def reveal(self) -> T:
-        """The value itself; never print it."""
+        """Return the value itself, which must never be printed."""
         return self._value
 
     def __repr__(self) -> str:
@@ -54,11 +54,11 @@ class Values:
             self._values[key.name] = value
 
     def get(self, key: Key[T]) -> T | None:
-        """The value; None if it does not exist yet, which can always be the case in a dry run."""
+        """Return the value, or None if it does not exist yet, which is always possible in a dry run."""
         with self._lock:
             return cast("T | None", self._values.get(key.name))
 
     def need(self, key: Key[T]) -> T:
-        """The value; KeyError if the step does not declare it, which is a bug."""
+        """Return the value. A KeyError means that the step does not declare it, which is a bug."""
         with self._lock:
             return cast(T, self._values[key.name])

@@ -40,12 +40,12 @@ def overlap(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _may_be_pods(context: PreflightContext, kind: str) -> bool:
-    """Whether addresses in a range may be those of the cluster's pods, on links and routes of any name."""
+    """Return whether a range may hold the cluster's pod addresses, on links and routes of any name."""
     return kind == "pod" and not context.spec.networking.has_flannel
 
 
 def routes(context: PreflightContext) -> Iterable[Finding]:
-    """Networks that are reached through a gateway."""
+    """Check for overlaps with networks that are reached through a gateway."""
     own = {ipaddress.ip_interface(a).network for nic in context.facts.nics for a in nic.addresses}
     own |= {ipaddress.ip_network(subnet) for subnet in kernel.service_ranges(context.spec, context.node)}
     for device, destination in _routes(context):
@@ -61,7 +61,7 @@ def routes(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _routes(context: PreflightContext) -> Iterable[tuple[str, Network]]:
-    """The device and the destination of each route."""
+    """Yield the device and the destination of each route."""
     for line in context.text("/proc/net/route").splitlines()[1:]:
         fields = line.split()
         if len(fields) > 7 and fields[0] not in IGNORED_LINKS:
@@ -80,7 +80,7 @@ def _parse_ipv4(digits: str) -> ipaddress.IPv4Address:
 
 
 def resolvers(context: PreflightContext) -> Iterable[Finding]:
-    """A machine of the cluster may ask the cluster's own DNS, as those of kubespray do."""
+    """Check the name servers. A cluster member may use the cluster DNS, as kubespray's machines do."""
     own = coredns.service_address(context.spec) if _is_in_use(context) else ""
     servers = (server for server in context.facts.nameservers if server != own)
     for server, (kind, subnet) in itertools.product(servers, _subnets(context)):
@@ -124,13 +124,13 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "CIDRCapacity",
             f"the pod subnet {subnet} is large enough for only {max_nodes} nodes{planned}",
-            "choose a larger one with --pod-network-cidr, such as 10.244.0.0/16",
+            "choose a larger subnet with --pod-network-cidr, such as 10.244.0.0/16",
             "warning" if max_nodes >= context.planned_nodes else "error",
         )
 
 
 def _subnets(context: PreflightContext) -> list[tuple[str, Network]]:
-    """`pod` or `service`, and the subnet; dual-stack clusters have two of each."""
+    """Return each subnet with its kind, `pod` or `service`. Dual-stack clusters have two of each kind."""
     networking = context.spec.networking
     subnets = (("pod", networking.pod_ranges), ("service", networking.service_ranges))
     return [(kind, ipaddress.ip_network(part)) for kind, ranges in subnets for part in ranges]
@@ -150,7 +150,7 @@ def _is_in_use(context: PreflightContext) -> bool:
 def _fix(context: PreflightContext, kind: str, on_machine: str) -> str:
     if _is_in_use(context):
         return f"the subnets of a running cluster cannot change, so change the machine: {on_machine}"
-    return f"choose another one with --{'pod-network' if kind == 'pod' else 'service'}-cidr"
+    return f"choose another subnet with --{'pod-network' if kind == 'pod' else 'service'}-cidr"
 
 
 CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (

@@ -1,6 +1,6 @@
-"""Whether a cluster can create the pods that an upgrade replaces: their copies are created with a dry run.
+"""Checks that the cluster can recreate the pods that an upgrade evicts, by creating copies in a dry run.
 
-A webhook whose pods are Ready may still not answer, and one may deny a pod that it has let in before.
+An admission webhook may not respond even though its pods are Ready, or may deny a pod that it once admitted.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _AT_ONCE = 8
 
 @dataclasses.dataclass(frozen=True)
 class _Refusal:
-    """Why a pod cannot be created. `is_down`: the webhook does not answer."""
+    """The reason why a pod cannot be created. `is_down` means that the webhook does not respond."""
 
     webhook: str
     reason: str
@@ -34,7 +34,7 @@ class _Refusal:
 
 
 def webhooks(context: UpgradeContext) -> Iterator[Finding]:
-    """Webhooks that refuse the new pods, or will while their only pod moves."""
+    """Check for webhooks that reject the new pods, or that will do so while their only pod is evicted."""
     required = list(_required_webhooks(context.api))
     yield from _refused_pods(context, required)
     for configuration, webhook in required:
@@ -42,14 +42,14 @@ def webhooks(context: UpgradeContext) -> Iterator[Finding]:
         if service and context.drained and context.backends[f"{service['namespace']}/{service['name']}"] == 1:
             yield Finding(
                 "SingleWebhook",
-                f"webhook {webhook['name']} of {configuration} has one ready pod: while that moves, requests"
-                " are refused",
-                "give it two replicas", "warning",
+                f"webhook {webhook['name']} of {configuration} has only one ready pod, so API requests that"
+                " need the webhook are rejected while that pod is rescheduled",
+                "run the webhook with two replicas", "warning",
             )  # fmt: skip
 
 
 def _required_webhooks(api: ApiView) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """The webhooks without whose answer a request is refused, each with its configuration's name."""
+    """Yield each webhook with the failure policy Fail, together with the name of its configuration."""
     for kind in KINDS:
         for configuration in api.list("admissionregistration.k8s.io/v1", kind):
             for webhook in configuration.get("webhooks") or ():
@@ -74,19 +74,20 @@ def _refused_pods(
         if refusal.is_down:
             yield Finding(
                 "WebhookDown",
-                f"{where} does not answer, so no pod like {refusal.pod} can be created: {refusal.reason}",
-                "start its pods, or delete its configuration",
+                f"{where} does not respond, so pods such as {refusal.pod} cannot be created: "
+                f"{refusal.reason}",
+                "start the webhook's pods, or delete the webhook configuration",
             )
         else:
             yield Finding(
                 "PodDenied",
-                f"{where} will deny {refusal.pod} when it is created again: {refusal.reason}",
+                f"{where} will deny the pod {refusal.pod} when the pod is recreated: {refusal.reason}",
                 "change the pod, or the webhook's rules",
             )
 
 
 def _sees_new_pods(webhook: Mapping[str, Any]) -> bool:
-    """Whether one of its rules is for pods that are created."""
+    """Return whether one of the webhook's rules matches the creation of pods."""
     return any(
         {"", "*"} & set(rule.get("apiGroups") or ())
         and {"pods", "*", "*/*"} & set(rule.get("resources") or ())
@@ -102,7 +103,7 @@ def _read_namespace(namespace: Object) -> tuple[str, Mapping[str, str]]:
 def _sample(
     webhook: Mapping[str, Any], pods: Iterable[PodState], labels: Mapping[str, Mapping[str, str]]
 ) -> PodState | None:
-    """The first pod about which the webhook is asked when it is created again."""
+    """Return the first pod that matches the webhook's selectors."""
     namespaces, objects = webhook.get("namespaceSelector") or {}, webhook.get("objectSelector") or {}
     return next(
         (
@@ -118,8 +119,8 @@ def _sample(
 def _try_copy(api: ApiView, pod: PodState) -> _Refusal | None:
     """Create a copy of the pod with a dry run.
 
-    Errors that name no webhook say nothing of the upgrade: a quota that the old pod still uses, a pod that is
-    gone meanwhile.
+    Errors that mention no webhook are irrelevant to the upgrade, such as a quota that the old pod still uses
+    or a pod that has been deleted in the meantime.
     """
     live = api.get("v1", "Pod", pod.name, pod.namespace)
     try:
@@ -133,7 +134,7 @@ def _try_copy(api: ApiView, pod: PodState) -> _Refusal | None:
 
 
 def _copy(pod: Object) -> Object:
-    """A new pod like this one, for any Node."""
+    """Return a copy of the pod that is not bound to a Node."""
     meta = pod["metadata"]
     kept = {
         name: meta[name] for name in ("namespace", "labels", "annotations", "ownerReferences") if name in meta

@@ -1,4 +1,4 @@
-"""All preflight checks of a machine, and how they run."""
+"""The list of all preflight checks for a machine, and the code that runs them."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ CHECKS = (
     *load_balancer.CHECKS,
 )
 PACKAGE_CHECKS = (*packages.CHECKS, kernel.modules, kernel.network_policies)
-"""Those whose findings `--install-packages` corrects."""
+"""The checks whose findings `--install-packages` fixes."""
 CHECKS_WITHOUT_ADDRESS = (
     *machine.CHECKS,
     *packages.CHECKS,
@@ -72,7 +72,7 @@ CHECKS_WITHOUT_ADDRESS = (
     *containerd.CHECKS,
     *other_clusters.INSTALLER_CHECKS,
 )
-"""Those that can run on a machine without `ip`, whose addresses and links are unknown."""
+"""The checks that can run on a machine without `ip`, whose addresses and links are therefore unknown."""
 
 
 def run_checks(
@@ -80,7 +80,7 @@ def run_checks(
 ) -> tuple[Finding, ...]:
     """Run all checks in parallel. Findings are in the order of the checks; ignored errors become warnings.
 
-    Of a machine that is in use by another cluster, only that is said, unless it is part of this one too.
+    If another cluster uses the machine, only that is reported, unless the machine is also in this cluster.
     """
     findings: dict[Check, tuple[Finding, ...]] = {}
     with ThreadPoolExecutor(8, thread_name_prefix="preflight") as pool:
@@ -101,9 +101,9 @@ def run_checks(
 
 
 def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...] | None:
-    """A check that cannot read what it needs becomes a warning; an unreachable machine is an error.
+    """Run one check. Unreadable data results in a warning, and an unreachable machine in an error.
 
-    None if data must be fetched first: the check is repeated then.
+    Return None if data must be fetched first, in which case the check is repeated.
     """
     try:
         return tuple(check(context))
@@ -121,7 +121,7 @@ def _with_host_and_level(finding: Finding, context: PreflightContext, ignored: f
 
 
 def with_level(finding: Finding, ignored: frozenset[str]) -> Finding:
-    """The finding, as a warning if the user ignores it."""
+    """Return the finding, downgraded to a warning if the user ignores it."""
     is_ignored = bool(ignored & {finding.name, finding.name.lower(), "all"})
     return dataclasses.replace(finding, level="warning") if is_ignored else finding
 
@@ -129,7 +129,7 @@ def with_level(finding: Finding, ignored: frozenset[str]) -> Finding:
 def raise_for_errors(findings: Iterable[Finding], *, installed: bool = False) -> None:
     """Raise PreflightFailed with all errors and their fixes, if there are errors.
 
-    `installed`: this run has installed packages, with which the errors were found.
+    `installed` means that this run installed packages before the errors were found.
     """
     failed = [finding for finding in findings if finding.level == "error"]
     if not failed:

@@ -1,6 +1,6 @@
-"""Whether a machine's clock can be right: certificates are signed, and judged, by it.
+"""Checks that a machine's clock is plausible, because certificates are issued and validated by that clock.
 
-A clock cannot show a time before something that has happened, and those of the control planes must agree.
+The clock must not be earlier than a known past event, and the clocks of the control planes must agree.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, read_each
 
 RELEASED = datetime.datetime(2026, 10, 26, tzinfo=datetime.UTC)
-"""Before the release of this kubeboot. Raise it with the versions in `config.versions`."""
+"""A date before the release of this kubeboot. Update it together with `config.versions`."""
 LATEST = RELEASED + datetime.timedelta(days=20 * 365)
 FIX = "timedatectl set-ntp true, or date -s"
 
 
 def clock(context: PreflightContext) -> Iterable[Finding]:
-    """The cluster that a machine joins has a clock to compare with, which another check does."""
+    """Check the clock. A separate check compares a joining machine's clock with the cluster's."""
     peers = () if context.cluster else haproxy.read_api_servers(context.host)
     problem = find_problem(context.host, context.facts, peers)
     if problem:
@@ -34,18 +34,18 @@ def clock(context: PreflightContext) -> Iterable[Finding]:
 
 
 def find_problem(host: HostView, facts: Facts, peers: Iterable[tuple[str, int]]) -> str | None:
-    """Why a machine's clock is wrong; None if nothing shows that. `peers`: API servers, its own too."""
+    """Return why the clock is wrong, or None. `peers` are the API servers, including the machine's own."""
     if not facts.clock:
         return None
     now = datetime.datetime.fromtimestamp(facts.clock, datetime.UTC)
     shown = f"this machine's clock shows {now:%Y-%m-%d %H:%M} UTC"
     if not RELEASED <= now < LATEST:
-        return f"{shown}: no certificate would be valid"
+        return f"{shown}, which cannot be correct: no certificate would be valid"
     path, start = _latest_authority(host)
     if now < start:
         return (
-            f"{shown}, and {path} is not valid before {start:%Y-%m-%d %H:%M}: this clock is behind, or one "
-            "was ahead when the authority was made"
+            f"{shown}, but {path} is not valid before {start:%Y-%m-%d %H:%M}: either this clock is behind, "
+            "or the CA was created on a machine whose clock was ahead"
         )
     own = model.machine_addresses(facts)
     others = _ask_clocks(host, [server for server in peers if server[0] not in own])
@@ -53,12 +53,12 @@ def find_problem(host: HostView, facts: Facts, peers: Iterable[tuple[str, int]])
     if others and all(abs(facts.clock - time) > tolerance for time in others.values()):
         address, time = next(iter(others.items()))
         other = datetime.datetime.fromtimestamp(time, datetime.UTC)
-        return f"{shown}, and that of the control plane {address} {other:%Y-%m-%d %H:%M}"
+        return f"{shown}, but the clock of the control plane {address} shows {other:%Y-%m-%d %H:%M}"
     return None
 
 
 def _latest_authority(host: HostView) -> tuple[str, datetime.datetime]:
-    """The file and the beginning of the authority on the machine that was made last."""
+    """Return the path of the newest CA certificate on the machine, and the start of its validity."""
     paths = [f"{profiles.PKI_DIRECTORY}/{row.file}.crt" for row in profiles.AUTHORITIES]
     starts = {"": RELEASED}
     for path, data in read_each(host.read, paths).items():
@@ -68,9 +68,10 @@ def _latest_authority(host: HostView) -> tuple[str, datetime.datetime]:
 
 
 def _ask_clocks(host: HostView, servers: Sequence[tuple[str, int]]) -> dict[str, float]:
-    """The time of each API server that answers, by its address.
+    """Return the time of each API server that responds, by address.
 
-    They are asked without credentials and are not verified, as certificates may have ended by a wrong clock.
+    The requests use no credentials and no TLS verification: with a wrong clock, certificates may look expired
+    or not yet valid.
     """
 
     def ask(server: tuple[str, int]) -> float | None:

@@ -1,4 +1,4 @@
-"""Flags, feature gates and settings with which a component of another version does not start."""
+"""Finds flags, feature gates and settings that prevent a component from starting in another version."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ from kubeboot.preflight.upgrade_context import Correction
 
 @dataclasses.dataclass(frozen=True)
 class Change:
-    """Another version of all components."""
+    """A change of all components from one Kubernetes version to another."""
 
     source: str
     target: str
 
     @property
     def schemas(self) -> tuple[Schema, Schema]:
-        """What the components accept before, and after it."""
+        """The schemas of the components before and after the change."""
         return component_schema.for_version(self.source), component_schema.for_version(self.target)
 
 
 @dataclasses.dataclass(frozen=True)
 class Place:
-    """Where flags are set, and how to change them there: the end of a hint that begins with `remove it`."""
+    """A place where flags are set. `then` completes a hint that begins with `remove it`."""
 
     name: str
     then: str = " there"
@@ -38,9 +38,9 @@ class Place:
 def find_configuration_problems(
     spec: ClusterSpec, change: Change, correction: Correction
 ) -> Iterator[Finding]:
-    """Findings for what the rules for the target refuse in the cluster's configuration.
+    """Yield findings for settings in the cluster's configuration that the target version rejects.
 
-    Section `node` may differ between machines, whose own files show it.
+    The section `node` is skipped: it may differ between machines, so each machine's own files are checked.
     """
     before, after = (
         spec.model_copy(update={"kubernetes_version": version}) for version in (change.source, change.target)
@@ -49,7 +49,7 @@ def find_configuration_problems(
         if problem.path[0] == "node":
             continue
         field, name = format_path(problem.path), "RemovedSetting"
-        how = f"with another {field}"
+        how = f"with a different value for {field}"
         if "featureGates" in problem.path[:-1] and problem.path[0] != "etcd":
             default = _default(str(problem.path[-1]), change)
             name, how = "RemovedGate", f"with {field}: {default}, which is its default"
@@ -59,7 +59,7 @@ def find_configuration_problems(
 
 
 def _default(gate: str, change: Change) -> str:
-    """A gate's value that the target accepts, or that it can leave out."""
+    """Return the feature gate's default, which the target version either accepts or can omit."""
     found = next(schema.gates[gate] for schema in reversed(change.schemas) if gate in schema.gates)
     return str(found.default).lower()
 
@@ -67,7 +67,7 @@ def _default(gate: str, change: Change) -> str:
 def find_flag_problems(
     component: str, words: Iterable[str], change: Change, place: Place
 ) -> Iterator[Finding]:
-    """Findings for flags on a command line that stop the component after the change, and not before."""
+    """Yield findings for flags that prevent the component from starting only after the change."""
     old, new = change.schemas
     types = {**new.flags.get(component, {}), **old.flags.get(component, {})}
     for name, value in command_line.read_flags(words, types):
@@ -80,7 +80,7 @@ def find_flag_problems(
 def find_gate_problems(
     component: str, gates: Mapping[str, object], change: Change, place: Place
 ) -> Iterator[Finding]:
-    """The same for feature gates in a configuration file."""
+    """Yield findings for feature gates in a configuration file that the target version rejects."""
     for name, value in gates.items():
         before, after = (feature_gates.check_gate((), name, value, schema) for schema in change.schemas)
         problems = (
@@ -91,7 +91,7 @@ def find_gate_problems(
 
 
 def _new(before: Iterable[Problem], after: Iterable[Problem], change: Change) -> Iterator[Problem]:
-    """Problems that only the new version has: the present one runs with all others."""
+    """Return the problems that only the new version has. The current version runs despite the others."""
     old, new = change.schemas
     known = {(problem.path, problem.message.replace(old.minor, new.minor)) for problem in before}
     return (problem for problem in after if (problem.path, problem.message) not in known)

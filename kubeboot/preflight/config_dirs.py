@@ -1,4 +1,4 @@
-"""Reads configuration directories as systemd does, and which units exist, are enabled or are masked."""
+"""Reads configuration directories as systemd does, and lists existing, enabled and masked units."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ MANAGER_CONFIG_DIRS = (
 def read_config_files(
     context: PreflightContext, directories: Iterable[str], suffix: str = ".conf"
 ) -> Iterator[tuple[str, str]]:
-    """The path and content of each file. A file hides those of the same name in later directories."""
+    """Yield each file's path and content. A file hides files of the same name in later directories."""
     paths: dict[str, str] = {}
     for directory, names in context.listings(directories).items():
         for name in names:
@@ -36,7 +36,7 @@ def read_config_files(
 
 
 def read_manager_config(context: PreflightContext) -> Iterator[tuple[str, str]]:
-    """The path and content of systemd's own configuration files; later ones override earlier ones."""
+    """Yield the path and content of systemd's configuration files. Later files override earlier ones."""
     yield "/etc/systemd/system.conf", context.text("/etc/systemd/system.conf")
     yield from sorted(
         read_config_files(context, MANAGER_CONFIG_DIRS), key=lambda pair: pair[0].rpartition("/")[2]
@@ -44,12 +44,12 @@ def read_manager_config(context: PreflightContext) -> Iterator[tuple[str, str]]:
 
 
 def list_units(context: PreflightContext) -> frozenset[str]:
-    """The names of all unit files."""
+    """Return the names of all unit files."""
     return frozenset(name for names in context.listings(UNIT_DIRS).values() for name in names)
 
 
 def masked_units(context: PreflightContext, names: Iterable[str]) -> frozenset[str]:
-    """Which of these units are masked."""
+    """Return the units among `names` that are masked."""
     stats = context.stats(f"{ADMIN_UNIT_DIR}/{name}" for name in names)
     return frozenset(
         path.rpartition("/")[2] for path, stat in stats.items() if stat and stat.target == "/dev/null"
@@ -57,7 +57,7 @@ def masked_units(context: PreflightContext, names: Iterable[str]) -> frozenset[s
 
 
 def enabled_units(context: PreflightContext) -> frozenset[str]:
-    """The units that start at boot, because they are enabled and not masked."""
+    """Return the units that start at boot, because they are enabled and not masked."""
     directories = [
         name for name in context.host.listdir(ADMIN_UNIT_DIR) if name.endswith((".wants", ".requires"))
     ]

@@ -1,4 +1,4 @@
-"""Checks that the files and directories which the configuration names exist on the machine."""
+"""Checks that the files and directories referenced by the configuration exist on the machine."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _FILE_OR_DIRECTORY = "--image-credential-provider-config"
 
 
 def configured_paths(context: PreflightContext) -> Iterable[Finding]:
-    """Without its files a component does not start, and the API server would take the API with it."""
+    """Check the paths. A component does not start without its files, which can take the API down."""
     paths = machine_paths.list_paths(context.spec, context.node)
     kinds = read_each(lambda path: _read_kind(context.host, path), (each.path for each in paths))
     for path in (path for path, kind in kinds.items() if kind is None):
@@ -37,7 +37,7 @@ def _check(context: PreflightContext, needed: MachinePath, kind: str | None) -> 
     subject = f"{needed.path}, which {needed.component} needs for {needed.setting},"
     if not needed.is_mounted:
         volume = f"{{name: NAME, hostPath: {needed.path}, mountPath: {needed.path}, pathType: File}}"
-        hint = f"add `{volume}` to its extraVolumes, and copy the file to each machine that runs it"
+        hint = f"add `{volume}` to the component's extraVolumes, and copy the file to each of its machines"
         return Finding(name, f"{subject} is not mounted into its container", hint)
     hint = f"copy it to {context.node.name}:{needed.path}, or correct the configuration"
     if kind is None:
@@ -59,7 +59,7 @@ def _check(context: PreflightContext, needed: MachinePath, kind: str | None) -> 
 
 
 def _read_kind(host: HostView, path: str) -> str | None:
-    """The kind of the entry, following symbolic links; None if it does not exist."""
+    """Return the file type, following symbolic links, or None if the path does not exist."""
     for _ in range(_MAX_LINKS):
         stat = host.stat(path)
         if stat is None or stat.kind != "link":

@@ -23,12 +23,12 @@ REQUIRED_PLUGINS = (
     "io.containerd.snapshotter.v1.overlayfs",
     "io.containerd.runtime.v2.task",
 )
-"""By their names in containerd 1 and 2."""
+"""The required plugins, under their names in both containerd 1 and 2."""
 _REPLACED = "kubeboot installs its own containerd and restarts it; running containers are not affected"
 
 
 def versions(context: PreflightContext) -> Iterable[Finding]:
-    """Only a warning: kubeboot installs newer ones, which other software on the machine may notice."""
+    """Warn about old versions. kubeboot installs newer ones, which may affect other software."""
     if context.node.cri_socket:
         return
     installed = context.host.installed_versions()
@@ -52,7 +52,7 @@ def config(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "ContainerdConfig",
             f"{containerd.CONFIG} is not valid TOML, so containerd does not start: {_REPLACED}",
-            f"fix it, or move it away: mv {containerd.CONFIG} {containerd.CONFIG}.old",
+            f"fix the file, or rename it: mv {containerd.CONFIG} {containerd.CONFIG}.old",
             "warning",
         )
         return
@@ -62,35 +62,36 @@ def config(context: PreflightContext) -> Iterable[Finding]:
             "CRIDisabled",
             f"containerd's configuration disables {', '.join(disabled)}, which the kubelet needs: "
             f"{_REPLACED}",
-            f"remove it from disabled_plugins in {containerd.CONFIG}",
+            f"remove the plugin from disabled_plugins in {containerd.CONFIG}",
             "warning",
         )
     uses_systemd = set(_find_values(settings, "SystemdCgroup"))
     if False in uses_systemd and True not in uses_systemd:
         yield Finding(
             "CgroupDriver",
-            f"containerd uses the cgroup driver cgroupfs, and the kubelet uses systemd: {_REPLACED}",
+            f"containerd uses the cgroupfs cgroup driver, but the kubelet uses systemd: {_REPLACED}",
             f"set SystemdCgroup = true for runc in {containerd.CONFIG}",
             "warning",
         )
 
 
 def kept_config(context: PreflightContext) -> Iterable[Finding]:
-    """On an adopted machine config.toml is its owner's, and may not lead to kubeboot's registries."""
+    """Check that an adopted machine's user-managed config.toml refers to kubeboot's registry settings."""
     if not (context.node.keeps_containerd_config and context.spec.registries):
         return
     paths = ":".join(map(str, _find_values(_effective_config(context), "config_path"))).split(":")
     if CERTS not in paths:
         yield Finding(
             "ContainerdRegistries",
-            f"`registries` has no effect: {containerd.CONFIG}, which is yours, does not name {CERTS}",
-            f'set config_path = "{CERTS}" in its section `registry`, then: systemctl restart containerd',
+            f"`registries` has no effect, because the user-managed file {containerd.CONFIG} does not "
+            f"refer to {CERTS}",
+            f'set config_path = "{CERTS}" in its `registry` section, then run: systemctl restart containerd',
             "warning",
         )
 
 
 def _effective_config(context: PreflightContext) -> Mapping[str, Any] | None:
-    """As `containerd config dump` prints it, else from the files; None if they are not valid.
+    """Return the configuration from `containerd config dump` or the files, or None if it is invalid.
 
     kubeboot's own file is not checked: a step corrects it.
     """
@@ -117,13 +118,13 @@ def _merged_files(context: PreflightContext) -> Mapping[str, Any]:
 
 
 def _read_list(settings: Mapping[str, Any], key: str) -> list[str]:
-    """Empty if the value is not a list: containerd reports that itself."""
+    """Return the list, or an empty list if the value has another type, which containerd itself reports."""
     value = settings.get(key)
     return [str(item) for item in value] if isinstance(value, list) else []
 
 
 def _find_values(settings: object, key: str) -> Iterable[object]:
-    """The values of a key at any depth."""
+    """Yield the values of a key at any depth."""
     if isinstance(settings, dict):
         for name, value in settings.items():
             if name == key:
@@ -135,13 +136,13 @@ def _find_values(settings: object, key: str) -> Iterable[object]:
 
 
 def running_cgroups(context: PreflightContext) -> Iterable[Finding]:
-    """Pods that were started with the cgroup driver cgroupfs, whatever the configuration is now."""
+    """Check for pods that were started with the cgroupfs driver, regardless of the current configuration."""
     pods = [process for process in context.host.processes() if process.cgroup.startswith("/kubepods/")]
     if pods:
         yield Finding(
             "CgroupDriverRunning",
-            f"pods run in cgroups of the driver cgroupfs, such as {pods[0].name} in {pods[0].cgroup}",
-            "if nobody needs them, disable what starts them, and reboot",
+            f"running pods use the cgroupfs cgroup driver, such as {pods[0].name} in {pods[0].cgroup}",
+            "if these pods are not needed, disable the service that starts them, and reboot",
         )
 
 
@@ -153,7 +154,7 @@ def containers(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Containers",
             f"{len(running)} containers of another cluster run on this machine, such as {running[0].pod}",
-            "if nobody needs them, disable what starts them, and reboot",
+            "if these containers are not needed, disable the service that starts them, and reboot",
         )
 
 

@@ -1,4 +1,4 @@
-"""Checks of the pods that an upgrade moves: what would keep them where they are, and what they would lose."""
+"""Checks the pods that an upgrade evicts: what would block their eviction, and what data they would lose."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
 
 
 def budgets(context: UpgradeContext) -> Iterator[Finding]:
-    """PodDisruptionBudgets as the API server applies them to an eviction."""
+    """Check PodDisruptionBudgets in the same way as the API server does for an eviction."""
     by_namespace: dict[str, list[PodState]] = defaultdict(list)
     for pod in context.moving:
         if pod.has_budget:
@@ -27,7 +27,7 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
     for budget, pod in protected:
         names[pod.full_name].append(budget["metadata"]["name"])
     blocked: dict[str, tuple[Object, list[PodState]]] = {}
-    for budget, pod in protected:  # of several budgets for a pod, Kubernetes keeps the numbers of one
+    for budget, pod in protected:  # if a pod has several budgets, Kubernetes updates the status of only one
         if len(names[pod.full_name]) == 1 and not _lets_go(budget, pod):
             meta = budget["metadata"]
             blocked.setdefault(f"{meta['namespace']}/{meta['name']}", (budget, []))[1].append(pod)
@@ -36,14 +36,14 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
         found = (f"{name} ({' and '.join(several)})" for name, several in doubled.items())
         yield Finding(
             "SeveralBudgets",
-            "Kubernetes evicts no pod that has more than one PodDisruptionBudget, whatever they allow:"
+            "Kubernetes refuses to evict a pod that matches more than one PodDisruptionBudget:"
             f" {shortened(found)}",
-            "delete all but one of them, or change their selectors",
+            "delete all but one of these budgets, or change their selectors",
         )
 
 
 def _lets_go(budget: Object, pod: PodState) -> bool:
-    """As `pods/eviction` decides it (registry/core/pod/storage/eviction.go)."""
+    """Return whether the budget allows the eviction, as registry/core/pod/storage/eviction.go decides."""
     status = budget.get("status") or {}
     if not pod.is_ready:
         if budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
@@ -60,18 +60,18 @@ def _blocked(budget: Object, pods: Sequence[PodState]) -> Finding:
     )
     failed = next((c for c in status.get("conditions") or () if c.get("reason") == "SyncFailed"), None)
     if failed:
-        why, fix = f"it has no effect yet: {failed.get('message')}", "correct it, or delete it"
+        why, fix = f"it is not in effect yet: {failed.get('message')}", "correct or delete the budget"
     elif not expected:
-        why, fix = "it has not counted them yet", "run the same command again in a minute"
+        why, fix = "it has not counted its pods yet", "run the same command again in a minute"
     elif desired >= expected:
-        why = f"it needs all {expected} to be healthy"
-        fix = "add a replica, or let one go with `maxUnavailable: 1`"
+        why = f"it requires all {expected} pods to be healthy"
+        fix = "add a replica, or allow one eviction with `maxUnavailable: 1`"
     else:
-        why = f"{healthy} of {desired} needed are healthy"
-        fix = f"`kubectl -n {meta['namespace']} get pods` shows which are not: bring them back"
+        why = f"{healthy} of {desired} required pods are healthy"
+        fix = f"find the unhealthy pods with `kubectl -n {meta['namespace']} get pods`, and repair them"
     return Finding(
         "BlockedBudget",
-        f"PodDisruptionBudget {meta['namespace']}/{meta['name']} allows no pod to move ({why}):"
+        f"PodDisruptionBudget {meta['namespace']}/{meta['name']} allows no evictions ({why}):"
         f" {_names(pods)} would block the upgrade",
         fix,
     )
@@ -82,53 +82,56 @@ def _names(pods: Sequence[PodState]) -> str:
 
 
 def staying_pods(context: UpgradeContext) -> Iterator[Finding]:
-    """Nodes whose pods nobody can take: an eviction would end them all at once."""
+    """Check for Nodes whose pods cannot run elsewhere, so that a drain would stop all of them at once."""
     if context.staying:
         yield Finding(
             "PodsStay",
-            f"no other Node can take the pods of {shortened(sorted(context.staying))}: they run on while the"
-            " kubelet gets another minor version, which Kubernetes does not support",
-            "add a Node that can take them, or stop them before the upgrade", "warning",
+            f"no other Node can run the pods of {shortened(sorted(context.staying))}, so they keep running"
+            " while the kubelet changes to another minor version, which Kubernetes does not support",
+            "add a Node that can run these pods, or stop them before the upgrade", "warning",
         )  # fmt: skip
 
 
 def unmanaged_pods(context: UpgradeContext) -> Iterator[Finding]:
-    """Pods that nobody creates again."""
+    """Check for pods that no controller would recreate."""
     if pods := [pod for pod in context.moving if not pod.is_owned]:
         yield Finding(
-            "UnmanagedPods", f"nothing starts these pods again after they are moved: {_names(pods)}",
-            "delete them, or let a Deployment own them",
+            "UnmanagedPods", f"no controller would recreate these pods after their eviction: {_names(pods)}",
+            "delete these pods, or manage them with a Deployment",
         )  # fmt: skip
 
 
 def slow_pods(context: UpgradeContext) -> Iterator[Finding]:
-    """Pods whose time to end is longer than that for budgets."""
+    """Check for pods whose termination grace period is longer than the drain timeout."""
     if pods := [pod for pod in context.moving if pod.grace > context.drain_seconds]:
         yield Finding(
             "SlowPods",
-            f"the upgrade may wait {max(pod.grace for pod in pods)} s for these pods to end: {_names(pods)}",
+            f"the upgrade may wait {max(pod.grace for pod in pods)} s for these pods to terminate: "
+            f"{_names(pods)}",
             "plan for that time, or shorten their terminationGracePeriodSeconds", "warning",
         )  # fmt: skip
 
 
 def local_data(context: UpgradeContext) -> Iterator[Finding]:
-    """Pods with emptyDir volumes."""
+    """Check for pods with emptyDir volumes."""
     if pods := [pod for pod in context.moving if pod.has_local_data]:
         yield Finding(
-            "LocalData", f"these pods lose what is in their emptyDir volumes: {_names(pods)}",
-            "save what you need", "warning",
+            "LocalData", f"these pods will lose the data in their emptyDir volumes: {_names(pods)}",
+            "back up any data that you need", "warning",
         )  # fmt: skip
 
 
 def single_backends(context: UpgradeContext) -> Iterator[Finding]:
-    """Services that are away while their only pod moves."""
+    """Check for Services that are unavailable while their only pod is rescheduled."""
     if not context.drained:
         return
     single = sorted(n for n, count in context.backends.items() if count == 1 and n != "default/kubernetes")
     if single:
         yield Finding(
-            "SingleReplica", f"Services with one ready pod are away while it moves: {shortened(single)}",
-            "give them two replicas on different Nodes, and a preStop pause", "warning",
+            "SingleReplica",
+            "these Services have only one ready pod, and will be unavailable while it is rescheduled: "
+            f"{shortened(single)}",
+            "run two replicas on different Nodes, with a preStop delay", "warning",
         )  # fmt: skip
 
 

@@ -1,4 +1,4 @@
-"""Checks an external etcd: its certificates, its members, and whether its data is another cluster's."""
+"""Checks an external etcd: its certificates, its members, and whether it holds another cluster's data."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from kubeboot.preflight.model import Finding, PreflightContext
 from kubeboot.steps import restarts
 
 MIN_VERSION = (3, 5, 24)
-"""As kubeadm requires."""
+"""The same minimum version that kubeadm requires."""
 _FIX_CREDENTIALS = (
-    "copy etcd's client certificate there, or use `--external-etcd FILE` with a file from "
+    "copy the etcd client certificate to that path, or use `--external-etcd FILE` with a file from "
     "`kubeboot etcd export`"
 )
 
 
 def placement(context: PreflightContext) -> Iterable[Finding]:
-    """Between a local and an external etcd: a change of the configuration does not move the data."""
+    """Reject a switch between local and external etcd, because a configuration change moves no data."""
     if not context.is_managed or context.host.stat(f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml") is None:
         return
     is_external = external_etcd.read_manifest(context.host) is not None
@@ -33,15 +33,15 @@ def placement(context: PreflightContext) -> Iterable[Finding]:
         current, configured = ("an external", "a local") if is_external else ("a local", "an external")
         yield Finding(
             "EtcdPlacement",
-            f"this cluster's data is in {current} etcd, and the configuration asks for {configured} one",
+            f"this cluster's data is in {current} etcd, but the configuration specifies {configured} etcd",
             "set the same etcd.external (or --external-etcd) as before"
             if is_external
-            else "remove etcd.external; to move the data, take a snapshot and restore it there",
+            else "remove etcd.external; to move the data, take a snapshot and restore it into the new etcd",
         )
 
 
 def _external(context: PreflightContext) -> ExternalEtcd | None:
-    """None for machines that are no control planes: they do not connect to etcd."""
+    """Return the external etcd, or None on other machines than control planes, which do not use etcd."""
     return context.spec.etcd.external if context.node.role == "control_plane" else None
 
 
@@ -71,7 +71,7 @@ def _check_certificates(context: PreflightContext, external: ExternalEtcd) -> It
 
 
 def members(context: PreflightContext) -> Iterable[Finding]:
-    """A member that is down is only a warning while the majority answers."""
+    """Check the members. An unavailable member is only a warning as long as a majority responds."""
     identity = _identity(context)
     if identity is None:
         return
@@ -104,7 +104,7 @@ def members(context: PreflightContext) -> Iterable[Finding]:
 
 
 def data(context: PreflightContext) -> Iterable[Finding]:
-    """etcd must be empty or hold this cluster's data: two clusters with one prefix destroy each other."""
+    """Check that etcd is empty or holds this cluster's data. Clusters sharing a prefix corrupt each other."""
     identity = None if context.cluster else _identity(context)
     if identity is None:
         return
@@ -115,42 +115,42 @@ def data(context: PreflightContext) -> Iterable[Finding]:
     if content is None:
         yield Finding(
             "ExternalEtcdUnseen",
-            "etcd's content cannot be read, so it may hold another cluster's data",
+            "the data in etcd cannot be read, so kubeboot cannot tell whether another cluster uses this etcd",
             f"check it: etcdctl get {prefix(context.spec)} --prefix --keys-only --limit 3",
             "warning",
         )
     elif not content.empty and (content.authority != ca if content.authority else not uses_this_etcd):
         yield Finding(
             "ExternalEtcdData",
-            f"etcd holds another cluster's data below {prefix(context.spec)}",
+            f"etcd holds another cluster's data under the prefix {prefix(context.spec)}",
             _fix_used_prefix(prefix(context.spec)),
         )
 
 
 def _fix_used_prefix(used: str) -> str:
-    """Never suggests to delete everything in etcd."""
+    """Return the hint for a prefix that is in use. It never suggests deleting everything in etcd."""
     fix = "use a dedicated etcd for this cluster, or set another etcd-prefix in apiServer.extraArgs"
     if used == "/":
         return fix
     info = f"etcdctl get {used}{etcd_client.CLUSTER_INFO}"
-    return f"{fix}; `{info}` shows whose data it is; if it is not needed: etcdctl del --prefix {used}"
+    return f"{fix}; `{info}` identifies the other cluster; to delete its data: etcdctl del --prefix {used}"
 
 
 def servers(spec: ClusterSpec) -> tuple[str, ...]:
-    """The URLs at which etcd accepts HTTP requests."""
+    """Return the URLs at which etcd accepts HTTP requests."""
     external = spec.etcd.external
     return (external.http_endpoints or external.endpoints) if external else ()
 
 
 def prefix(spec: ClusterSpec) -> str:
-    """The prefix of the API servers' keys in etcd."""
+    """Return the prefix of the API servers' keys in etcd."""
     configured = [arg.value for arg in spec.api_server.extra_args if arg.name == "etcd-prefix"]
     name = (configured or ["registry"])[-1].strip("/")
     return f"/{name}/" if name else "/"
 
 
 def _identity(context: PreflightContext) -> ClientCredentials | None:
-    """None if there is no external etcd, or `credentials` has findings."""
+    """Return the client credentials, or None if there is no external etcd or `credentials` has findings."""
     external = _external(context)
     if external is None or any(True for _ in credentials(context)):
         return None

@@ -16,7 +16,7 @@ _DUAL_STACK = "--ipv6-dual-stack"
 
 
 def runtime(context: PreflightContext) -> Iterable[Finding]:
-    """A missing curl, and a user other than root, have findings of their own."""
+    """Check the runtime. Other checks report a missing curl and a user other than root."""
     endpoint = context.node.cri_socket
     if not endpoint or "curl" not in context.facts.commands or context.facts.uid:
         return
@@ -39,15 +39,15 @@ def runtime(context: PreflightContext) -> Iterable[Finding]:
 def _cgroup_driver(context: PreflightContext, status: RuntimeStatus) -> Iterable[Finding]:
     fix = advice.for_runtime(status.name).cgroup_driver
     if status.cgroup_driver == "cgroupfs":
-        message = f"{status} uses the cgroup driver cgroupfs, and the cluster's kubelets use systemd"
+        message = f"{status} uses the cgroupfs cgroup driver, but the cluster's kubelets use systemd"
         yield Finding("CgroupDriver", message, fix)
     elif not status.cgroup_driver:
         message = f"{status} does not report its cgroup driver, which must be systemd"
-        yield Finding("CgroupDriver", message, f"upgrade it; if it uses cgroupfs, {fix}", "warning")
+        yield Finding("CgroupDriver", message, f"upgrade the runtime; if it uses cgroupfs, {fix}", "warning")
 
 
 def _sandbox_image(context: PreflightContext, status: RuntimeStatus) -> Iterable[Finding]:
-    """Any version of the pause image works, if the runtime has it or can pull it."""
+    """Check the sandbox image. Any version of the pause image works if the runtime has it or can pull it."""
     spec = context.spec
     present = (image.name for image in context.host.images(context.node.cri_socket))
     if status.sandbox_image not in ("", *present) and status.sandbox_image != (
@@ -55,7 +55,7 @@ def _sandbox_image(context: PreflightContext, status: RuntimeStatus) -> Iterable
     ):
         yield Finding(
             "SandboxImage",
-            f"{status} starts no pod until it has pulled its sandbox image {status.sandbox_image}; "
+            f"{status} cannot start any pod until it has pulled its sandbox image {status.sandbox_image}; "
             f"the cluster's image is {wanted}",
             advice.for_runtime(status.name).sandbox_image.format(image=wanted),
             "error" if spec.artifacts.is_offline and status.is_docker else "warning",
@@ -63,7 +63,7 @@ def _sandbox_image(context: PreflightContext, status: RuntimeStatus) -> Iterable
 
 
 def _pause_image(context: PreflightContext) -> str:
-    """A bundle may have another version than this release of kubeboot pins."""
+    """Return the pause image. A bundle may contain another version than this kubeboot release pins."""
     spec = context.spec
     with contextlib.suppress(errors.KubebootError):  # the command itself reports a source that it cannot use
         return sources.select_source(spec, context.facts.arch, offline=True).catalog().image("pause").name
@@ -77,8 +77,8 @@ def _image_source(context: PreflightContext, status: RuntimeStatus) -> Iterable[
     if not status.is_docker:
         yield Finding(
             "RuntimeImages",
-            f"images cannot be loaded through the CRI, so {status} pulls those that it does not have",
-            "let it reach a registry with the cluster's images, or import them with its own tools",
+            f"images cannot be loaded through the CRI, so {status} has to pull any missing images",
+            "give the runtime access to a registry with the cluster's images, or import them with its tools",
             "warning",
         )
     elif "docker" not in context.facts.commands:
@@ -91,7 +91,7 @@ def _dual_stack(context: PreflightContext, status: RuntimeStatus) -> Iterable[Fi
         return
     commands = (process.cmdline for process in context.host.processes() if process.name == "cri-dockerd")
     if any({_DUAL_STACK, f"{_DUAL_STACK}=true"}.isdisjoint(words) for words in commands):
-        message = "cri-dockerd reports only one address of each pod, and the cluster is dual-stack"
+        message = "cri-dockerd reports only one address per pod, but the cluster is dual-stack"
         yield Finding(
             "RuntimeDualStack", message, advice.CRI_DOCKERD_FLAG.format(flag=_DUAL_STACK), "warning"
         )

@@ -16,7 +16,7 @@ _UNCONDITIONAL = re.compile(r"(counter( packets \d+ bytes \d+)? )?(drop|reject\b
 
 
 def firewalls(context: PreflightContext) -> Iterable[Finding]:
-    """Only warnings: an administrator's rules may well accept the cluster's packets."""
+    """Warn about firewalls. They are no error, because custom rules may accept the cluster's traffic."""
     if context.spec.open_firewall:
         return
     is_opened = context.host.stat(firewall.STATE) is not None
@@ -40,11 +40,11 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
         first = rules[0]
         more = f", and {len(rules) - 1} more rules" if len(rules) > 1 else ""
         problem = f"{first.text!r} in {first.family} {first.table} {first.chain}{more}"
-        yield _firewall_finding(context, "Firewall-rules", f"nftables rejects packets by {problem}")
+        yield _firewall_finding(context, "Firewall-rules", f"nftables blocks traffic with the rule {problem}")
 
 
 def _is_dockers(context: PreflightContext, chain: Chain) -> bool:
-    """Whether it is Docker's chain FORWARD, to which a step adds rules for the pods."""
+    """Return whether this is Docker's FORWARD chain, to which a step adds rules for the pods."""
     if not (context.node.cri_socket and context.spec.networking.has_flannel and chain.name == "FORWARD"):
         return False
     docker = (chain.family, chain.table, "DOCKER")
@@ -52,14 +52,14 @@ def _is_dockers(context: PreflightContext, chain: Chain) -> bool:
 
 
 def _running_or_enabled(context: PreflightContext) -> frozenset[str]:
-    """Units that are active or start at boot. ufw's unit counts only if ufw itself is enabled."""
+    """Return the units that are active or start at boot. ufw.service counts only if ufw is enabled."""
     units = context.host.active_units() | config_dirs.enabled_units(context)
     is_ufw_disabled = re.search(r"^ENABLED=no", context.text(UFW_CONFIG), re.MULTILINE)
     return units - {"ufw.service"} if is_ufw_disabled else units
 
 
 def _drops_cluster_packets(context: PreflightContext, rule: Rule) -> bool:
-    """Whether a rule matches a port that the cluster needs, or every packet."""
+    """Return whether a rule matches every packet, or a port that the cluster needs."""
     match = _PORTS.search(rule.text)
     if match is None:
         return _UNCONDITIONAL.fullmatch(rule.text) is not None
@@ -90,7 +90,7 @@ def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Fin
 
 
 def iptables(context: PreflightContext) -> Iterable[Finding]:
-    """Legacy and nftables rules are both in effect, and the tools of one do not show the other's."""
+    """Check for mixed legacy and nftables rules. Both apply, but each tool shows only its own rules."""
     legacy = context.text("/proc/net/ip_tables_names").split()
     nftables = [
         name for family, name in context.host.nft_tables() if family == "ip" and name in ("filter", "nat")

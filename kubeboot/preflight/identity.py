@@ -9,7 +9,7 @@ from kubeboot.config import addons
 from kubeboot.preflight.model import Finding, PreflightContext
 
 LOOPBACK_NAMES = frozenset({"localhost", "localhost4", "localhost6"})
-"""Every machine has them, also with a domain."""
+"""Every machine has these names, possibly with a domain."""
 
 
 def machine_id(context: PreflightContext) -> Iterable[Finding]:
@@ -49,7 +49,7 @@ def localhost(context: PreflightContext) -> Iterable[Finding]:
 
 
 def own_name(context: PreflightContext) -> Iterable[Finding]:
-    """A loopback address is fine: Debian's installer adds one."""
+    """Check the host name in /etc/hosts. A loopback address is accepted, as Debian's installer adds one."""
     name = context.facts.hostname
     own = {address.split("/")[0] for nic in context.facts.nics for address in nic.addresses}
     for address, names in _hosts_entries(context):
@@ -66,29 +66,30 @@ def serving(context: PreflightContext) -> Iterable[Finding]:
     if context.spec.kubelet.get("serverTLSBootstrap") is False and context.node.role == "control_plane":
         yield Finding(
             "ServingCertificates",
-            "kubelets sign their serving certificates themselves (kubelet.serverTLSBootstrap: false), so "
+            "the kubelets use self-signed serving certificates (kubelet.serverTLSBootstrap: false), so "
             "neither the API server nor a metrics server can verify them",
-            "leave kubelet.serverTLSBootstrap out: the cluster signs them, and renews them in time",
+            "remove kubelet.serverTLSBootstrap, so that the cluster signs and renews these certificates",
             "warning",
         )
 
 
 def cloud_provider(context: PreflightContext) -> Iterable[Finding]:
-    """Not checked on joining machines: the cluster may have a cloud controller manager."""
+    """Check for a cloud controller manager, except on joining machines, whose cluster may have one."""
     waits_for_cloud = ("cloud-provider", "external") in context.node.kubelet_arguments
     if waits_for_cloud and context.cluster is None and not addons.has_cloud_controller(context.spec):
         yield Finding(
             "CloudProvider",
-            "the kubelet waits for a cloud controller manager (cloud-provider: external), and no addon "
-            f"has one: until it runs, the Node has the taint {addons.UNINITIALIZED}, and pods stay "
-            "Pending, also those of CoreDNS",
-            "install your provider's when the cluster exists, or make it an addon, as docs/addons.md shows",
+            "the kubelet waits for a cloud controller manager (cloud-provider: external), but no addon "
+            f"provides one: until one runs, the Node has the taint {addons.UNINITIALIZED}, and pods stay "
+            "Pending, including CoreDNS",
+            "install your provider's cloud controller manager after init, or add it as an addon; see "
+            "docs/addons.md",
             "warning",
         )
 
 
 def _hosts_entries(context: PreflightContext) -> list[tuple[str, list[str]]]:
-    """The address and the names in each line of /etc/hosts."""
+    """Return the address and the names in each line of /etc/hosts."""
     rows = (line.split("#")[0].split() for line in context.text("/etc/hosts").splitlines())
     return [(row[0], row[1:]) for row in rows if row]
 

@@ -13,7 +13,7 @@ from kubeboot.pki import addresses as pki_addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext
 
 WARN_SKEW, MAX_SKEW = 2.5, 30.0
-"""Seconds. The cluster's time is known to the second only."""
+"""In seconds. The cluster's time is known with a precision of one second only."""
 ETCD_PORTS = (2379, 2380)
 
 
@@ -23,7 +23,7 @@ def clock(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "ClockSkew",
             f"this machine's clock is {_format_duration(abs(skew))} {'ahead of' if skew > 0 else 'behind'} "
-            "the control plane's, so new certificates of one may not be valid yet on the other",
+            "the control plane's, so a certificate issued on one machine may not be valid yet on the other",
             "timedatectl set-ntp true (on both), or chronyc makestep",
             "error" if abs(skew) > MAX_SKEW else "warning",
         )
@@ -36,7 +36,7 @@ def _format_duration(seconds: float) -> str:
 
 
 def reachable(context: PreflightContext) -> Iterable[Finding]:
-    """A warning if another control plane answers: one that has just died is still listed for a while."""
+    """Check connections. One dead control plane is only a warning, as it stays listed for a while."""
     control_planes = context.cluster.control_planes if context.cluster else ()
     endpoints = [(host, port) for host, port in control_planes if host != context.node.address]
     if context.runs_etcd:
@@ -56,7 +56,7 @@ def reachable(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _connect_problem(context: PreflightContext, host: str, port: int) -> str:
-    """Empty if the connection succeeds."""
+    """Return why the connection fails, or an empty string if it succeeds."""
     try:
         context.host.dial(host, port, CONNECT_TIMEOUT).close()
     except TimeoutError:
@@ -67,7 +67,7 @@ def _connect_problem(context: PreflightContext, host: str, port: int) -> str:
 
 
 def machine_ids(context: PreflightContext) -> Iterable[Finding]:
-    """Only a warning for a clone that already works as a Node of its own, as in an adopted cluster."""
+    """Check for cloned machine ids. A clone that already is a Node (in an adopted cluster) only warns."""
     facts = context.facts
     clones = [
         peer.name for peer in _others(context) if facts.machine_id and peer.machine_id == facts.machine_id
@@ -99,7 +99,7 @@ def product_uuids(context: PreflightContext) -> Iterable[Finding]:
 
 
 def addresses(context: PreflightContext) -> Iterable[Finding]:
-    """The other machine may only be switched off: having its address does not make this one its successor."""
+    """Check for duplicate addresses. The other machine may only be powered off, so it is not replaced."""
     hint = "set the address at which other machines reach this one: --apiserver-advertise-address"
     is_node = context.cluster is not None and bool(context.cluster.control_planes)
     for peer in _others(context):
@@ -130,7 +130,7 @@ def skew(context: PreflightContext) -> Iterable[Finding]:
 
 
 def even(context: PreflightContext) -> Iterable[Finding]:
-    """An even number of etcd members tolerates no more failures than one member less.
+    """Warn about an even number of etcd members, which tolerates no more failures than one member fewer.
 
     Dedicated etcd machines are not Nodes, so they cannot be counted here.
     """
@@ -144,9 +144,9 @@ def even(context: PreflightContext) -> Iterable[Finding]:
     ):
         yield Finding(
             "EvenControlPlanes",
-            f"with this machine there are {len(others) + 1} control planes, which tolerate the loss of "
-            f"{len(others) // 2}, no more than {len(others)} do",
-            "add another one after this",
+            f"with this machine, the cluster has {len(others) + 1} control planes and tolerates the loss of "
+            f"{len(others) // 2}, which is no more than with {len(others)}",
+            "add one more control plane afterwards, so that the number is odd",
             "warning",
         )
 

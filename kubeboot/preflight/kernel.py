@@ -23,12 +23,12 @@ _DISABLED = re.compile(
 """`install NAME COMMAND` disables a module if the command does not load one."""
 CMDLINE = "/proc/cmdline"
 FIRMWARE_CMDLINES = ("/boot/firmware/current/cmdline.txt", "/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
-"""The kernel's command line on a Raspberry Pi, which has no GRUB; the first that exists counts."""
+"""The kernel command line on a Raspberry Pi, which has no GRUB. The first existing file is used."""
 _DISABLED_AT_BOOT = re.compile(r"\b(?:module_blacklist|modprobe\.blacklist)=(\S+)")
 
 
 def _modules(context: PreflightContext) -> tuple[str, ...]:
-    """The modules that a machine of this cluster needs."""
+    """Return the modules that a machine of this cluster needs."""
     spec, has_flannel = context.spec, context.spec.networking.has_flannel
     uses_iptables = spec.networking.kube_proxy and kube_proxy.mode(spec) == "iptables"
     return (
@@ -40,7 +40,7 @@ def _modules(context: PreflightContext) -> tuple[str, ...]:
 
 
 def _uses_nftables(context: PreflightContext) -> bool:
-    """Whether kube-proxy does."""
+    """Return whether kube-proxy runs in nftables mode."""
     return context.spec.networking.kube_proxy and kube_proxy.mode(context.spec) == "nftables"
 
 
@@ -66,10 +66,10 @@ def cgroups(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _command_line(context: PreflightContext) -> str:
-    """Where the kernel's command line is changed on this machine."""
+    """Describe where the kernel command line is edited on this machine."""
     firmware = next((path for path, stat in context.stats(FIRMWARE_CMDLINES).items() if stat), None)
     if firmware:
-        return f"the one line in {firmware}"
+        return f"the single line in {firmware}"
     tools = {
         "debian": " (/etc/default/grub, then update-grub)",
         "rhel": " (grubby --update-kernel=ALL, with --args or --remove-args)",
@@ -92,7 +92,7 @@ def controllers(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _enabled_controllers(context: PreflightContext) -> frozenset[str]:
-    """The cgroup controllers, by the version in use; none if they cannot be read."""
+    """Return the controllers of the cgroup version in use, or an empty set if they cannot be read."""
     unified = context.text("/sys/fs/cgroup/cgroup.controllers")
     if context.facts.cgroup_v2:
         return frozenset(unified.split())
@@ -101,7 +101,7 @@ def _enabled_controllers(context: PreflightContext) -> frozenset[str]:
 
 
 def modules(context: PreflightContext) -> Iterable[Finding]:
-    """Modules that are neither loaded nor installed for the running kernel, as after a kernel update."""
+    """Check for modules that are neither loaded nor installed for the running kernel, as after an update."""
     directory = f"/lib/modules/{context.facts.kernel}"
     installed = context.text(f"{directory}/modules.dep")
     if not installed and _is_container(context):
@@ -113,7 +113,8 @@ def modules(context: PreflightContext) -> Iterable[Finding]:
                 context,
                 Requirement(name, "module"),
                 f"KernelModule-{name}",
-                f"the kernel {context.facts.kernel} has no module {name}, also not in {directory}",
+                f"the module {name} of the kernel {context.facts.kernel} is neither loaded nor installed in "
+                f"{directory}",
             )
     if not installed and not all(loaded.values()):
         yield Finding(
@@ -124,7 +125,7 @@ def modules(context: PreflightContext) -> Iterable[Finding]:
 
 
 def network_policies(context: PreflightContext) -> Iterable[Finding]:
-    """The module by which nftables asks kube-network-policies."""
+    """Check for the module through which nftables passes packets to kube-network-policies."""
     installed = context.text(f"/lib/modules/{context.facts.kernel}/modules.dep")
     runs_pods = context.node.role in ("control_plane", "worker")
     if not (installed and runs_pods and context.spec.network_policies.enforced):
@@ -142,12 +143,12 @@ def network_policies(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _is_container(context: PreflightContext) -> bool:
-    """A container uses the kernel and the modules of its host."""
+    """Return whether the machine is a container, which uses the kernel and the modules of its host."""
     return context.host.stat("/run/systemd/container") is not None
 
 
 def modules_off(context: PreflightContext) -> Iterable[Finding]:
-    """`install NAME /bin/false` stops modprobe, `blacklist NAME` stops systemd at boot."""
+    """Check for disabled modules: `install NAME /bin/false` blocks modprobe, `blacklist` blocks systemd."""
     for name, path in _disabled_modules(context).items():
         loaded = context.host.has_module(name)
         yield Finding(
@@ -162,7 +163,7 @@ def modules_off(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _disabled_modules(context: PreflightContext) -> dict[str, str]:
-    """Required modules that are disabled, and the file that does it."""
+    """Return the required modules that are disabled, each with the file that disables it."""
     disabled = {
         (installed or blacklisted).replace("-", "_"): path
         for path, text in config_dirs.read_config_files(context, MODPROBE_DIRS)
@@ -208,7 +209,7 @@ def reboot(context: PreflightContext) -> Iterable[Finding]:
     if path and not context.is_managed:
         yield Finding(
             "RebootRequired",
-            f"updates need a reboot ({path}), which is easier before the cluster exists",
+            f"installed updates require a reboot ({path}), which is easier before the cluster exists",
             "reboot",
             "warning",
         )

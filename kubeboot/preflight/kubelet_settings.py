@@ -1,4 +1,4 @@
-"""A machine's kubelet settings, from all files that it reads: what another version of it refuses."""
+"""Finds settings in a machine's kubelet files that another version of the kubelet rejects."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import Correction
 
 UNLIMITED_EVENTS = 37
-"""The minor from which `eventRecordQPS: 0` means no limit; before, it meant the default."""
+"""The minor version from which `eventRecordQPS: 0` means no limit. Earlier, it meant the default."""
 
 
 def find_problems(
@@ -27,9 +27,10 @@ def find_problems(
     change: Change,
     correction: Correction,
 ) -> Iterator[Finding]:
-    """What stops the kubelet after the change. `planned`: the files that the change writes, by path.
+    """Yield findings for settings that prevent the kubelet from starting after the change.
 
-    The configuration's own rules look at the feature gates in `spec`.
+    `planned` holds the files that the change writes, by path. The feature gates in `spec` are checked by the
+    configuration rules instead.
     """
 
     def read(path: str) -> str:
@@ -50,7 +51,7 @@ def find_problems(
 
 
 def read_resolv_conf_path(host: HostView) -> str:
-    """The resolv.conf that the kubelet gives to pods; empty if no file or flag names one."""
+    """Return the resolv.conf that the kubelet passes to pods, or "" if no file or flag specifies one."""
 
     def read(path: str) -> str:
         return (host.read(path) or b"").decode(errors="replace")
@@ -62,7 +63,7 @@ def read_resolv_conf_path(host: HostView) -> str:
 
 
 def _unit_flags(host: HostView, planned: Mapping[str, bytes]) -> list[tuple[str, list[str]]]:
-    """The flags from drop-ins of the kubelet's unit, by file."""
+    """Return the flags from drop-ins of the kubelet's unit, by file."""
     known = (kubelet_service.KUBEADM_FILE, kubelet_service.FLAGS, *kubelet_service.ENVIRONMENT_FILES)
     words: dict[str, list[str]] = {}
     for word in unit_files.read_unit(host, kubelet_service.UNIT, planned).command_words():
@@ -71,7 +72,7 @@ def _unit_flags(host: HostView, planned: Mapping[str, bytes]) -> list[tuple[str,
 
 
 def _user_flags(read: Callable[[str], str]) -> list[tuple[str, list[str]]]:
-    """The user's own flags, and where they are."""
+    """Return the user-managed flags together with the file that sets them."""
     texts = {path: read(path) for path in kubelet_service.ENVIRONMENT_FILES}
     path = kubelet_service.effective_environment_file(texts)
     if path is None:
@@ -80,7 +81,7 @@ def _user_flags(read: Callable[[str], str]) -> list[tuple[str, list[str]]]:
 
 
 def _merge_files(host: HostView, read: Callable[[str], str]) -> tuple[dict[str, Any], dict[str, str]]:
-    """The configuration as the kubelet merges it, and the last file that sets each feature gate."""
+    """Return the configuration as the kubelet merges it, and the last file that sets each feature gate."""
     drop_ins = sorted(name for name in host.listdir(kubelet_service.CONFIG_DIR) if name.endswith(".conf"))
     settings: dict[str, Any] = {}
     origins: dict[str, str] = {}
@@ -88,7 +89,7 @@ def _merge_files(host: HostView, read: Callable[[str], str]) -> tuple[dict[str, 
         try:
             document = render.load_untrusted(read(path))
         except ValueError:
-            continue  # then the kubelet does not run now either
+            continue  # the current kubelet cannot run with this file either
         if isinstance(document, dict):
             settings = derived.deep_merge(settings, document)
             origins |= {f"featureGates.{name}": path for name in document.get("featureGates") or ()}
@@ -107,6 +108,7 @@ def _events(settings: Mapping[str, Any], change: Change) -> Iterator[Finding]:
     if is_new and settings.get("eventRecordQPS") == 0:
         yield Finding(
             "UnlimitedEvents",
-            f"kubelet: eventRecordQPS is 0, which means no limit in {change.target}, and 50 before",
-            "set it to 50 to keep the limit", "warning",
+            f"kubelet: eventRecordQPS is 0, which means no limit in {change.target}, but 50 in earlier "
+            "versions",
+            "set eventRecordQPS to 50 to keep the limit", "warning",
         )  # fmt: skip

@@ -17,7 +17,7 @@ _ARP_COMPLETE = 0x2
 
 
 def leads(context: PreflightContext) -> Iterable[Finding]:
-    """Without haproxy on every machine, kubelets use the endpoint. Before `init` it need not answer."""
+    """Check the endpoint that kubelets use if they have no local haproxy. It may be down before `init`."""
     spec, role = context.spec, context.node.role
     if endpoint.runs_haproxy(spec, "worker") or role == "load_balancer":
         return
@@ -28,7 +28,7 @@ def leads(context: PreflightContext) -> Iterable[Finding]:
     if problem and (is_unresolved or context.cluster is not None):
         yield Finding(
             "EndpointUnknown" if is_unresolved else "EndpointUnreachable",
-            f"the cluster's endpoint {address} {problem}, and joining machines will use it",
+            f"the control plane endpoint {address} {problem}, and joining machines depend on it",
             f"check the name: getent hosts {host}"
             if is_unresolved
             else f"check that the load balancer at {address} is running and its TCP port is open",
@@ -37,20 +37,20 @@ def leads(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _connect_problem(context: PreflightContext, host: str, port: int, timeout: float) -> tuple[str, bool]:
-    """The problem, empty if the connection succeeds, and whether the name could not be resolved."""
+    """Return the problem (empty if the connection succeeds), and whether name resolution failed."""
     try:
         context.host.dial(host, port, timeout).close()
     except socket.gaierror:
         return "cannot be resolved on this machine", True
     except TimeoutError:
-        return "does not answer", False
+        return "does not respond", False
     except OSError as error:
         return f"cannot be reached: {(error.strerror or str(error)).lower()}", False
     return "", False
 
 
 def virtual_place(context: PreflightContext) -> Iterable[Finding]:
-    """The virtual IP must be another address in the network of this machine."""
+    """Check that the virtual IP is in this machine's network and differs from the machine's address."""
     virtual, own = _virtual_ip(context), context.node.address
     if not virtual:
         return
@@ -58,27 +58,27 @@ def virtual_place(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "VirtualIPOwn",
             f"the virtual IP {virtual} is this machine's own address",
-            "set loadBalancer.virtualIP.address to an address that no machine has",
+            "set loadBalancer.virtualIP.address to an address that no machine uses",
         )
     elif not _is_in_own_network(context, virtual):
         yield Finding(
             "VirtualIPNetwork",
             f"the virtual IP {virtual} is not in the network of {own} on {context.node.interface or '?'}",
-            "set loadBalancer.virtualIP.address to an address in it, or choose this machine's address with "
-            "--apiserver-advertise-address",
+            "set loadBalancer.virtualIP.address to an address in that network, or choose another address of "
+            "this machine with --apiserver-advertise-address",
         )
     settings = context.spec.load_balancer.virtual_ip
     if settings and settings.peers and own not in settings.peers:
         yield Finding(
             "VirtualIPPeers",
-            f"{own} is not in loadBalancer.virtualIP.peers ({', '.join(settings.peers)}): without its VRRP "
-            "messages two machines would hold the virtual IP",
+            f"{own} is not in loadBalancer.virtualIP.peers ({', '.join(settings.peers)}), so this machine "
+            "would miss VRRP messages, and two machines would hold the virtual IP",
             "list all machines before you create the cluster, or no peers if the network supports multicast",
         )
 
 
 def virtual_taken(context: PreflightContext) -> Iterable[Finding]:
-    """No machine may use the virtual IP before the cluster exists. ARP is answered even behind a firewall."""
+    """Check that the virtual IP of a new cluster is unused. ARP works even behind a firewall."""
     virtual = _virtual_ip(context)
     is_new_cluster = not context.is_managed and context.cluster is None
     if not virtual or not is_new_cluster or not _is_in_own_network(context, virtual):
@@ -94,7 +94,7 @@ def virtual_taken(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _virtual_ip(context: PreflightContext) -> str:
-    """Empty if this machine does not run keepalived."""
+    """Return the virtual IP, or an empty string if this machine does not run keepalived."""
     runs_keepalived = endpoint.runs_keepalived(context.spec, context.node.role)
     return endpoint.virtual_ip(context.spec) if runs_keepalived else ""
 
@@ -107,7 +107,7 @@ def _is_in_own_network(context: PreflightContext, address: str) -> bool:
 
 
 def _find_mac(context: PreflightContext, address: str) -> str:
-    """The MAC address that has answered for an IP address; empty if none has."""
+    """Return the MAC address that the ARP table lists for an IP address, or an empty string."""
     rows = (line.split() for line in context.text(_ARP_TABLE).splitlines()[1:])
     return next((row[3] for row in rows if row[0] == address and int(row[2], 16) & _ARP_COMPLETE), "")
 

@@ -74,14 +74,14 @@ def cpus(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _cpu_quota(context: PreflightContext) -> float | None:
-    """The CPU quota of a container: `100000 50000` in cgroup v2, one number in each of two files in v1."""
+    """Return a container's CPU quota: `100000 50000` in cgroup v2, or one number in each of two v1 files."""
     numbers = " ".join(context.texts(CPU_QUOTA).values()).split()
     is_limited = len(numbers) == 2 and all(number.isdigit() for number in numbers) and numbers[1] != "0"
     return int(numbers[0]) / int(numbers[1]) if is_limited else None
 
 
 def memory(context: PreflightContext) -> Iterable[Finding]:
-    """The machine's memory, or a container's limit."""
+    """Check the machine's memory, or the memory limit if the machine is a container."""
     required = MIN_MEMORY[context.node.role]
     limits = context.texts(MEMORY_LIMITS).values()
     available = min((context.facts.memory, *(int(limit) for limit in limits if limit.strip().isdigit())))
@@ -89,7 +89,7 @@ def memory(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Mem",
             f"the machine has {available >> 20} MiB of memory; the role {context.node.role} needs "
-            f"{required >> 20}",
+            f"{required >> 20} MiB",
             "add memory to the machine",
         )
 
@@ -108,7 +108,9 @@ def processes(context: PreflightContext) -> Iterable[Finding]:
 def architecture(context: PreflightContext) -> Iterable[Finding]:
     if context.facts.arch not in ARCHITECTURES:
         yield Finding(
-            "Architecture", f"{context.facts.arch} is not supported", f"use one of {', '.join(ARCHITECTURES)}"
+            "Architecture",
+            f"the architecture {context.facts.arch} is not supported",
+            f"use one of {', '.join(ARCHITECTURES)}",
         )
 
 
@@ -133,21 +135,22 @@ def fapolicyd(context: PreflightContext) -> Iterable[Finding]:
 
 
 def apparmor(context: PreflightContext) -> Iterable[Finding]:
-    """containerd works without the parser. Whether to confine the machine is its owner's decision."""
+    """Warn about a missing apparmor_parser. containerd works without it, so the administrator decides."""
     is_mounted = context.host.stat("/sys/kernel/security/apparmor") is not None
     has_parser = any(context.host.stat(f"{path}/apparmor_parser") for path in ("/sbin", "/usr/sbin"))
     if context.facts.apparmor and is_mounted and not has_parser:
         yield Finding(
             "AppArmor",
             "AppArmor is enabled, but apparmor_parser is missing, so containers run unconfined, and pods "
-            "that ask for a profile do not start",
-            f"{distributions.install_hint(context.facts, 'apparmor_parser')}; restart containerd if it runs",
+            "that request a profile do not start",
+            f"{distributions.install_hint(context.facts, 'apparmor_parser')}; "
+            "restart containerd if it is running",
             "warning",
         )
 
 
 def time_sync(context: PreflightContext) -> Iterable[Finding]:
-    """Not in a container, which uses the clock of its host."""
+    """Check for a time service, except in a container, which uses the clock of its host."""
     if context.host.stat("/run/systemd/container") is None and not context.host.active_units() & TIME_UNITS:
         install = distributions.install_hint(context.facts, distributions.TIME_SERVICE)
         yield Finding(

@@ -1,4 +1,4 @@
-"""Findings, the input of the checks, and how checks are run."""
+"""The types of preflight findings and of the input of the checks."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ Level = Literal["error", "warning"]
 T = TypeVar("T")
 
 CONNECT_TIMEOUT = 3.5
-"""Seconds until a machine counts as unreachable. Linux sends a lost SYN again after 1 second, and after 3."""
+"""Seconds until a machine counts as unreachable. Linux retransmits a lost SYN after 1 and 3 seconds."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Finding:
-    """A problem of a machine."""
+    """A problem that a check has found on a machine."""
 
     name: str
     """The argument of --ignore-preflight-errors."""
@@ -39,7 +39,7 @@ class Finding:
 
 @dataclasses.dataclass(frozen=True)
 class MachineInUse(Finding):
-    """The machine is part of another cluster, which the fixes of all other findings would harm."""
+    """The machine is part of another cluster, which would be harmed by fixing the other findings."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -71,7 +71,7 @@ class PreflightContext:
     host: HostView
     """The machine, read-only."""
     is_managed: bool = False
-    """kubeboot has set up this machine before, by its journal."""
+    """Whether kubeboot has set up this machine before, according to its journal."""
     environ: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The environment of the command."""
     cluster: ClusterToJoin | None = None
@@ -90,23 +90,23 @@ class PreflightContext:
         return is_stacked or self.node.role == "etcd"
 
     def file(self, path: str) -> bytes | None:
-        """A file as the run will leave it: what it will write, else the current content."""
+        """Return the content that the run will write to a file, or else the file's current content."""
         return self.new_files.get(path) or self.host.read(path)
 
     def text(self, path: str) -> str:
-        """The content of a file; empty if it does not exist."""
+        """Return the content of a file, or an empty string if it does not exist."""
         return (self.host.read(path) or b"").decode(errors="replace")
 
     def texts(self, paths: Iterable[str]) -> dict[str, str]:
-        """The content of each file, by path."""
+        """Return the content of each file, by path."""
         return read_each(self.text, paths)
 
     def stats(self, paths: Iterable[str]) -> dict[str, Stat | None]:
-        """The stat of each path, None if it does not exist."""
+        """Return the stat of each path, or None for a path that does not exist."""
         return read_each(self.host.stat, paths)
 
     def listings(self, directories: Iterable[str]) -> dict[str, tuple[str, ...]]:
-        """The names in each directory."""
+        """Return the names in each directory."""
         return read_each(self.host.listdir, directories)
 
 
@@ -114,7 +114,7 @@ Check = Callable[[PreflightContext], Iterable[Finding]]
 
 
 def read_each(read: Callable[[str], T], names: Iterable[str]) -> dict[str, T]:
-    """Call a read method for each name; over SSH in one round trip."""
+    """Call a read method for each name. Over SSH, all calls share one round trip."""
     names = tuple(names)
     results = batch_reads.read_together(functools.partial(read, name) for name in names)
     return dict(zip(names, results, strict=True))

@@ -21,7 +21,7 @@ DIRECTORIES = (
     containerd.CONFIG_DIR, "/opt/cni", "/opt/cni/bin", "/usr/local/bin", "/usr/local/lib", "/var/lib/kubelet",
     containerd.DATA_DIR, "/var/lib/cni", "/var/lib/kubeboot", "/var/log/pods", "/var/log/containers",
 )  # fmt: skip
-"""Each must be a directory, or not exist yet."""
+"""Each of these paths must be a directory or not exist yet."""
 
 
 def mount_options(context: PreflightContext) -> Iterable[Finding]:
@@ -42,7 +42,7 @@ def _find_option(
     fix: str,
     level: Level = "error",
 ) -> Iterable[Finding]:
-    """One finding for each mount with the option, named after the first path on it."""
+    """Yield one finding for each mount with the option, named after the first path on that mount."""
     reported: set[str] = set()
     for path in paths:
         mount = find_mount(mounts, path)
@@ -57,7 +57,7 @@ def _find_option(
 
 
 def find_mount(mounts: tuple[Mount, ...], path: str) -> Mount | None:
-    """The mount that holds a path; of several at one mount point the last counts."""
+    """Return the mount that holds a path. Of several mounts at one mount point, the last one applies."""
     above = [mount for mount in mounts if f"{path}/".startswith(f"{mount.point.rstrip('/')}/")]
     return max(reversed(above), key=lambda mount: len(mount.point), default=None)
 
@@ -81,7 +81,7 @@ def left_mounts(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Mounts-var-lib-kubelet",
             f"{len(points)} volumes of another cluster's pods are still mounted, such as {points[0]}",
-            "if nobody needs that cluster any more, unmount them: they may hold data",
+            "if that cluster is no longer needed, unmount these volumes; they may still hold data",
         )
 
 
@@ -91,8 +91,8 @@ def links(context: PreflightContext) -> Iterable[Finding]:
         if stat is not None and stat.kind == "link":
             yield Finding(
                 f"Symlink-{path_to_name(path)}",
-                f"{path} is a symbolic link to {stat.target}, so mounts below it have another path",
-                f"rm {path}; mkdir {path}; mount --bind {stat.target} {path} (and in /etc/fstab)",
+                f"{path} is a symbolic link to {stat.target}, so mounts below it appear under another path",
+                f"rm {path}; mkdir {path}; mount --bind {stat.target} {path} (also add it to /etc/fstab)",
                 "warning",
             )
 
@@ -105,7 +105,7 @@ def folders(context: PreflightContext) -> Iterable[Finding]:
         if is_dangling or (stat is not None and stat.kind in ("file", "other")):
             yield Finding(
                 f"NotADirectory-{path_to_name(path)}",
-                f"{path} must be a directory, and it is {'a dangling link' if is_dangling else 'a file'}",
+                f"{path} must be a directory, but it is {'a dangling link' if is_dangling else 'a file'}",
                 f"mv {path} {path}.old",
             )
 

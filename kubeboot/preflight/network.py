@@ -26,29 +26,29 @@ PORTS = {
 }  # fmt: skip
 MIN_MTU = 1280
 NAT_NETWORKS = ("10.0.2.0/24", "192.168.121.0/24", "192.168.122.0/24")
-"""Of VirtualBox, Vagrant's libvirt and libvirt."""
+"""The default NAT networks of VirtualBox, vagrant-libvirt and libvirt."""
 PORT_SETTINGS = {"haproxy": "loadBalancer: {{port: {}}}", "kube-apiserver": "apiServer: {{bindPort: {}}}"}
 """The settings that change a component's port when the cluster is created."""
 ALTERNATIVE_PORTS = (9443, 10443, 11443, 12443)
 
 
 def ports(context: PreflightContext) -> Iterable[Finding]:
-    """On a machine of the cluster the cluster's own processes may use their ports.
+    """Check that the required ports are free, or used by this cluster's own processes.
 
-    One that is just ending has no name any more.
+    A process that is just exiting no longer has a name.
     """
     used = {listener.port: listener for listener in context.host.listeners() if listener.protocol == "tcp"}
     for port, component in needed(context).items():
         listener = used.get(_configured_port(context, port))
         if listener is not None and not (
             context.is_managed
-            and (not listener.pid or listener.process.startswith(component[:15]))  # as the kernel cuts names
+            and (not listener.pid or listener.process.startswith(component[:15]))  # Linux truncates names
         ):
             yield _port_finding(listener, component, _suggest_port(context, component, frozenset(used)))
 
 
 def needed(context: PreflightContext) -> Mapping[int, str]:
-    """The ports that this machine needs, and the component that uses each."""
+    """Return the ports that this machine needs, and the component that uses each."""
     runs = {
         "etcd": context.runs_etcd,
         "haproxy": endpoint.runs_haproxy(context.spec, context.node.role),
@@ -65,18 +65,18 @@ def _configured_port(context: PreflightContext, default: int) -> int:
 
 
 def _suggest_port(context: PreflightContext, component: str, used: frozenset[int]) -> str:
-    """Another port for the component; empty if the cluster exists, because its ports cannot change."""
+    """Suggest another port for the component, unless the cluster exists and its ports cannot change."""
     free = next((port for port in ALTERNATIVE_PORTS if not {port, port + 1} & used), None)
     if context.cluster is not None or free is None or component not in PORT_SETTINGS:
         return ""
     setting = PORT_SETTINGS[component].format(free)
-    return f"; or keep it, and set another port for {component} in the configuration: {setting}"
+    return f"; or leave it running, and set another port for {component} in the configuration: {setting}"
 
 
 def _port_finding(listener: Listener, component: str, alternative: str) -> Finding:
     pid, stop = listener.pid, f"stop the process that `ss -ltnp sport = :{listener.port}` shows"
     if pid:
-        stop = f"systemctl status {pid} shows its unit: systemctl disable --now UNIT; or kill {pid}"
+        stop = f"find its unit with `systemctl status {pid}`; systemctl disable --now UNIT; or kill {pid}"
     return Finding(
         f"Port-{listener.port}",
         f"{component} needs port {listener.port}, which {listener.process or 'another process'}"
@@ -98,7 +98,7 @@ def vxlan_port(context: PreflightContext) -> Iterable[Finding]:
             f"Port-{firewall.VXLAN}",
             f"flannel needs UDP port {firewall.VXLAN}, which {listeners[0].process or 'another VXLAN link'} "
             "uses",
-            "ip -d link show type vxlan; ip link delete LINK for the one that another network has left",
+            "list the links with `ip -d link show type vxlan`, and delete the leftover: ip link delete LINK",
         )
 
 
@@ -107,7 +107,7 @@ def address(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "NodeAddress",
             f"no interface of this machine has the address {context.node.address}",
-            "choose one that `ip address` lists, with --apiserver-advertise-address",
+            "set --apiserver-advertise-address to an address that `ip address` lists",
         )
     ip = ipaddress.ip_address(context.node.address)
     if not syntax.is_reachable(ip):
@@ -122,8 +122,8 @@ def address(context: PreflightContext) -> Iterable[Finding]:
     ):
         yield Finding(
             "NodeAddressNAT",
-            f"{ip} looks like the hypervisor's NAT address, which every virtual machine has",
-            f"choose another one with --apiserver-advertise-address: {', '.join(_addresses(context))}",
+            f"{ip} looks like the hypervisor's NAT address, which is the same on every virtual machine",
+            f"choose another address with --apiserver-advertise-address: {', '.join(_addresses(context))}",
             "warning",
         )
 
@@ -145,14 +145,14 @@ def second_address(context: PreflightContext) -> Iterable[Finding]:
         verb = "does not have" if node.ipv6_address else "has"
         yield Finding(
             "NodeIPv6Address",
-            f"{node.interface}, which has {node.address}, {verb} {missing}, and the cluster is dual-stack",
-            f"give {node.interface} a fixed IPv6 address that the other machines reach: ip address add "
-            f"ADDRESS/64 dev {node.interface} (and where it is configured)",
+            f"{node.interface}, which has {node.address}, {verb} {missing}, but the cluster is dual-stack",
+            f"give {node.interface} a static IPv6 address that the other machines can reach: ip address add "
+            f"ADDRESS/64 dev {node.interface} (also add it to the network configuration)",
         )
 
 
 def _addresses(context: PreflightContext) -> list[str]:
-    """The addresses of Ethernet and Wi-Fi interfaces."""
+    """Return the addresses of Ethernet and Wi-Fi interfaces."""
     return [
         a.split("/")[0]
         for nic in context.facts.nics
@@ -166,7 +166,9 @@ def links(context: PreflightContext) -> Iterable[Finding]:
     own, loopback = by_name.get(context.node.interface), by_name.get("lo")
     if loopback is not None and not (loopback.up and any(a.startswith("127.") for a in loopback.addresses)):
         yield Finding(
-            "LoopbackDown", "lo is down, and the control plane's components need it", "ip link set lo up"
+            "LoopbackDown",
+            "the loopback interface lo is down, but the control plane needs it",
+            "ip link set lo up",
         )
     if own is not None and not own.up:
         yield Finding(
@@ -183,7 +185,7 @@ def links(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "MTU",
             f"{own.name} has an MTU of {own.mtu}; pods get 50 bytes less, and IPv6 needs {MIN_MTU}",
-            f"ip link set {own.name} mtu 1500 (and where it is configured)",
+            f"ip link set {own.name} mtu 1500 (also set it in the network configuration)",
             "warning",
         )
 
@@ -202,7 +204,7 @@ def ipv6(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "NodeAddressFamily",
             f"the service subnet {services} and this machine's address {context.node.address} have different "
-            "IP families, and the API server does not start with that",
+            "IP families, which prevents the API server from starting",
             "choose an address of the same family with --apiserver-advertise-address, or other subnets with "
             "--service-cidr and --pod-network-cidr",
         )
@@ -217,7 +219,7 @@ CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
 
 MAX_NAME_SERVERS = 3
 MAX_SEARCH_DOMAINS, MAX_SEARCH_CHARACTERS = 32, 2048
-"""What the kubelet passes to pods at most."""
+"""The limits of what the kubelet passes to pods."""
 
 
 _RESOLVED_STUB = "127.0.0.53"
@@ -234,7 +236,7 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
     if not servers:
         yield Finding(
             "ResolverEmpty",
-            "/etc/resolv.conf has no name server, so pods can only resolve names of the cluster",
+            "/etc/resolv.conf has no name server, so pods can only resolve cluster-internal names",
             "add a name server that pods can reach to /etc/resolv.conf",
             "warning",
         )
@@ -242,7 +244,7 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Resolver",
             f"/etc/resolv.conf has only {', '.join(servers)}, which pods cannot reach, so they can only "
-            "resolve names of the cluster",
+            "resolve cluster-internal names",
             "set DNS= in /etc/systemd/resolved.conf, then: systemctl restart systemd-resolved"
             if _RESOLVED_STUB in servers
             else "add a name server that pods can reach to /etc/resolv.conf",
@@ -266,7 +268,7 @@ def _check_count(servers: Sequence[str]) -> Iterable[Finding]:
         yield Finding(
             "ResolverLimit",
             f"/etc/resolv.conf has {len(servers)} name servers; pods get only the first {MAX_NAME_SERVERS}",
-            f"keep {MAX_NAME_SERVERS} of them",
+            f"keep only {MAX_NAME_SERVERS} name servers",
             "warning",
         )
 
@@ -287,9 +289,9 @@ def search(context: PreflightContext) -> Iterable[Finding]:
     if len(domains) + cluster_domains > MAX_SEARCH_DOMAINS or characters > MAX_SEARCH_CHARACTERS:
         yield Finding(
             "SearchDomains",
-            f"/etc/resolv.conf has {len(domains)} search domains ({characters} characters); with the "
-            f"cluster's {cluster_domains}, pods can have {MAX_SEARCH_DOMAINS}, of {MAX_SEARCH_CHARACTERS} "
-            "characters",
+            f"/etc/resolv.conf has {len(domains)} search domains ({characters} characters) and the cluster "
+            f"adds {cluster_domains}, but pods are limited to {MAX_SEARCH_DOMAINS} domains and "
+            f"{MAX_SEARCH_CHARACTERS} characters",
             "keep only the domains that pods need in /etc/resolv.conf",
             "warning",
         )

@@ -31,7 +31,7 @@ POD_LINKS = {
     "flannel.1": {"Type": "vxlan", "Kind": "vxlan", "Driver": "vxlan"},
     "veth0a1b2c3d": {"Type": "ether", "Kind": "veth", "Driver": "veth"},
 }
-"""What [Match] in a .network file can select them by."""
+"""The pod network's links, with the properties by which [Match] in a .network file can select them."""
 _HOST_CONDITIONS = frozenset(
     {"Host", "Virtualization", "KernelCommandLine", "KernelVersion", "Architecture", "Credential", "Firmware"}
 )
@@ -93,7 +93,7 @@ def networkd(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _settings(text: str) -> Mapping[str, str]:
-    """The values by `Section.Key`; those of a repeated key are joined."""
+    """Return the values by `Section.Key`. The values of a repeated key are joined."""
     section, settings = "", dict[str, str]()
     for line in text.splitlines():
         heading = _SECTION.match(line)
@@ -106,7 +106,7 @@ def _settings(text: str) -> Mapping[str, str]:
 
 
 def _matches(settings: Mapping[str, str], link: Mapping[str, str]) -> bool:
-    """Whether the [Match] section selects a link; a MAC address or a path in it selects no virtual link."""
+    """Return whether [Match] selects a link. A MAC address or a path never selects a virtual link."""
     conditions = {
         key.removeprefix("Match."): value for key, value in settings.items() if key.startswith("Match.")
     }
@@ -117,7 +117,7 @@ def _matches(settings: Mapping[str, str], link: Mapping[str, str]) -> bool:
 
 
 def _matches_patterns(value: str, patterns: str) -> bool:
-    """Patterns are separated by blanks; an exclamation mark before the first negates the whole list."""
+    """Match space-separated patterns. An exclamation mark before the first one negates the whole list."""
     is_match = any(fnmatch.fnmatchcase(value, pattern) for pattern in patterns.removeprefix("!").split())
     return is_match != patterns.startswith("!")
 

@@ -43,9 +43,9 @@ OTHER_DISTRIBUTIONS = {
     "kube-proxy.service": "systemctl disable --now kube-proxy",
     "flanneld.service": "systemctl disable --now flanneld",
 }
-"""Units of other clusters, and how to remove each once nobody needs its cluster."""
+"""Units of other clusters, each with the command that removes it."""
 _RUNTIMES = frozenset({"crio.service", "cri-o.service", "cri-docker.service"})
-"""Those that are no part of a cluster by themselves."""
+"""Container runtimes, which alone do not show that the machine is part of a cluster."""
 DOCKER = {
     "docker.service": "systemctl disable --now docker.service docker.socket",
     "docker.socket": "systemctl disable --now docker.service docker.socket",
@@ -65,7 +65,7 @@ STATE_DIRS = {
 }
 """Data directories of other distributions, and how to remove them."""
 POD_NETWORKS = frozenset({*other_pod_network.STATE_DIRS, "flanneld.service"})
-"""What belongs to a pod network, which may be this cluster's if kubeboot does not install one."""
+"""Parts of pod networks, which may belong to this cluster if kubeboot does not install a pod network."""
 
 
 def states(context: PreflightContext) -> Iterable[Finding]:
@@ -74,8 +74,8 @@ def states(context: PreflightContext) -> Iterable[Finding]:
         if not context.is_managed and listings[path] and path not in expected:
             yield Finding(
                 f"Leftover-{path.strip('/').replace('/', '-')}",
-                f"{path} was left by another cluster, which may start again from it",
-                f"if nobody needs that cluster any more, remove it: {removal}",
+                f"{path} was left by another cluster, which could start again from this data",
+                f"if that cluster is no longer needed, remove it: {removal}",
                 "warning",
             )
 
@@ -88,7 +88,7 @@ def _expected(context: PreflightContext) -> frozenset[str]:
 
 
 def _hosts_external_etcd(context: PreflightContext) -> bool:
-    """Whether an etcd that runs as a service here is this cluster's, as with kubespray and KubeKey."""
+    """Return whether an etcd service on this machine serves this cluster, as with kubespray and KubeKey."""
     external = context.spec.etcd.external
     if external is None or context.runs_etcd:
         return False
@@ -98,7 +98,7 @@ def _hosts_external_etcd(context: PreflightContext) -> bool:
 
 
 def others(context: PreflightContext) -> Iterable[Finding]:
-    """Only a warning for a unit that is installed, but neither active nor enabled."""
+    """Check for units of other clusters. A unit that is neither active nor enabled is only a warning."""
     active, enabled = context.host.active_units(), config_dirs.enabled_units(context)
     installed = config_dirs.list_units(context) & frozenset(OTHER_DISTRIBUTIONS)
     installed -= config_dirs.masked_units(context, installed)
@@ -115,7 +115,7 @@ def others(context: PreflightContext) -> Iterable[Finding]:
                 use = (
                     f"use it with --cri-socket {socket} or the field criSocket; " if unit in _RUNTIMES else ""
                 )
-                yield Finding(name, message, f"{use}if nobody needs it, remove it: {removal}", level)
+                yield Finding(name, message, f"{use}if it is not needed, remove it: {removal}", level)
     if context.node.cri_socket:
         return
     docker = next((unit for unit in DOCKER if unit in active | enabled), "")
@@ -124,7 +124,7 @@ def others(context: PreflightContext) -> Iterable[Finding]:
             "Service-docker",
             f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker can share containerd "
             "with the kubelet, and can set the forwarding policy to DROP",
-            f"`kubeboot reset` leaves what Docker needs; if nothing needs Docker: {DOCKER[docker]}",
+            f"`kubeboot reset` keeps the files that Docker needs; if Docker is not needed: {DOCKER[docker]}",
             "warning",
         )
     elif docker:
@@ -132,7 +132,7 @@ def others(context: PreflightContext) -> Iterable[Finding]:
             "Service-docker",
             f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker sets the forwarding "
             "policy to DROP and uses the same containerd",
-            f"{DOCKER[docker]}, if nothing needs it",
+            f"if Docker is not needed: {DOCKER[docker]}",
             "warning",
         )
 
@@ -140,16 +140,16 @@ def others(context: PreflightContext) -> Iterable[Finding]:
 def _describe_state(unit: str, active: frozenset[str], enabled: frozenset[str]) -> str:
     if unit in active:
         return "runs on"
-    return "starts at every boot of" if unit in enabled else "is installed on"
+    return "is enabled on" if unit in enabled else "is installed on"
 
 
 def kubelet(context: PreflightContext) -> Iterable[Finding]:
-    """Also one that restarts all the time because it has no configuration yet: its state is `activating`."""
+    """Check for a foreign kubelet, including an unconfigured one in a restart loop (state `activating`)."""
     if not context.is_managed and "kubelet.service" in context.host.active_units():
         yield Finding(
             "Service-kubelet",
-            "a kubelet that kubeboot did not start runs on this machine",
-            "if it belongs to no cluster: systemctl disable --now kubelet",
+            "a kubelet that kubeboot did not start is running on this machine",
+            "if that kubelet does not belong to a cluster: systemctl disable --now kubelet",
         )
 
 
@@ -165,7 +165,7 @@ def masked(context: PreflightContext) -> Iterable[Finding]:
 
 
 def other_installer(context: PreflightContext) -> Iterable[Finding]:
-    """A cluster by kubeadm or the like, of which this machine is a part."""
+    """Check whether this machine is part of a cluster that kubeadm or a similar tool has created."""
     found = None if context.is_managed else foreign_cluster.find(context.host)
     if found is not None:
         refusal = found.refusal()
@@ -181,7 +181,7 @@ INSTALLER_CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = 
 )
 
 
-# Files, links and packet rules of other clusters. On a machine of this cluster our own are no findings.
+# Files, links and packet rules of other clusters. This cluster's own are not reported on its machines.
 
 PKI = f"{profiles.PKI_DIRECTORY}/"
 AUTHORITY = frozenset({f"{PKI}ca.crt", f"{PKI}ca.key"})
@@ -207,7 +207,7 @@ CNI_CONFIG = "10-flannel.conflist"
 CNI_STATES = ("/var/lib/cni/networks", "/var/lib/cni/flannel", "/var/lib/cni/results", "/var/lib/cni/cache")
 SUBNET_FILE = "/run/flannel/subnet.env"
 COMPONENT_CHAINS = ("KUBE-", "KUBE_")
-"""kube-proxy's and the kubelet's."""
+"""The chain prefixes of kube-proxy and the kubelet."""
 CHAINS = ("KUBE-", "CNI-", "FLANNEL-", *other_pod_network.CHAINS, "KUBE_", "FLANNEL_")
 TABLES = (*NFT_TABLES, "cilium", "calico", "kube-router", "antrea")
 IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
@@ -221,9 +221,9 @@ STATIC_PODS = frozenset(
 
 
 def manifests(context: PreflightContext) -> Iterable[Finding]:
-    """The kubelet runs every file in the directory that does not begin with a dot.
+    """Check for foreign manifests. The kubelet runs every file whose name does not begin with a dot.
 
-    A machine of the cluster may have pods of its owner, such as kube-vip, but no copy of one of kubeboot's.
+    A cluster member may have user-managed static pods, such as kube-vip, but no copies of kubeboot's pods.
     """
     names = [name for name in context.host.listdir(MANIFEST_DIR) if not name.startswith(".")]
     if context.is_managed:
@@ -234,7 +234,7 @@ def manifests(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             f"FileAvailable--etc-kubernetes-manifests-{name}",
             f"{MANIFEST_DIR}/{name} exists, and the kubelet would start it as a static pod",
-            f"move it elsewhere: mv {MANIFEST_DIR}/{name} /root/",
+            f"move the file elsewhere: mv {MANIFEST_DIR}/{name} /root/",
         )
 
 
@@ -247,7 +247,7 @@ def _is_owners_pod(manifest: str) -> bool:
 
 
 def files(context: PreflightContext) -> Iterable[Finding]:
-    """An authority with its key and nothing outside of the PKI is what an administrator brings."""
+    """Check for leftover files. A CA with its key and no files outside the PKI counts as user-provided."""
     found = [path for path, stat in context.stats(FILES).items() if stat is not None]
     is_brought = set(found) >= AUTHORITY and all(path.startswith(PKI) for path in found)
     if context.is_managed or (is_brought and context.node.role == "control_plane"):
@@ -256,14 +256,14 @@ def files(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             f"FileAvailable-{path.replace('/', '-')}",
             f"{path} exists: this machine was part of another cluster",
-            f"if that cluster no longer exists, move the file away: mv {path} /root/",
+            f"if that cluster no longer exists, move the file elsewhere: mv {path} /root/",
         )
 
 
 def authority(context: PreflightContext) -> Iterable[Finding]:
-    """The certificate that an administrator brings may be a company's intermediate authority.
+    """Check a user-provided CA certificate, which may be a company's intermediate CA.
 
-    OpenSSL, with which haproxy verifies API servers, does not trust it without its issuers.
+    haproxy verifies API servers with OpenSSL, which does not trust an intermediate CA without its issuers.
     """
     path, key = f"{PKI}ca.crt", context.file(f"{PKI}ca.key")
     data = context.file(path)
@@ -276,13 +276,13 @@ def authority(context: PreflightContext) -> Iterable[Finding]:
     if not inspect.matches_key(own, key):
         yield Finding(
             "AuthorityKey",
-            f"the first certificate in {path}, {own.subject.rfc4514_string()}, does not belong to ca.key",
-            "put the certificate of that key first, and those of its issuers after it",
+            f"the first certificate in {path}, {own.subject.rfc4514_string()}, does not match ca.key",
+            "put the certificate for that key first, followed by the certificates of its issuers",
         )
     elif issuer is not None:
         yield Finding(
             "AuthorityIssuer",
-            f"{path} is an intermediate authority's certificate without that of its issuer, {issuer}",
+            f"{path} contains an intermediate CA certificate without the certificate of its issuer, {issuer}",
             f"append the certificates up to the root: cat ISSUER.crt >>{path}",
         )
 
@@ -294,13 +294,13 @@ def etcd_data(context: PreflightContext) -> Iterable[Finding]:
         content = "the data of another etcd member" if "member" in names else f"{min(names)}"
         yield Finding(
             f"DirAvailable-{path.replace('/', '-')}",
-            f"{path} must be empty, and it has {content}",
-            f"if nobody needs it, move it away: mv {path} {path}.old",
+            f"{path} must be empty, but it contains {content}",
+            f"if this data is not needed, rename the directory: mv {path} {path}.old",
         )
 
 
 def links(context: PreflightContext) -> Iterable[Finding]:
-    """tunl0 exists as soon as its module is loaded; it is Calico's only if it has an address."""
+    """Check for leftover links. tunl0 comes with its module, and is Calico's only if it has an address."""
     if not context.spec.networking.has_flannel:
         return
     for link in context.host.links():
@@ -339,13 +339,13 @@ def cni(context: PreflightContext) -> Iterable[Finding]:
     for directory in (directory for directory, names in states.items() if names):
         yield Finding(
             "CNIState",
-            f"{directory} has the pod addresses of another cluster: {', '.join(states[directory][:3])}",
+            f"{directory} contains pod addresses of another cluster: {', '.join(states[directory][:3])}",
             f"rm -r {directory}",
         )
 
 
 def subnet(context: PreflightContext) -> Iterable[Finding]:
-    """flannel keeps the subnet in this file, and the bridge keeps the address that it was created with."""
+    """Check the subnet that flannel has stored, and the address that the bridge was created with."""
     if not context.spec.networking.has_flannel:
         return
     settings = dict(line.partition("=")[::2] for line in context.text(SUBNET_FILE).splitlines())
@@ -367,7 +367,7 @@ def subnet(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "BridgeAddress",
             f"cni0 has the address {', '.join(addresses)}, but the pod subnet of this node is {node_subnet}",
-            "`kubeboot init` or `join`, whichever was run here, gives the pods new addresses",
+            "run the original `kubeboot init` or `join` command again to give the pods new addresses",
             "warning",
         )
 
@@ -394,14 +394,14 @@ def packet_rules(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _nft_chains(context: PreflightContext, prefixes: tuple[str, ...]) -> Iterable[tuple[str, str]]:
-    """The names of chains in nftables, and how to remove each."""
+    """Yield the name of each matching nftables chain, and the command that removes it."""
     for chain in context.host.nft_chains():
         if chain.name.startswith(prefixes) and chain.table not in TABLES:
             yield chain.name, _removal_command(context, chain, prefixes)
 
 
 def _legacy_chains(context: PreflightContext, prefixes: tuple[str, ...]) -> Iterable[tuple[str, str]]:
-    """The same for legacy iptables, which nft does not show."""
+    """Yield the matching chains of legacy iptables, which nft does not show, with their removal commands."""
     for table in context.host.iptables():
         if table.tool.endswith("-legacy"):
             for name in table.chains:
@@ -410,7 +410,7 @@ def _legacy_chains(context: PreflightContext, prefixes: tuple[str, ...]) -> Iter
 
 
 def _removal_command(context: PreflightContext, chain: Chain, prefixes: tuple[str, ...]) -> str:
-    """Removes a chain and the rules that jump to it. `iptables` may be the legacy variant."""
+    """Return a command that removes a chain and the jumps to it. `iptables` may be the legacy variant."""
     if chain.family not in IPTABLES or chain.table not in IPTABLES_TABLES:
         return f"nft delete table {chain.family} {chain.table}"
     is_legacy = context.host.installed_versions().get("iptables", "").endswith("(legacy)")
@@ -418,7 +418,7 @@ def _removal_command(context: PreflightContext, chain: Chain, prefixes: tuple[st
 
 
 def _filter_command(tool: str, prefixes: tuple[str, ...]) -> str:
-    """Restores all rules except those of other clusters."""
+    """Return a command that restores all rules except those of other clusters."""
     return f"{tool}-save | grep -vE '{'|'.join(prefixes)}' | {tool}-restore"
 
 

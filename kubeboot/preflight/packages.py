@@ -1,4 +1,4 @@
-"""Checks for what comes from the distribution's packages: commands, kernel modules, SELinux's policy."""
+"""Checks for commands, kernel modules and the SELinux policy that distribution packages provide."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ COMMANDS = (
     "sh", "systemctl", "journalctl", "modprobe", "ip", "nft", "mount", "umount", "flock", "sha256sum", "awk",
     "find", "cmp", "findmnt",
 )  # fmt: skip
-"""What kubeboot and the scripts of its units run."""
+"""The commands that kubeboot and the scripts of its units run."""
 
 
 def missing(
     context: PreflightContext, requirement: Requirement, name: str, message: str, level: Level = "error"
 ) -> Finding:
-    """The finding for a requirement that the machine does not meet, with the command that installs it."""
+    """Return the finding for an unmet requirement, with the command that installs it."""
     return Missing(name, message, requirement.hint(context.facts), level, requirement=requirement)
 
 
@@ -35,9 +35,9 @@ def commands(context: PreflightContext) -> Iterable[Finding]:
 
 
 def openssl(context: PreflightContext) -> Iterable[Finding]:
-    """It renews certificates, and on control planes it reads kubelets' requests for theirs."""
+    """Check for openssl, which renews certificates and, on control planes, parses the kubelets' CSRs."""
     if context.node.role == "control_plane":
-        consequence = "so kubelets get no certificates from this control plane"
+        consequence = "so kubelets cannot get their certificates from this control plane"
         yield from _command(context, "openssl", consequence, name="OpenSSL")
     if context.node.role == "etcd":
         consequence = "so only `kubeboot up` and `kubeboot certs renew` renew this machine's certificates"
@@ -45,7 +45,7 @@ def openssl(context: PreflightContext) -> Iterable[Finding]:
 
 
 def archives(context: PreflightContext) -> Iterable[Finding]:
-    """tar unpacks the machine's own downloads, and compares unpacked images with their gzipped layers."""
+    """Check for tar and gzip, which unpack downloads and compare unpacked images with their layers."""
     if _writes_backups(context):
         yield from _command(context, "age", "so scheduled backups cannot be encrypted")
     for command in ("tar", "gzip"):
@@ -54,7 +54,7 @@ def archives(context: PreflightContext) -> Iterable[Finding]:
         elif command == "tar" and _writes_backups(context):
             yield from _command(context, command, "so scheduled backups cannot be written")
         else:
-            consequence = "so images that a power loss has damaged are neither found nor repaired"
+            consequence = "so images damaged by a power loss cannot be detected or repaired"
             yield from _command(context, command, consequence, "warning")
 
 
@@ -66,7 +66,7 @@ def _writes_backups(context: PreflightContext) -> bool:
 def downloads(context: PreflightContext) -> Iterable[Finding]:
     snapshots = context.spec.etcd.snapshots
     if context.runs_etcd and snapshots.enabled and snapshots.s3 is not None:
-        yield from _command(context, "curl", "so etcd's snapshots cannot be copied to S3")
+        yield from _command(context, "curl", "so etcd snapshots cannot be copied to S3")
     elif context.node.cri_socket:
         yield from _command(context, "curl", "and kubeboot needs it to talk to the container runtime")
     elif context.downloads_artifacts and "wget" not in context.facts.commands:
@@ -74,11 +74,11 @@ def downloads(context: PreflightContext) -> Iterable[Finding]:
 
 
 def selinux(context: PreflightContext) -> Iterable[Finding]:
-    """containerd's `enable_selinux` is off, so pods have no labels of their own. The host's services do."""
+    """Check SELinux. Pods are unlabelled, as containerd's `enable_selinux` is off, but services are not."""
     if context.facts.selinux == "disabled":
         return
     is_enforcing = context.facts.selinux == "enforcing"
-    consequence = "so kubeboot's files cannot get the labels of SELinux's policy"
+    consequence = "so kubeboot cannot apply SELinux labels to its files"
     yield from _command(context, "restorecon", consequence, "error" if is_enforcing else "warning")
     if is_enforcing and not CONTAINER_POLICY.is_met(context.host, context.facts):
         message = (

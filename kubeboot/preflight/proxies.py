@@ -31,7 +31,7 @@ _LIMIT = re.compile(r"^DefaultLimitNOFILE=(?:\d+:)?(\d+)\s*$", re.MULTILINE)
 
 
 def command(context: PreflightContext) -> Iterable[Finding]:
-    """The proxy in the environment of this command, which uses it for its own requests."""
+    """Check the proxy in kubeboot's own environment, which applies to kubeboot's requests."""
     name = next((name for name in PROXY_VARIABLES if context.environ.get(name)), "")
     no_proxy = http.proxy_variable(context.environ, "no_proxy")
     missing = [part for part in bypass(context).split(",") if not http.is_exempt(no_proxy, part)]
@@ -46,7 +46,7 @@ def command(context: PreflightContext) -> Iterable[Finding]:
 
 
 def logins(context: PreflightContext) -> Iterable[Finding]:
-    """Proxies in the environment of login shells, which kubectl uses."""
+    """Check for proxies in the environment of login shells, which kubectl uses."""
     names = (name for name in context.host.listdir(PROFILE_DIR) if name.endswith(".sh"))
     texts = context.texts((ENVIRONMENT_FILE, *(f"{PROFILE_DIR}/{name}" for name in names)))
     if any(map(_SHELL_NO_PROXY.search, texts.values())):
@@ -67,7 +67,7 @@ def services(context: PreflightContext) -> Iterable[Finding]:
         for path in (path for path, text in texts.items() if _UNIT_PROXY.search(text)):
             yield Finding(
                 "ProxyDefault",
-                f"{path} sets a proxy for all services, also for their requests to the cluster",
+                f"{path} sets a proxy for all services, which also applies to their requests to the cluster",
                 f"add NO_PROXY={bypass(context)} to DefaultEnvironment in {path}; systemctl daemon-reexec",
             )
     for path, text in texts.items():
@@ -82,19 +82,19 @@ def services(context: PreflightContext) -> Iterable[Finding]:
 
 
 def open_files(context: PreflightContext) -> Iterable[Finding]:
-    """The limit of a container is that of its process 1."""
+    """Check a container's limit of open files, which is the limit of its process 1."""
     limit = re.search(r"^Max open files +\S+ +(\d+)", context.text("/proc/1/limits"), re.MULTILINE)
     if limit and int(limit[1]) < MIN_OPEN_FILES:
         yield Finding(
             "OpenFiles",
-            f"process 1 and its children can open {limit[1]} files; etcd and haproxy need thousands",
+            f"process 1 and its children can open only {limit[1]} files; etcd and haproxy need thousands",
             "raise the container's limit (docker: --ulimit nofile=1048576)",
             "warning",
         )
 
 
 def arguments(context: PreflightContext) -> Iterable[Finding]:
-    """The kubelet's unit reads these files, as kubeadm's does. An unknown flag stops the kubelet."""
+    """Check the environment files that the kubelet's unit reads. An unknown flag stops the kubelet."""
     texts = context.texts(ENVIRONMENT_FILES)
     effective = effective_environment_file(texts)
     for path, text in texts.items():
@@ -116,12 +116,12 @@ def arguments(context: PreflightContext) -> Iterable[Finding]:
 
 
 def drop_ins(context: PreflightContext) -> Iterable[Finding]:
-    """Drop-ins of others for the cluster's units."""
+    """Check for drop-ins that other software or the user has added to the cluster's units."""
     for unit, path, text in _foreign_drop_ins(context):
         if _UNIT_PROXY.search(text) and not _UNIT_NO_PROXY.search(text):
             yield Finding(
                 "ProxyUnit",
-                f"{path} sets a proxy, also for requests to the cluster",
+                f"{path} sets a proxy, which also applies to requests to the cluster",
                 f"add NO_PROXY={bypass(context)} to {path}",
             )
         elif (unit in UNITS and not context.is_managed) or re.search(r"^ExecStart=", text, re.MULTILINE):
@@ -134,7 +134,7 @@ def drop_ins(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _foreign_drop_ins(context: PreflightContext) -> Iterable[tuple[str, str, str]]:
-    """The unit, the path and the content of each. Those in `service.d` apply to all services."""
+    """Yield each foreign drop-in's unit, path and content. Files in `service.d` apply to all services."""
     for unit in (*UNITS, "service"):
         if unit == containerd.UNIT and context.node.cri_socket:
             continue
@@ -145,7 +145,7 @@ def _foreign_drop_ins(context: PreflightContext) -> Iterable[tuple[str, str, str
 
 
 def bypass(context: PreflightContext) -> str:
-    """The value of NO_PROXY for this cluster."""
+    """Return the value of NO_PROXY for this cluster."""
     networking = context.spec.networking
     addresses = (address for nic in context.facts.nics for address in nic.addresses)
     own_network = next((a for a in addresses if a.startswith(f"{context.node.address}/")), "")

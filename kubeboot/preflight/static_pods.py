@@ -1,4 +1,4 @@
-"""Checks whether a run would lose what somebody has changed by hand in a control plane's manifests."""
+"""Checks whether a run would overwrite manual edits to a control plane's static pod manifests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kubeboot.preflight.model import Finding, PreflightContext
 
 
 def edited(context: PreflightContext) -> Iterable[Finding]:
-    """Every run writes the manifests as the configuration describes them."""
+    """Warn about manual edits, because every run writes the manifests from the configuration."""
     if not context.is_managed or context.node.role != "control_plane":
         return
     finders = (lambda pod=pod: static_pod_edits.find_edits(pod, context.host) for pod in _pods(context))
@@ -21,7 +21,10 @@ def edited(context: PreflightContext) -> Iterable[Finding]:
             line = edits.configuration(context.spec)
             how = f"add `{line}` to the configuration" if line else "describe it in `patches`"
             yield Finding(
-                "EditedManifest", str(edits), f"to keep it, {how}: init and up write the file anew", "warning"
+                "EditedManifest",
+                str(edits),
+                f"init and up overwrite the file; to keep the change, {how}",
+                "warning",
             )
 
 

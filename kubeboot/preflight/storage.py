@@ -38,7 +38,7 @@ def space(context: PreflightContext) -> Iterable[Finding]:
         if disk.free < required[path] and not context.is_managed:
             yield Finding(
                 f"DiskSpace-{path_to_name(path)}",
-                f"{path} has {disk.free >> 20} MiB of free space and needs {required[path] >> 20}",
+                f"{path} has {disk.free >> 20} MiB of free space, but needs {required[path] >> 20} MiB",
                 f"free disk space: du -xh {path} | sort -h | tail",
             )
 
@@ -57,13 +57,13 @@ def pressure(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _has_own_thresholds(context: PreflightContext) -> bool:
-    """Whether the configuration, or a drop-in on this machine, sets the kubelet's eviction thresholds."""
+    """Return whether the configuration or a local drop-in sets the kubelet's eviction thresholds."""
     drop_ins = context.texts(f"{CONFIG_DIR}/{name}" for name in context.host.listdir(CONFIG_DIR))
     return "evictionHard" in context.spec.kubelet or any("evictionHard" in text for text in drop_ins.values())
 
 
 def inodes(context: PreflightContext) -> Iterable[Finding]:
-    """Only the first path is reported, because several are usually on one file system."""
+    """Check for free inodes. Only the first path is reported, as they usually share a file system."""
     paths = ("/var/lib/kubelet", containerd.DATA_DIR, context.spec.etcd.data_dir, "/etc")
     for path, disk in read_each(context.host.space, paths).items():
         if is_low_on_inodes(disk):
@@ -76,22 +76,23 @@ def inodes(context: PreflightContext) -> Iterable[Finding]:
 
 
 def speed(context: PreflightContext) -> Iterable[Finding]:
-    """Only on new machines: on others, etcd's own writes would be measured too."""
+    """Measure the disk of a new machine. On other machines, etcd's own writes would distort the result."""
     if context.is_managed or not context.runs_etcd:
         return
     seconds = _sync_seconds(context)
     if seconds is not None and seconds > WARN_SYNC_SECONDS:
         yield Finding(
             "EtcdDisk",
-            f"a synced write to {context.spec.etcd.data_dir} takes {seconds * 1000:.0f} ms; etcd needs "
-            f"{WARN_SYNC_SECONDS * 1000:.0f}, and loses its leader at {MAX_SYNC_SECONDS * 1000:.0f}",
+            f"a synced write to {context.spec.etcd.data_dir} takes {seconds * 1000:.0f} ms; etcd needs at "
+            f"most {WARN_SYNC_SECONDS * 1000:.0f} ms, and loses its leader at "
+            f"{MAX_SYNC_SECONDS * 1000:.0f} ms",
             "use a dedicated SSD for etcd (etcd.dataDir)",
             "error" if seconds > MAX_SYNC_SECONDS else "warning",
         )
 
 
 def _sync_seconds(context: PreflightContext) -> float | None:
-    """The best of up to three measurements: the disk may be busy for a moment."""
+    """Return the best of up to three measurements, because the disk may be busy for a moment."""
     best = context.host.sync_seconds(context.spec.etcd.data_dir)
     for _ in range(2):
         if best is None or best <= MAX_SYNC_SECONDS:
@@ -106,7 +107,7 @@ def snapshots(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             f"Filesystem-{path_to_name(containerd.DATA_DIR)}",
             f"{containerd.DATA_DIR} is on {mount.fstype}, which does not support overlayfs",
-            f"mount ext4 or xfs (ftype=1) at {containerd.DATA_DIR}; in a container: a volume",
+            f"mount ext4 or xfs (ftype=1) at {containerd.DATA_DIR}; in a container, use a volume",
         )
 
 
@@ -120,13 +121,13 @@ def etcd(context: PreflightContext) -> Iterable[Finding]:
     if context.runs_etcd and mount is not None and _has_type(mount, NO_ETCD):
         yield Finding(
             f"Filesystem-{path_to_name(path)}",
-            f"{path} is on {mount.fstype}, and etcd needs a local, persistent disk",
+            f"{path} is on {mount.fstype}, but etcd needs a local, persistent disk",
             f"mount a local ext4 or xfs at {path}",
         )
 
 
 def etcd_snapshots(context: PreflightContext) -> Iterable[Finding]:
-    """The credentials for the copies: the user puts them on each machine with etcd."""
+    """Check for the S3 credentials for snapshots, which the user provides on each machine that runs etcd."""
     settings = context.spec.etcd.snapshots
     if not context.runs_etcd or not settings.enabled or settings.s3 is None:
         return
@@ -134,8 +135,8 @@ def etcd_snapshots(context: PreflightContext) -> Iterable[Finding]:
     if context.host.stat(path) is None:
         yield Finding(
             "SnapshotCredentials",
-            f"{path}, with the key for the copies of etcd's snapshots, does not exist",
-            "write it on this machine, with lines `aws_access_key_id = …` and `aws_secret_access_key = …`",
+            f"{path}, the S3 credentials file for uploading etcd snapshots, does not exist",
+            "create the file with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`",
         )
 
 

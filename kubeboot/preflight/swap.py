@@ -12,7 +12,7 @@ from kubeboot.preflight.model import Finding, PreflightContext
 ZRAM = tuple(
     f"{folder}/systemd/zram-generator.conf" for folder in ("/etc", "/run", "/usr/local/lib", "/usr/lib")
 )
-"""Only the first that exists is read."""
+"""Only the first existing file is read."""
 ZRAM_DIRS = tuple(f"{path}.d" for path in ZRAM)
 ZRAM_UNIT = "systemd-zram-setup@zram0.service"
 _ZRAM_DEVICE = re.compile(r"^\s*\[zram\d+\]", re.MULTILINE)
@@ -25,14 +25,14 @@ _SWAPON = re.compile(r"^[^#\n]*\bswapon\b", re.MULTILINE)
 _ALLOWED = re.compile(r"^[^#\n]*(failSwapOn: false|--fail-swap-on=false)", re.MULTILINE)
 _KUBELET_FILES = (kubelet_service.ADOPTED_CONFIG, kubelet_service.CONFIG)
 GENERATOR_DIR = "/run/systemd/generator.late"
-"""Has units for the swap partitions that systemd finds at boot by their GPT type."""
+"""Contains units for the swap partitions that systemd finds at boot by their GPT type."""
 
 
 def swap(context: PreflightContext) -> Iterable[Finding]:
     if context.facts.swap:
         yield Finding(
             "Swap",
-            f"swap is on: {', '.join(context.facts.swap)}; the kubelet does not start with it",
+            f"swap is enabled on {', '.join(context.facts.swap)}, which prevents the kubelet from starting",
             "swapoff -a",
         )
 
@@ -45,7 +45,8 @@ def fstab(context: PreflightContext) -> Iterable[Finding]:
     if swaps:
         yield Finding(
             "SwapReturns-fstab",
-            f"/etc/fstab enables swap on {', '.join(swaps)} at boot, and then the kubelet does not start",
+            f"/etc/fstab enables swap on {', '.join(swaps)} at boot, which prevents the kubelet from "
+            "starting",
             r"sed -i.bak -E '/\sswap(\s|$)/s/^/#/' /etc/fstab && systemctl daemon-reload",
         )
 
@@ -71,7 +72,7 @@ def zram(context: PreflightContext) -> Iterable[Finding]:
 
 
 def units(context: PreflightContext) -> Iterable[Finding]:
-    """Swap units in the unit directories. Those that systemd generates from /etc/fstab are in /run."""
+    """Check for swap unit files. The units that systemd generates from /etc/fstab are in /run."""
     names = config_dirs.list_units(context)
     for unit in sorted(name for name in names if name.endswith(".swap")):
         state = context.host.unit(unit)
@@ -81,30 +82,30 @@ def units(context: PreflightContext) -> Iterable[Finding]:
             mask = "" if is_in_etc else f"; systemctl mask {unit}"
             yield Finding(
                 f"SwapReturns-{unit}",
-                f"{unit} enables swap at boot, and then the kubelet does not start",
+                f"{unit} enables swap at boot, which prevents the kubelet from starting",
                 f"systemctl disable --now {unit}{mask}",
             )
 
 
 def scripts(context: PreflightContext) -> Iterable[Finding]:
-    """Services and boot scripts that enable swap."""
+    """Check for services and boot scripts that enable swap."""
     services = (context.host.active_units() | config_dirs.enabled_units(context)) & frozenset(SWAP_UNITS)
     for unit in sorted(services | frozenset(_services_with_swapon(context))):
         yield Finding(
             f"SwapReturns-{unit}",
-            f"{unit} enables swap at boot, and then the kubelet does not start",
+            f"{unit} enables swap at boot, which prevents the kubelet from starting",
             f"systemctl disable --now {unit}; swapoff -a",
         )
     if _SWAPON.search(context.text("/etc/rc.local")):
         yield Finding(
             "SwapReturns-rc.local",
-            "/etc/rc.local enables swap at boot, and then the kubelet does not start",
+            "/etc/rc.local enables swap at boot, which prevents the kubelet from starting",
             "sed -i '/swapon/d' /etc/rc.local; swapoff -a",
         )
 
 
 def _services_with_swapon(context: PreflightContext) -> Iterable[str]:
-    """Enabled services in /etc that call swapon."""
+    """Return the enabled services in /etc that call swapon."""
     enabled = frozenset(context.host.listdir(config_dirs.ADMIN_UNIT_DIR)) & config_dirs.enabled_units(context)
     names = [name for name in sorted(enabled) if name.endswith(".service")]
     texts = context.texts(f"{config_dirs.ADMIN_UNIT_DIR}/{name}" for name in names)
@@ -112,7 +113,7 @@ def _services_with_swapon(context: PreflightContext) -> Iterable[str]:
 
 
 def partitions(context: PreflightContext) -> Iterable[Finding]:
-    """Swap partitions that systemd enables by itself, unless /etc has a unit or a mask of that name."""
+    """Check for swap partitions that systemd enables automatically, unless /etc overrides their units."""
     for unit in _swap_units(context, GENERATOR_DIR):
         if context.host.stat(f"{config_dirs.ADMIN_UNIT_DIR}/{unit}") is None:
             yield Finding(
@@ -127,7 +128,7 @@ def _swap_units(context: PreflightContext, directory: str) -> list[str]:
 
 
 def _is_allowed(context: PreflightContext) -> bool:
-    """By the shared configuration, or on an adopted machine by its own settings or flags."""
+    """Return whether the cluster configuration or an adopted machine's own settings allow swap."""
     if context.spec.kubelet.get("failSwapOn") is False:
         return True
     if not context.is_managed:

@@ -34,7 +34,7 @@ _SETTING = re.compile(r"^\s*-?([\w./-]+)\s*=\s*(\S*)")
 
 
 def overridden(context: PreflightContext) -> Iterable[Finding]:
-    """At boot, files are read in the order of their names, and the last value counts."""
+    """Check for files that override kubeboot's. They are read in name order, and the last value applies."""
     required = {setting.key: setting for setting in kernel.settings(context.spec, context.facts.cpus)}
     required |= {alias: required[key] for alias, key in ALIASES.items()}
     for key, (path, value) in _configured_values(context).items():
@@ -44,8 +44,8 @@ def overridden(context: PreflightContext) -> Iterable[Finding]:
         if int(value) < setting.value if setting.minimum else int(value) != setting.value:
             yield Finding(
                 f"SysctlOverridden-{key}",
-                f"{path} sets {key} to {value} at boot, after kubeboot's own file: {setting.reason} "
-                f"with {setting.value}",
+                f"{path} sets {key} to {value} at boot, which overrides kubeboot's value {setting.value} "
+                f"({setting.reason})",
                 f"sed -i {_sed_option(context, path)}-E '/^\\s*-?{key}\\s*=/d' {path}",
                 "warning",
             )
@@ -63,7 +63,7 @@ def _sed_option(context: PreflightContext, path: str) -> str:
 
 
 def _configured_values(context: PreflightContext) -> dict[str, tuple[str, str]]:
-    """The file and the value that count at boot, by key, without kubeboot's own files."""
+    """Return the file and the value that apply at boot for each key, ignoring kubeboot's own files."""
     files = sorted(
         config_dirs.read_config_files(context, SYSCTL_DIRS), key=lambda pair: pair[0].rpartition("/")[2]
     )
@@ -99,20 +99,21 @@ def read_only(context: PreflightContext) -> Iterable[Finding]:
 
 
 def limits(context: PreflightContext) -> Iterable[Finding]:
-    """kubeboot raises the limit, unless it is read-only, as in a container."""
+    """Check the inotify limit. kubeboot raises it, unless it is read-only, as in a container."""
     value = context.host.sysctl("fs.inotify.max_user_instances") or "512"
     stat = context.host.stat("/proc/sys/fs/inotify/max_user_instances")
     if int(value) < 512 and stat is not None and not stat.mode & 0o200:
         yield Finding(
             "InotifyLimit",
-            f"fs.inotify.max_user_instances is {value} and read-only; pods may fail: too many open files",
+            f"fs.inotify.max_user_instances is {value} and read-only, so pods may fail with "
+            "`too many open files`",
             "sysctl -w fs.inotify.max_user_instances=8192 (on the host of this container)",
             "warning",
         )
 
 
 def least(context: PreflightContext) -> Iterable[Finding]:
-    """Limits that kubeboot does not set, and that hardening guides may lower."""
+    """Check limits that kubeboot does not set, and that hardening guides may lower."""
     for key, value in read_each(context.host.sysctl, MINIMUMS).items():
         minimum, reason = MINIMUMS[key]
         if value is not None and value.isdigit() and int(value) < minimum:
@@ -130,7 +131,7 @@ def ephemeral_ports(context: PreflightContext) -> Iterable[Finding]:
     if len(port_range) == 2 and int(port_range[0]) <= NODE_PORTS[1] and not _has_reserved_ports(context):
         yield Finding(
             "LocalPortRange",
-            f"outgoing connections use ports from {port_range[0]}, which overlap with the cluster's ports "
+            f"outgoing connections use ports from {port_range[0]} up, which overlap with the cluster's ports "
             f"and with NodePorts (up to {NODE_PORTS[1]})",
             f"sysctl -w net.ipv4.ip_local_port_range='{NODE_PORTS[1] + 1} 60999'",
             "warning",

@@ -1,4 +1,4 @@
-"""What would stop an upgrade half-way, or hurt a workload: found before anything is changed."""
+"""Checks that run before an upgrade, for problems that would stop it halfway or harm a workload."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
 
 OLDEST_ETCD: Mapping[tuple[int, ...], tuple[int, ...]] = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
-"""The patch that all members need before this minor. After an older one of 3.5, members that were removed
-long ago can return; an older one of 3.6 does not understand the data of 3.7."""
+"""The version that all members need before an upgrade to each minor version. With an older 3.5, members that
+were removed long ago can reappear. An older 3.6 cannot read the data of 3.7."""
 
 
 Check = Callable[[UpgradeContext], Iterable[Finding]]
 
 
 def find_problems(context: UpgradeContext) -> tuple[Finding, ...]:
-    """All findings; what cannot be read is one too."""
+    """Return all findings. Data that cannot be read is also reported as a finding."""
     return tuple(finding for check in CHECKS for finding in _run(check, context))
 
 
 def find_version_problems(context: UpgradeContext) -> Iterator[Finding]:
-    """What the target does not have, or understands in another way."""
+    """Yield findings for features that the target version has removed or interprets differently."""
     for check in _VERSION_CHECKS:
         yield from _run(check, context)
 
@@ -37,7 +37,7 @@ def _run(check: Check, context: UpgradeContext) -> Iterator[Finding]:
         yield from check(context)
     except errors.KubebootError as error:
         name = check.__name__.strip("_").replace("_", " ")
-        hint = error.hint or "`kubeboot doctor` on a control plane finds the cause"
+        hint = error.hint or "run `kubeboot doctor` on a control plane to find the cause"
         yield Finding("Unchecked", f"{name}: cannot be checked: {error.message}", hint)
 
 
@@ -47,11 +47,11 @@ def _nodes(context: UpgradeContext) -> Iterator[Finding]:
             continue
         if node.is_control_plane:
             message = f"control plane {node.name} is not Ready: {node.problem}"
-            yield Finding("NodeNotReady", message, "bring it back first")
+            yield Finding("NodeNotReady", message, "repair this control plane before you upgrade")
         else:
             yield Finding(
                 "WorkerNotReady", f"{node.name} is not Ready: {node.problem}",
-                "it keeps its version; run the same command again when it is back", "warning",
+                "this worker keeps its version; run the same command again when it is Ready", "warning",
             )  # fmt: skip
 
 
@@ -63,7 +63,7 @@ def _kubelets(context: UpgradeContext) -> Iterator[Finding]:
         if problem and kubelet and target and kubelet < target:
             yield Finding(
                 "KubeletTooOld", f"{node.name}: {problem}",
-                f"upgrade it first: `kubeboot upgrade apply {context.source}`",
+                f"upgrade this node first: `kubeboot upgrade apply {context.source}`",
             )  # fmt: skip
 
 
@@ -74,18 +74,20 @@ def _etcd(context: UpgradeContext) -> Iterator[Finding]:
         if problem := context.etcd.health_problem(member):
             yield Finding(
                 "EtcdUnhealthy", f"etcd member {member.label}: {problem}",
-                "start it again, or remove it with `kubeboot node remove`",
+                "restart the member, or remove it with `kubeboot node remove`",
             )  # fmt: skip
             continue
         if member.learner:
             yield Finding(
-                "EtcdLearner", f"{member.label} has not finished joining etcd", "repeat its `kubeboot join`"
+                "EtcdLearner",
+                f"{member.label} has not finished joining etcd",
+                "repeat `kubeboot join` on that machine",
             )
         status = context.etcd.member_status(member)
         for alarm in status.problems:
             yield Finding(
                 "EtcdAlarm", f"etcd member {member.label} reports: {alarm}",
-                "see `kubeboot etcd status`; an alarm for space needs a defragmentation and a larger quota",
+                "see `kubeboot etcd status`; a NOSPACE alarm requires defragmentation and a larger quota",
             )  # fmt: skip
         yield from _etcd_step(context, member.label, status.version)
 
@@ -98,15 +100,15 @@ def _etcd_step(context: UpgradeContext, member: str, running: str) -> Iterator[F
     is_patch = etcd_version.minor(needed) == etcd_version.minor(running)
     yield Finding(
         "EtcdTooOld",
-        f"etcd member {member} runs {running}, and {target} needs {needed} or later first",
-        f"{context.correction.hint()}: the cluster gets the newest patch of its etcd"
+        f"etcd member {member} runs {running}, but the upgrade to {target} requires {needed} or later",
+        f"{context.correction.hint()}: this installs the newest patch release of the current etcd version"
         if is_patch
-        else "upgrade etcd one minor at a time",
+        else "upgrade etcd one minor version at a time",
     )
 
 
 def missed_etcd_stop(running: str, target: str) -> str | None:
-    """The oldest etcd from which members can get the target, if the running one is older than that."""
+    """Return the oldest etcd version that can upgrade to the target, if the running version is older."""
     current, wanted = etcd_version.minor(running), etcd_version.minor(target)
     if not current or not wanted or current >= wanted:
         return None
@@ -115,7 +117,7 @@ def missed_etcd_stop(running: str, target: str) -> str | None:
     return ".".join(map(str, oldest)) if patch < oldest else None
 
 
-# What the new version no longer has.
+# APIs that the new version has removed.
 
 
 def _removed_apis(context: UpgradeContext) -> Iterator[Finding]:
@@ -134,9 +136,9 @@ def _group(api_version: str) -> str:
 
 
 def removed_resources(source: str, target: str) -> tuple[tuple[str, str], ...]:
-    """(apiVersion, resource) of objects that are stored in a form which the target cannot read.
+    """Return (apiVersion, resource) for objects that are stored in a version that the target cannot read.
 
-    An object is stored in one of the versions that the source has of its resource.
+    An object is stored in one of the API versions in which the source serves its resource.
     """
     old, new = component_schema.for_version(source).apis, component_schema.for_version(target).apis
     readable = {(_group(name), each) for name in old for each in old[name] if each in new.get(name, ())}
@@ -148,10 +150,10 @@ def removed_resources(source: str, target: str) -> tuple[tuple[str, str], ...]:
     )
 
 
-# What means something else in the new version.
+# Behaviour that changes in the new version.
 
 SELINUX_MOUNT = 37
-"""The minor from which kubelets mount volumes with one SELinux label for all files."""
+"""The minor version from which kubelets mount volumes with one SELinux label for all files."""
 _SELINUX_PAGE = "https://kubernetes.io/blog/2026/04/22/breaking-changes-in-selinux-volume-labeling/"
 
 
@@ -166,14 +168,14 @@ def _selinux_volumes(context: UpgradeContext) -> Iterator[Finding]:
     if shared := [claim for claim, found in labels.items() if len(found) > 1]:
         yield Finding(
             "SELinuxVolumes",
-            f"pods with different SELinux labels use these volumes: {shortened(shared)}; one Node of"
-            f" {context.target} cannot run them together",
+            f"pods with different SELinux labels share these volumes: {shortened(shared)}; with"
+            f" {context.target}, such pods cannot run on the same Node",
             f"set `seLinuxChangePolicy: Recursive` in these pods; see {_SELINUX_PAGE}", "warning",
         )  # fmt: skip
 
 
 _VERSION_CHECKS: Sequence[Check] = (_removed_apis, _selinux_volumes)
-"""Those that depend on the two versions, and not on what happens during the upgrade."""
+"""The checks that depend only on the two versions, and not on what happens during the upgrade."""
 CHECKS: Sequence[Check] = (
     _nodes,
     _kubelets,

@@ -1,6 +1,6 @@
-"""What the checks before an upgrade know of a cluster.
+"""The cluster state that the pre-upgrade checks use.
 
-Each list is read once for all of them, and only what they use is kept: there may be 30,000 pods.
+Each list is read once for all checks, and only the required fields are kept, as there may be 30,000 pods.
 """
 
 from __future__ import annotations
@@ -25,23 +25,23 @@ _SOFT = "PreferNoSchedule"
 
 @dataclasses.dataclass(frozen=True)
 class Correction:
-    """How the cluster's settings can be changed at this moment, for hints."""
+    """Builds hints on how to change the cluster's settings in its current state."""
 
     command: str = "kubeboot up"
     is_under_way: bool = False
-    """An upgrade has begun: until it has ended, or was aborted, that command is refused."""
+    """An upgrade is in progress. `command` is refused until the upgrade has finished or has been aborted."""
 
     def hint(self, how: str = "") -> str:
-        """`how`: with which settings to run the command."""
+        """Return the hint. `how` describes the settings with which to run the command."""
         run = f"run `{self.command}`{f' {how}' if how else ''}"
         if self.is_under_way:
-            return f"`kubeboot upgrade abort` goes back; then {run}, and upgrade again"
-        return f"{run}, then this command again"
+            return f"roll back with `kubeboot upgrade abort`; then {run}, and upgrade again"
+        return f"{run}, then run this command again"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class NodeState:
-    """A Node. `problem`: why it is not Ready, or None."""
+    """The state of a Node. `problem` is the reason why it is not Ready, or None."""
 
     name: str
     is_control_plane: bool
@@ -49,33 +49,33 @@ class NodeState:
     version: str
     is_schedulable: bool = True
     taints: frozenset[str] = frozenset()
-    """Those that keep pods away."""
+    """The keys of the taints that prevent pods from being scheduled."""
 
     def can_take_pods_of(self, other: NodeState) -> bool:
-        """Whether pods of the other Node can run here: it has no taint that they do not tolerate there."""
+        """Return whether the other Node's pods can run here, which requires no additional taints here."""
         is_free = self.problem is None and self.is_schedulable
         return is_free and self.name != other.name and self.taints <= other.taints
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class PodState:
-    """A pod that an upgrade ends, and whose controller then creates another one."""
+    """A pod that an upgrade terminates, and that its controller then recreates."""
 
     namespace: str
     name: str
     labels: Mapping[str, str]
     moves: bool
-    """It is evicted. The others are replaced by their DaemonSet or Deployment."""
+    """Whether the pod is evicted. Other pods are replaced by their DaemonSet or Deployment."""
     is_owned: bool = True
     has_budget: bool = True
-    """Budgets count for it: not while it is pending, or ends."""
+    """Whether PodDisruptionBudgets apply to the pod. They do not while it is pending or terminating."""
     is_ready: bool = True
     has_local_data: bool = False
     grace: int = 0
-    """Seconds that it may take to end."""
+    """The termination grace period, in seconds."""
     claims: tuple[str, ...] = ()
     selinux: str = ""
-    """Its SELinux label, as far as the pod says it."""
+    """The SELinux label, as far as the pod specifies it."""
 
     @property
     def full_name(self) -> str:
@@ -85,22 +85,22 @@ class PodState:
 
 @dataclasses.dataclass(frozen=True)
 class UpgradeContext:
-    """A cluster before its upgrade, or before the way back."""
+    """A cluster before an upgrade or a rollback."""
 
     api: ApiView
     source: str
-    """The version that runs."""
+    """The running version."""
     target: str
     etcd: EtcdView | None
-    """None where it is not kubeboot's."""
+    """None if etcd is not managed by kubeboot."""
     etcd_version: str = ""
-    """The one of the target."""
+    """The etcd version that belongs to the target."""
     machines: frozenset[str] = frozenset()
     """The Nodes that may be drained."""
     drain_seconds: float = 300.0
-    """How long budgets may hold the pods of one Node."""
+    """How long PodDisruptionBudgets may block the drain of one Node."""
     enforces_selinux: bool = False
-    """On one of the machines at least."""
+    """Whether SELinux is enforcing on at least one machine."""
     correction: Correction = Correction()
 
     @functools.cached_property
@@ -110,12 +110,12 @@ class UpgradeContext:
 
     @functools.cached_property
     def drained(self) -> frozenset[str]:
-        """The Nodes whose pods move: their kubelet gets another minor, and another Node can take them."""
+        """The Nodes to drain: their kubelet changes its minor version, and their pods can run elsewhere."""
         return frozenset(node.name for node in self._changing if self._has_room_elsewhere(node))
 
     @property
     def staying(self) -> frozenset[str]:
-        """The Nodes whose pods stay under a kubelet of another minor, because no other Node can take them."""
+        """The Nodes whose kubelet changes its minor version without a drain, as no Node can take the pods."""
         return frozenset(node.name for node in self._changing) - self.drained
 
     @functools.cached_property
@@ -155,7 +155,9 @@ def _read_node(node: Object) -> NodeState:
     return NodeState(
         node["metadata"]["name"],
         CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
-        None if is_ready else waits.condition_message(node, "Ready") or "it has not reported",
+        None
+        if is_ready
+        else waits.condition_message(node, "Ready") or "the kubelet has not reported its status",
         kubelet_version(node),
         not spec.get("unschedulable"),
         frozenset(taint["key"] for taint in spec.get("taints") or () if taint["effect"] != _SOFT),
@@ -163,7 +165,7 @@ def _read_node(node: Object) -> NodeState:
 
 
 def _read_pod(pod: Object, drained: frozenset[str]) -> PodState | None:
-    """None for a pod that an upgrade leaves as it is."""
+    """Return the pod's state, or None if an upgrade does not affect the pod."""
     meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     moves = spec.get("nodeName") in drained and not drain.stays(pod)
     owners = {owner.get("kind") for owner in meta.get("ownerReferences") or ()}
@@ -189,7 +191,7 @@ def _read_pod(pod: Object, drained: frozenset[str]) -> PodState | None:
 
 
 def _selinux_label(spec: Mapping[str, Any]) -> str:
-    """Empty where the runtime chooses one, and where the volume's files are relabelled one by one."""
+    """Return the pod's SELinux label, or "" if the runtime chooses it or files are relabelled recursively."""
     context = spec.get("securityContext") or {}
     if context.get("seLinuxChangePolicy") == "Recursive":
         return ""
@@ -201,7 +203,7 @@ def _selinux_label(spec: Mapping[str, Any]) -> str:
 
 
 def _read_slice(endpoint_slice: Object) -> tuple[str, int]:
-    """Its Service, empty without one, and how many of its endpoints are ready."""
+    """Return the slice's Service (empty if it has none) and the number of its ready endpoints."""
     meta = endpoint_slice["metadata"]
     service = (meta.get("labels") or {}).get("kubernetes.io/service-name")
     return (f"{meta['namespace']}/{service}" if service else "", len(ready_endpoints(endpoint_slice)))

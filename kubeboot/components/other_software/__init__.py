@@ -1,1 +1,1 @@
-"""What other software owns or uses on a machine today, which a reset therefore leaves."""
+"""Finds what other software currently owns or uses on a machine, so that a reset leaves it in place."""

@@ -23,7 +23,7 @@ UndoList = tuple[tuple[str, Undo], ...]
 
 @dataclasses.dataclass(frozen=True)
 class Claim:
-    """What a reset leaves, and a sentence that says why.
+    """Something that a reset leaves in place, with a sentence that explains why.
 
     `subjects` are paths, units and sysctl keys. A path includes everything below it, unless it ends with a
     slash: then only the directory itself is claimed.
@@ -34,12 +34,12 @@ class Claim:
 
 
 def is_below(path: str, top: str) -> bool:
-    """Whether `path` is `top` or inside it."""
+    """Return whether `path` is `top` or inside it."""
     return f"{path}/".startswith(f"{top}/")
 
 
 def narrow(undo: Undo, claimed: Collection[str]) -> tuple[Undo, ...]:
-    """The undos that do as much of `undo` as is possible without touching the claimed subjects."""
+    """Return the undos that do as much of `undo` as possible without touching the claimed subjects."""
     match undo:
         case RestoreUnit(name) | RestoreSysctl(name) if name in claimed:
             return ()

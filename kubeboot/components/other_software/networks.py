@@ -41,7 +41,7 @@ def with_flannel_config(undo_list: UndoList) -> UndoList:
 
 
 def read_networks(host: HostView, undo_list: UndoList) -> Mapping[str, str]:
-    """The names of the CNI networks that are not the cluster's, by the path of their configuration."""
+    """Return the names of the CNI networks that are not the cluster's, by their configuration's path."""
     networks = {}
     for path in _configurations(host, _CONFIG_DIR):
         text = path + (host.read(path) or b"").decode(errors="replace")
@@ -75,20 +75,21 @@ def cni_claims(host: HostView, undo_list: UndoList, networks: Mapping[str, str])
             *(f"{_STATE_DIR}/networks/{name}" for name in networks.values()),
             *(f"{_STATE_DIR}/results/{name}" for name in results),
         }
-        message = f"other CNI networks stay, with the plugins in {_PLUGIN_DIR}: {shortened(networks)}"
+        message = f"other CNI networks are kept, with the plugins in {_PLUGIN_DIR}: {shortened(networks)}"
         yield Claim(message, frozenset(paths))
     elif _has_flannel(undo_list) and _is_emptied("/opt/cni", undos) and (added := plugins - written):
         yield Claim(
-            f"CNI plugins that kubeboot did not install stay: {shortened(sorted(added))}", frozenset(added)
+            f"CNI plugins that kubeboot did not install are kept: {shortened(sorted(added))}",
+            frozenset(added),
         )
 
 
 def namespace_claims(host: HostView, undos: Sequence[Undo]) -> Iterator[Claim]:
-    """Network namespaces of podman or `ip netns`."""
+    """Claim the network namespaces of podman or `ip netns`."""
     paths = (f"{_NETNS_DIR}/{name}" for name in host.listdir(_NETNS_DIR))
     others = [path for path in paths if not path.startswith(cleanup.NETNS)]
     if others and _is_emptied(_NETNS_DIR, undos):
-        yield Claim(f"network namespaces of other programs stay: {shortened(others)}", frozenset(others))
+        yield Claim(f"network namespaces of other programs are kept: {shortened(others)}", frozenset(others))
 
 
 def _is_emptied(directory: str, undos: Collection[Undo]) -> bool:
@@ -96,19 +97,19 @@ def _is_emptied(directory: str, undos: Collection[Undo]) -> bool:
 
 
 def sysctl_claims(host: HostView, undos: Sequence[Undo], networks: Mapping[str, str]) -> Iterator[Claim]:
-    """Forwarding stays on for bridges and tunnels, and so does any value that another file asks for."""
+    """Claim the forwarding sysctls for bridges and tunnels, and any value that another file sets."""
     keys = sorted(undo.key for undo in undos if isinstance(undo, RestoreSysctl))
     forwarding = [key for key in keys if _FORWARDING.fullmatch(key)]
     if forwarding and (users := [*_forwarding_users(host), *networks.values()]):
         yield Claim(
-            f"forwarding stays on for {shortened(users)}: {', '.join(forwarding)}", frozenset(forwarding)
+            f"forwarding stays enabled for {shortened(users)}: {', '.join(forwarding)}", frozenset(forwarding)
         )
     names = (name for name in host.listdir(_SYSCTL_DIR) if name.endswith(".conf") and "kubeboot" not in name)
     for path in ("/etc/sysctl.conf", *(f"{_SYSCTL_DIR}/{name}" for name in names)):
         values = _parse_sysctls(host.read(path) or b"")
         if wanted := [key for key in keys if key in values and values[key] == host.sysctl(key)]:
             keys = [key for key in keys if key not in wanted]
-            yield Claim(f"kernel settings of {path} stay: {', '.join(wanted)}", frozenset(wanted))
+            yield Claim(f"the kernel settings from {path} are kept: {', '.join(wanted)}", frozenset(wanted))
 
 
 def _forwarding_users(host: HostView) -> Iterator[str]:

@@ -27,17 +27,17 @@ _VENDOR_UNIT_DIRS = ("/usr/lib/systemd/system", "/lib/systemd/system", "/usr/loc
 _DECLINED = (".dpkg-dist", ".rpmnew")
 """Suffixes of a package's configuration file that was not installed because the path existed."""
 _UNPACKED = ".dpkg-new"
-"""The suffix of that file while dpkg's question about it is unanswered."""
+"""The suffix of such a file while dpkg's prompt about it is unanswered."""
 _HEADER = b"# Written by kubeboot"
 
 
 def has_vendor_unit(host: HostView, unit: str) -> bool:
-    """Whether the unit exists without its file in /etc."""
+    """Return whether the unit exists even without its file in /etc."""
     return any(host.stats(tuple(f"{directory}/{unit}" for directory in _VENDOR_UNIT_DIRS)).values())
 
 
 def without_removed(host: HostView, undo_list: UndoList) -> UndoList:
-    """The undos without those that would restore a unit or a file of software that has been removed.
+    """Return the undos, except those that would restore a unit or file of software that has been removed.
 
     kubeboot's own unit of that name is disabled first, while its file still exists.
     """
@@ -70,14 +70,14 @@ def _is_purged(host: HostView, path: str, gone_units: Collection[str]) -> bool:
 
 
 def read_files(host: HostView, undos: Sequence[Undo]) -> tuple[PackagedFile, ...]:
-    """The files and directories of packages that the undos would remove or replace."""
+    """Return the files and directories of packages that the undos would remove or replace."""
     kinds = (RemovePath, RestoreFile, RestoreLink, RemoveTree, EmptyTree)
     paths = tuple(undo.path for undo in undos if isinstance(undo, kinds))
     return host.packaged_files(paths) if paths else ()
 
 
 def find_declined(host: HostView, files: Sequence[PackagedFile], undos: Sequence[Undo]) -> dict[str, str]:
-    """The packages' versions of files that kubeboot created first, by the path where each belongs."""
+    """Return the packages' versions of files that kubeboot created first, by their destination path."""
     return {
         file.path: file.path + suffix
         for file in files
@@ -88,14 +88,14 @@ def find_declined(host: HostView, files: Sequence[PackagedFile], undos: Sequence
 
 
 def _has_our_content(host: HostView, file: PackagedFile) -> bool:
-    """Administrators usually replace the config.toml of a package, so that file is known by its header."""
+    """Return whether the file is kubeboot's. config.toml is often edited, so its header identifies it."""
     if file.is_modified and file.path == containerd.CONFIG:
         return (host.read(file.path) or _HEADER).startswith(_HEADER)
     return file.is_modified
 
 
 def find_claims(host: HostView, files: Sequence[PackagedFile], undos: Sequence[Undo]) -> Iterator[Claim]:
-    """One claim for each package that the undos would damage."""
+    """Yield one claim for each package that the undos would damage."""
     for package in sorted({file.package for file in files}):
         paths = [
             path
@@ -105,7 +105,9 @@ def find_claims(host: HostView, files: Sequence[PackagedFile], undos: Sequence[U
             if any(narrow(undo, {path}) != narrow(undo, ()) for undo in undos)
         ]
         if paths:
-            yield Claim(f"files of the package {package} stay: {shortened(sorted(paths))}", frozenset(paths))
+            yield Claim(
+                f"files of the package {package} are kept: {shortened(sorted(paths))}", frozenset(paths)
+            )
 
 
 def _owned_paths(host: HostView, file: PackagedFile, undos: Sequence[Undo]) -> Iterator[str]:
@@ -125,7 +127,7 @@ def _owned_paths(host: HostView, file: PackagedFile, undos: Sequence[Undo]) -> I
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class InstallDeclined(Step):
-    """A package's version of a file replaces kubeboot's."""
+    """Replaces kubeboot's version of a file with the package's version."""
 
     path: str
     source: str

@@ -23,7 +23,7 @@ from kubeboot.host.api import CommandFailed, HostView
 
 DOCKER = "docker.service"
 ORIGINAL = ".before-kubeboot"
-"""The suffix under which a replaced file is restored while kubeboot's own must stay."""
+"""The suffix with which a replaced file is restored while kubeboot's version must stay in place."""
 _DATA = frozenset({containerd.DATA_DIR, containerd.RUN_DIR, containerd.OPT_DIR, "/run/nri"})
 _BINARY_STEPS = frozenset(f"runtime/binary-{name}" for name in BINARIES)
 _WATCHED_DIR = "/etc/cni/net.d/"
@@ -33,17 +33,17 @@ _TASKS_DIR = f"{containerd.DATA_DIR}/io.containerd.runtime.v2.task"
 
 @dataclasses.dataclass(frozen=True)
 class SharedRuntime:
-    """What a reset does with containerd because of its other users."""
+    """How a reset treats containerd when other software uses it."""
 
     claims: tuple[Claim, ...] = ()
     keeps_running: bool = False
     """containerd is not stopped, and keeps its programs and its configuration."""
     last_undos: tuple[Undo, ...] = ()
-    """What follows the undos of the journal."""
+    """Undos that run after the journal's undos."""
 
 
 def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
-    """Keep containerd for its other users, unless the one from before kubeboot can take over.
+    """Keep containerd for its other users, unless the containerd from before kubeboot can take over.
 
     An older containerd may be unable to connect to newer shims, so it never takes over running containers.
     """
@@ -57,13 +57,15 @@ def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
         return _keep(undo_list, users)
     # Stopping containerd also stops a Docker whose unit requires it.
     restart = (RestoreUnit(DOCKER, True, docker.enabled),) if docker.active == "active" else ()
-    claim = Claim(f"{containerd.DATA_DIR} stays for {users}", _DATA)
+    claim = Claim(f"{containerd.DATA_DIR} is kept for {users}", _DATA)
     return SharedRuntime((claim,), last_undos=restart)
 
 
 def external(endpoint: str) -> SharedRuntime:
-    """An external runtime stays as it is."""
-    message = f"the container runtime at {endpoint} stays, with all images and the containers outside of pods"
+    """Claim an external runtime, which a reset leaves unchanged."""
+    message = (
+        f"the container runtime at {endpoint} is kept, with all images and all containers outside of pods"
+    )
     return SharedRuntime((Claim(message, _DATA | {containerd.UNIT, containerd.CONFIG_DIR}),))
 
 
@@ -77,13 +79,14 @@ def slice_claims(host: HostView) -> tuple[Claim, ...]:
         return ()
     return (
         Claim(
-            "the empty kubepods.slice stays until the next boot, so that other containers keep their cgroups"
+            "the empty kubepods.slice is kept until the next boot, so that other containers keep their "
+            "cgroups"
         ),
     )
 
 
 def _other_namespaces(host: HostView) -> list[str]:
-    """If containerd does not answer, its directory for each namespace that has run a container counts."""
+    """Return containerd's other namespaces. If it does not respond, use its per-namespace directories."""
     names = host.listdir(_TASKS_DIR)
     if host.unit(containerd.UNIT).active == "active":
         with contextlib.suppress(CommandFailed, errors.TimedOut):
@@ -113,7 +116,7 @@ def _keep(undo_list: UndoList, users: str) -> SharedRuntime:
         for undo in files
         if not isinstance(undo, RemovePath)
     )
-    message = f"containerd stays for {users}, with {', '.join((containerd.DATA_DIR, *paths))}"
+    message = f"containerd is kept for {users}, with {', '.join((containerd.DATA_DIR, *paths))}"
     if originals:
         message += f"; the files that kubeboot replaced are saved with the suffix {ORIGINAL}"
     settings = (containerd.CONFIG, f"{containerd.CONFIG_DIR}/conf.d", f"{containerd.CONFIG_DIR}/certs.d")
@@ -122,10 +125,10 @@ def _keep(undo_list: UndoList, users: str) -> SharedRuntime:
 
 
 def _start_later_package(host: HostView, undos: list[Undo]) -> SharedRuntime:
-    """kubeboot's unit has hidden that of a package which was installed later."""
+    """Start the containerd of a package that was installed later, and whose unit kubeboot's has hidden."""
     had_no_data = RemoveTree(containerd.DATA_DIR) in undos or EmptyTree(containerd.DATA_DIR) in undos
     was_absent = had_no_data and RemovePath(containerd.CONFIG) in undos
     if not (was_absent and packages.has_vendor_unit(host, containerd.UNIT)):
         return SharedRuntime()
-    claim = Claim("the containerd that was installed after kubeboot's stays, and runs in its place")
+    claim = Claim("the containerd package that was installed later is kept, and runs in place of kubeboot's")
     return SharedRuntime((claim,), last_undos=(RestoreUnit(containerd.UNIT, active=True, enabled=True),))

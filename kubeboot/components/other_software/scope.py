@@ -1,4 +1,4 @@
-"""What a reset may undo: the journal, compared with the machine as it is today.
+"""Decides what a reset may undo, by comparing the journal with the current state of the machine.
 
 Every reset is planned from the result of `read`, so this is the one place that protects other software.
 """
@@ -16,17 +16,17 @@ from kubeboot.host.api import HostView
 
 @dataclasses.dataclass(frozen=True)
 class ResetScope:
-    """What a reset undoes, and what it leaves to other software."""
+    """The changes that a reset undoes, and the things that it leaves to other software."""
 
     undo_list: UndoList = ()
     kept: tuple[str, ...] = ()
-    """One sentence for each thing that stays."""
+    """One sentence for each thing that is kept."""
     keeps_containerd: bool = False
     cri_socket: str = ""
     keeps_slice: bool = False
     shares_cni_plugins: bool = False
     declined_files: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The packages' versions of files that kubeboot created first, by the path where each belongs."""
+    """The packages' versions of files that kubeboot created first, by their destination path."""
 
 
 def read(host: HostView) -> ResetScope:

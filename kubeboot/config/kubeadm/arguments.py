@@ -20,12 +20,12 @@ _KUBELET_DEFAULTS = (
     ("register-node", "true"),
     ("root-dir", "/var/lib/kubelet"),
 )
-"""Flags that kubeboot manages, with the values that a kubelet of kubeadm has anyway."""
+"""Flags that kubeboot manages, with the values that a kubelet set up by kubeadm has by default."""
 _CONTROL_PLANE_TAINT = {"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}
 
 
 def of_component(work: Conversion, path: FieldPath, value: object) -> None:
-    """extraArgs."""
+    """Convert extraArgs."""
     if isinstance(value, tuple):
         value = tuple(map(_canonical, value))
     work.move(path, (path[0], "extraArgs"), value)
@@ -39,7 +39,7 @@ def _canonical(item: Any) -> Any:  # noqa: ANN401 - not validated yet
 
 
 def of_kubelet(work: Conversion, path: FieldPath, value: object) -> None:
-    """kubeletExtraArgs."""
+    """Convert kubeletExtraArgs."""
     to = ("node", "kubeletExtraArgs")
     if not isinstance(value, tuple):
         work.move(path, to, value)

@@ -1,4 +1,4 @@
-"""What kubeadm's documents mean together."""
+"""Combines several kubeadm documents from one file in the same way as kubeadm."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ FLANNEL_NOTE = (
     "unlike kubeadm, kubeboot installs flannel: for another pod network, set networking.podNetwork: none"
 )
 _DISABLED = {"proxy": {"networking": {"kubeProxy": False}}, "dns": {"dns": {"managed": False}}}
-"""What a new cluster records of a skipped phase."""
+"""The settings that a new cluster records for each skipped phase."""
 
 
 def reconcile(documents: Sequence[Translation]) -> Iterator[Translation]:
-    """The documents of one file, such that their order does not matter, as with kubeadm."""
+    """Yield the documents of one file, adjusted so that their order does not matter, as with kubeadm."""
     by_kind = {each.kind: each.layer for each in documents}
     cluster, init = by_kind.get("ClusterConfiguration", Layer()), by_kind.get("InitConfiguration")
     for each in documents:
@@ -27,7 +27,7 @@ def reconcile(documents: Sequence[Translation]) -> Iterator[Translation]:
         elif each.kind == "ClusterConfiguration" and init:
             yield _without_own_address(each, init)
         elif each.kind == "JoinConfiguration" and init:
-            warning = f"{each.origin}: beside an InitConfiguration, only `join` reads this document"
+            warning = f"{each.origin}: only `join` reads this document, as the file has an InitConfiguration"
             yield dataclasses.replace(
                 each, layer=Layer(), run=RunSettings(), warnings=(warning,), problems=()
             )
@@ -48,7 +48,7 @@ def _without_conflicts(component: Translation, cluster: Layer) -> Translation:
 
 
 def _without_own_address(cluster: Translation, init: Layer) -> Translation:
-    """The API server has this flag anyway, and other control planes must not get it."""
+    """Drop the advertise-address flag: it is set anyway, and other control planes must not inherit it."""
     flag = {"name": "advertise-address", "value": derived.value_at(init.data, "node.advertiseAddress")}
     flags, path = derived.value_at(cluster.layer.data, "apiServer.extraArgs"), ("apiServer", "extraArgs")
     if not isinstance(flags, tuple) or flag not in flags:
@@ -64,11 +64,11 @@ def _without_own_address(cluster: Translation, init: Layer) -> Translation:
 
 
 def disabled_parts(skipped: Iterable[str]) -> Layer:
-    """The settings of a cluster that is created without these phases."""
+    """Return the settings of a cluster that is created without these phases."""
     return layers.merge(*(Layer(_DISABLED.get(name, {})) for name in phases.resolve(skipped)[0]))
 
 
 def without_disabled_parts(run: RunSettings) -> RunSettings:
-    """The settings of a run without the phases that `disabled_parts` covers."""
+    """Return the settings of a run without the phases that `disabled_parts` covers."""
     others = tuple(name for name in run.skip_phases if not disabled_parts((name,)).data)
     return dataclasses.replace(run, skip_phases=others)

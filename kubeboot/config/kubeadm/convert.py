@@ -38,10 +38,10 @@ class Conversion:
         self.problems: list[Problem] = []
 
     def move(self, path: FieldPath, to: FieldPath, value: object) -> None:
-        """Copy a value to `to`; problems with it still name its original field."""
+        """Copy a value to `to`. Problems with the value still refer to its original field."""
         before, other = derived.value_at(self.layer.data, format_path(to)), self.layer.origins.get(to)
         if isinstance(before, str) and before != value and other:
-            reason = f"kubeboot has one {format_path(to)}, which is {quote_value(value)}"
+            reason = f"kubeboot has a single {format_path(to)}, which is set to {quote_value(value)}"
             self.warnings.append(f"{other}: {other.field} has no effect: {reason}")
         data: Any = value
         for part in reversed(to):
@@ -79,18 +79,18 @@ class Conversion:
         self.warnings.append(f"{self._origin(path)}: {format_path(path)} has no effect: {reason}")
 
     def add_problem(self, path: FieldPath, message: str, fix: str | Suggestion | None = None) -> None:
-        """Add a problem, with which the configuration is refused."""
+        """Add a problem, which causes the configuration to be rejected."""
         self.problems.append(Problem(path, message, fix, self._origin(path)))
 
     def texts(self, path: FieldPath, value: Any) -> tuple[str, ...]:  # noqa: ANN401
-        """The value if it is a list of strings, else an empty one and a problem."""
+        """Return the value if it is a list of strings. Otherwise add a problem and return an empty tuple."""
         if isinstance(value, tuple) and all(isinstance(item, str) for item in value):
             return value
         self.add_problem(path, "must be a list of strings")
         return ()
 
     def text(self, path: FieldPath, value: object) -> str:
-        """The value if it is a string, else an empty one and a problem."""
+        """Return the value if it is a string. Otherwise add a problem and return an empty string."""
         if isinstance(value, str):
             return value
         self.add_problem(path, "must be a string", "quote it")
@@ -124,12 +124,12 @@ _DEFAULT_CONNTRACK = {
 
 
 def with_value(item: Any) -> Any:  # noqa: ANN401 - not validated yet
-    """A flag or variable, whose value is empty by default."""
+    """Return a flag or variable with an empty value if it has none."""
     return {**item, "value": item.get("value", "")} if isinstance(item, dict) else item
 
 
 def version(work: Conversion, path: FieldPath, value: object) -> None:
-    """kubernetesVersion: a label of upstream's releases stands for the newest one that kubeboot knows."""
+    """Convert kubernetesVersion. An upstream release label means the newest version that kubeboot knows."""
     if isinstance(value, str):
         value = re.sub("^latest", "stable", value.removeprefix("release/"))
     if value not in ("stable", "stable-1"):
@@ -137,44 +137,44 @@ def version(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def ranges(work: Conversion, path: FieldPath, value: object) -> None:
-    """podSubnet, serviceSubnet, and clusterCIDR of kube-proxy."""
+    """Convert podSubnet, serviceSubnet, and kube-proxy's clusterCIDR."""
     to = ("networking", "podSubnet") if path == ("clusterCIDR",) else path
     work.move(path, to, syntax.normalize_ranges(value, lenient=True) if isinstance(value, str) else value)
 
 
 def endpoint(work: Conversion, path: FieldPath, value: object) -> None:
-    """controlPlaneEndpoint: an IPv6 address without a port has no brackets."""
+    """Convert controlPlaneEndpoint, in which an IPv6 address without a port has no brackets."""
     is_ipv6 = isinstance(value, str) and ":" in value and syntax.parse_ip(value)
     work.move(path, path, f"[{value}]" if is_ipv6 else value)
 
 
 def address(work: Conversion, path: FieldPath, value: object) -> None:
-    """advertiseAddress: an unspecified one means that of the default route."""
+    """Convert advertiseAddress. An unspecified address means the address of the default route."""
     parsed = syntax.parse_ip(str(value))
     if parsed is None or not parsed.is_unspecified:
         work.move(path, ("node", "advertiseAddress"), value)
 
 
 def bind_port(work: Conversion, path: FieldPath, value: object) -> None:
-    """bindPort: zero means the default."""
+    """Convert bindPort. Zero means the default."""
     if value != 0:
         work.move(path, ("apiServer", "bindPort"), value)
 
 
 def cri_socket(work: Conversion, path: FieldPath, value: object) -> None:
-    """criSocket: containerd's usual socket means the containerd that kubeboot installs."""
+    """Convert criSocket. containerd's usual socket means the containerd that kubeboot installs."""
     if not isinstance(value, str) or cri.external_endpoint(value):
         work.move(path, ("node", "criSocket"), value)
 
 
 def runtime_endpoint(work: Conversion, path: FieldPath, value: object) -> None:
-    """containerRuntimeEndpoint of the kubelet, which belongs to one machine if the runtime is external."""
+    """Convert containerRuntimeEndpoint, which is a per-machine setting if the runtime is external."""
     is_external = isinstance(value, str) and cri.external_endpoint(value)
     work.move(path, ("node", "criSocket") if is_external else ("kubelet", *path), value)
 
 
 def patch_directory(work: Conversion, path: FieldPath, value: object) -> None:
-    """patches.directory may be relative to the working directory."""
+    """Convert patches.directory, which may be relative to the working directory."""
     text = work.text(path, value)
     if text and text.isprintable() and syntax.check_absolute_path(text):
         text = str(pathlib.Path(text).resolve())
@@ -183,7 +183,7 @@ def patch_directory(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def feature_gates(work: Conversion, path: FieldPath, value: object) -> None:
-    """featureGates of kubeadm itself. PublicKeysECDSA overrides encryptionAlgorithm."""
+    """Convert kubeadm's own featureGates. PublicKeysECDSA overrides encryptionAlgorithm."""
     gates = dict(value) if isinstance(value, dict) else {"": value}
     if isinstance(is_ecdsa := gates.pop("PublicKeysECDSA", None), bool):
         work.move(path, ("certificates", "algorithm"), "ECDSA-P256" if is_ecdsa else "RSA-2048")
@@ -192,13 +192,13 @@ def feature_gates(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def algorithm(work: Conversion, path: FieldPath, value: object) -> None:
-    """encryptionAlgorithm."""
+    """Convert encryptionAlgorithm."""
     if derived.value_at(work.data, "featureGates.PublicKeysECDSA") is None:
         work.move(path, ("certificates", "algorithm"), value)
 
 
 def conntrack(work: Conversion, path: FieldPath, value: object) -> None:
-    """conntrack of kube-proxy, without its defaults."""
+    """Convert kube-proxy's conntrack section, omitting default values."""
     if isinstance(value, dict):
         numbers = {name: syntax.parse_go_duration(str(each)) or each for name, each in value.items()}
         value = {name: each for name, each in value.items() if numbers[name] != _DEFAULT_CONNTRACK.get(name)}
@@ -206,14 +206,14 @@ def conntrack(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def volumes(work: Conversion, path: FieldPath, value: object) -> None:
-    """extraVolumes: read-write by default in kubeadm, read-only in kubeboot."""
+    """Convert extraVolumes, which are read-write by default in kubeadm, but read-only in kubeboot."""
     if isinstance(value, tuple):
         value = tuple({"readOnly": False, **item} if isinstance(item, dict) else item for item in value)
     work.move(path, (path[0], "extraVolumes"), value)
 
 
 def variables(work: Conversion, path: FieldPath, value: object) -> None:
-    """extraEnvs, without `valueFrom`: a static pod cannot refer to API objects."""
+    """Convert extraEnvs. `valueFrom` is rejected, because a static pod cannot refer to API objects."""
     for n, item in enumerate(value if isinstance(value, tuple) else ()):
         if isinstance(item, dict) and "valueFrom" in item:
             work.add_problem((*path, n, "valueFrom"), "is not supported", "use `value`")
@@ -224,12 +224,12 @@ def variables(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def ignored_findings(work: Conversion, path: FieldPath, value: object) -> None:
-    """ignorePreflightErrors."""
+    """Convert ignorePreflightErrors."""
     work.set_run(ignore_preflight_errors=work.texts(path, value))
 
 
 def certificate_key(work: Conversion, path: FieldPath, value: object) -> None:
-    """certificateKey."""
+    """Convert certificateKey."""
     try:
         key = sealed.parse_key(work.text(path, value))
     except errors.UsageProblem as error:
@@ -244,7 +244,7 @@ def control_plane(work: Conversion, _path: FieldPath, _value: object) -> None:
 
 
 def dry_run(work: Conversion, path: FieldPath, value: object) -> None:
-    """dryRun."""
+    """Convert dryRun."""
     if isinstance(value, bool):
         work.set_run(dry_run=value)
     else:
@@ -252,7 +252,7 @@ def dry_run(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def skipped_phases(work: Conversion, path: FieldPath, value: object) -> None:
-    """skipPhases."""
+    """Convert skipPhases."""
     names = work.texts(path, value)
     _, problems = phases.resolve(names)
     for problem in problems:
@@ -261,17 +261,17 @@ def skipped_phases(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def dns_disabled(work: Conversion, path: FieldPath, value: object) -> None:
-    """dns.disabled: do not install CoreDNS."""
+    """Convert dns.disabled, which skips the installation of CoreDNS."""
     _skip_if(work, path, value, "dns")
 
 
 def proxy_disabled(work: Conversion, path: FieldPath, value: object) -> None:
-    """proxy.disabled: do not install kube-proxy."""
+    """Convert proxy.disabled, which skips the installation of kube-proxy."""
     _skip_if(work, path, value, "proxy")
 
 
 def proxy_mode(work: Conversion, path: FieldPath, value: object) -> None:
-    """mode: nftables is the default, and replaces ipvs."""
+    """Convert kube-proxy's mode. nftables is the default, and replaces ipvs."""
     if value == "iptables":
         work.move(path, ("kubeProxy", "mode"), value)
     elif value != "nftables":
@@ -286,12 +286,12 @@ def _skip_if(work: Conversion, path: FieldPath, value: object, phase: str) -> No
 
 
 def validity(work: Conversion, path: FieldPath, value: object) -> None:
-    """certificateValidityPeriod."""
+    """Convert certificateValidityPeriod."""
     _convert_to_days(work, path, value, "validityDays")
 
 
 def ca_validity(work: Conversion, path: FieldPath, value: object) -> None:
-    """caCertificateValidityPeriod."""
+    """Convert caCertificateValidityPeriod."""
     _convert_to_days(work, path, value, "caValidityDays")
 
 
@@ -306,7 +306,7 @@ def _convert_to_days(work: Conversion, path: FieldPath, value: object, field: st
 
 
 def bootstrap_tokens(work: Conversion, path: FieldPath, value: object) -> None:
-    """bootstrapTokens: `init` creates the first one only."""
+    """Convert bootstrapTokens. `init` creates only the first token."""
     entries = value if isinstance(value, tuple) else ()
     if not entries and value != ():
         work.add_problem(path, "must be a list")
@@ -315,7 +315,7 @@ def bootstrap_tokens(work: Conversion, path: FieldPath, value: object) -> None:
         if not isinstance(entry, dict):
             work.add_problem(at, "must be a mapping of fields")
         elif n:
-            work.warn_no_effect(at, "init creates one token; `kubeboot token create` creates more")
+            work.warn_no_effect(at, "init creates only one token; create more with `kubeboot token create`")
         else:
             _convert_token(work, at, entry)
 
@@ -333,7 +333,7 @@ def _convert_token(work: Conversion, at: FieldPath, entry: Mapping[str, Any]) ->
         elif name == "ttl":
             _set_token_ttl(work, path, value)
         elif name in known:
-            work.warn_no_effect(path, "tokens of init are for joining, like kubeadm's default token")
+            work.warn_no_effect(path, "init always creates a join token like kubeadm's default token")
         else:
             work.add_problem(path, "unknown field", did_you_mean(name, known))
 
@@ -352,19 +352,19 @@ def _set_token(work: Conversion, path: FieldPath, value: object) -> None:
     try:
         token = tokens.parse(work.text(path, value))
     except errors.UsageProblem as error:
-        work.add_problem(path, error.message, "`kubeboot token generate` prints one")
+        work.add_problem(path, error.message, "`kubeboot token generate` prints a valid token")
     else:
         work.set_run(token=ConfiguredSecret(token.text))
 
 
 def join_token(work: Conversion, path: FieldPath, value: object) -> None:
-    """The token for discovery, else tlsBootstrapToken."""
+    """Convert the discovery token, or else tlsBootstrapToken."""
     if work.run.token is None or path[1] == "bootstrapToken":
         _set_token(work, path, value)
 
 
 def join_endpoint(work: Conversion, path: FieldPath, value: object) -> None:
-    """apiServerEndpoint, with a port."""
+    """Convert apiServerEndpoint, which must have a port."""
     text = work.text(path, value)
     try:
         _, port = syntax.split_endpoint(text)
@@ -377,5 +377,5 @@ def join_endpoint(work: Conversion, path: FieldPath, value: object) -> None:
 
 
 def ca_cert_hashes(work: Conversion, path: FieldPath, value: object) -> None:
-    """caCertHashes."""
+    """Convert caCertHashes."""
     work.set_run(ca_pins=work.texts(path, value))

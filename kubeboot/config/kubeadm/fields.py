@@ -20,7 +20,7 @@ class CopyTo:
 
 @dataclasses.dataclass(frozen=True)
 class Ignore:
-    """Ignore the value with a warning, unless it is one of `harmless`: what kubeboot does anyway."""
+    """Ignore the value with a warning, unless it is in `harmless`, which matches kubeboot's behaviour."""
 
     reason: str
     harmless: tuple[object, ...] = ()
@@ -28,7 +28,7 @@ class Ignore:
 
 @dataclasses.dataclass(frozen=True)
 class Refuse:
-    """Refuse the value, unless it is one of `harmless`: without it the cluster would be another one."""
+    """Reject the value unless it is in `harmless`, because ignoring it would create a different cluster."""
 
     reason: str
     harmless: tuple[object, ...] = ()
@@ -51,8 +51,8 @@ class ConvertSection:
 Action = CopyTo | Ignore | Refuse | ConvertField | ConvertSection
 Table = Mapping[str, Action]
 
-_IMAGES = "kubeboot uses the image of its lock file or bundle"
-_TIME_LIMITS = "kubeboot has its own time limits; --timeout-scale extends them"
+_IMAGES = "kubeboot uses the image from its lock file or bundle"
+_TIME_LIMITS = "kubeboot has its own timeouts; --timeout-scale extends them"
 _RUNTIME = "kubeboot pulls missing images, several at a time"
 
 
@@ -184,4 +184,4 @@ COPIED_TO_SECTION: Mapping[str, str] = {
     "KubeletConfiguration": "kubelet",
     "KubeProxyConfiguration": "kubeProxy",
 }
-"""Kinds whose other fields are copied to this section; empty values in them mean the default."""
+"""Kinds whose remaining fields are copied to a section. Empty values in them mean the default."""

@@ -18,7 +18,7 @@ MIGRATED_BY: Mapping[str, str] = {
     "kubeadm.k8s.io/v1beta2": "v1.22",
     "kubeadm.k8s.io/v1beta1": "v1.15",
 }
-"""The last kubeadm whose `config migrate` reads this version."""
+"""The last kubeadm version whose `config migrate` reads each API version."""
 _KUBELET = "kubelet.config.k8s.io/v1beta1"
 _PROXY = "kubeproxy.config.k8s.io/v1alpha1"
 
@@ -69,14 +69,14 @@ def translate(doc: Document, kind: str) -> Translation:
 
 @dataclasses.dataclass(frozen=True)
 class _Converter:
-    """Converts the fields of a document as the table for its kind says."""
+    """Converts the fields of a document according to the table for its kind."""
 
     work: Conversion
     kind: str
     table: Table
 
     def convert(self, path: FieldPath, value: object) -> None:
-        """Convert a field or the fields in it; an unknown one is a problem."""
+        """Convert a field or the fields in it. An unknown field is reported as a problem."""
         field = format_path(path)
         action = self.table.get(field)
         if value == "":
@@ -124,7 +124,7 @@ class _Converter:
 
 
 def _without_null(value: Any) -> Any:  # noqa: ANN401 - not validated yet
-    """To kubeadm a field that is null is not set."""
+    """Remove null fields, which kubeadm treats as not set."""
     if isinstance(value, dict):
         return {key: _without_null(inner) for key, inner in value.items() if inner is not None}
     return tuple(map(_without_null, value)) if isinstance(value, tuple) else value

@@ -1,4 +1,4 @@
-"""Converts kubeadm's v1beta3 documents, in which flags are mappings and two timeouts have other places."""
+"""Converts kubeadm's v1beta3 documents, in which flags are mappings and two timeouts are elsewhere."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _ARGUMENTS = ("extraArgs", "kubeletExtraArgs")
 
 
 def with_argument_lists(doc: Document) -> Document:
-    """The document with flags as lists, sorted as kubeadm does. Problems still name the original fields."""
+    """Convert flags to lists, sorted as kubeadm does. Problems still refer to the original fields."""
     origins = dict(doc.origins)
 
     def convert(value: Any, path: FieldPath) -> Any:  # noqa: ANN401 - not validated yet

@@ -21,7 +21,7 @@ def patch(target: object, operations: object) -> Any:  # noqa: ANN401 - JSON
 
 
 def merge(target: object, changes: object) -> Any:  # noqa: ANN401
-    """Merge changes into the target: null removes a field, other values than mappings replace it."""
+    """Merge changes into the target. null removes a field, and any value except a mapping replaces it."""
     if not isinstance(changes, Mapping):
         return copy.deepcopy(changes)
     merged = dict(target) if isinstance(target, Mapping) else {}
@@ -61,7 +61,7 @@ def _index(items: Sequence[Any], part: str, *, end: bool = False) -> int:
         return len(items)
     limit = len(items) + (1 if end else 0)
     if not part.isascii() or not part.isdigit() or (part != "0" and part[0] == "0") or int(part) >= limit:
-        raise ValueError(f"`{part}` is not an index in a list of {len(items)}")
+        raise ValueError(f"`{part}` is not a valid index in a list of {len(items)} items")
     return int(part)
 
 

@@ -1,4 +1,4 @@
-"""The JSON merge patch (RFC 7386) that leads from one document to another."""
+"""Computes the JSON merge patch (RFC 7386) that turns one document into another."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 
 def between(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
-    """The patch: None removes a field, mappings are compared field by field, and lists as a whole."""
+    """Return the patch. None removes a field. Mappings are compared field by field, and lists as a whole."""
     patch: dict[str, Any] = {name: None for name in before if name not in after}
     for name, value in after.items():
         old = before.get(name)

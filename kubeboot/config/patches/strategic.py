@@ -28,7 +28,7 @@ _RETAIN = "$retainKeys"
 
 
 def merge(target: Any, changes: Any, keys: Mapping[str, str], at: str = "") -> Any:  # noqa: ANN401 - JSON
-    """Merge changes into the target; ValueError if that is not possible. `keys`: POD, or empty."""
+    """Merge changes into the target, or raise ValueError. `keys` is POD or empty."""
     if not isinstance(changes, Mapping) or not isinstance(target, Mapping):
         return _new_value(changes, at)
     match changes.get(_DIRECTIVE):
@@ -94,7 +94,7 @@ def _find(items: Sequence[Any], change: object, key: str, at: str) -> int | None
 
 
 def _new_value(value: Any, at: str) -> Any:  # noqa: ANN401
-    """A new value without its nulls; ValueError for directives, which have no effect in it."""
+    """Return a new value without its nulls. Raise ValueError for directives, which have no effect in it."""
     if isinstance(value, Mapping):
         for name in value:
             if str(name).startswith("$"):

@@ -15,12 +15,12 @@ _FIXED = (("apiVersion",), ("kind",), ("metadata", "name"), ("metadata", "namesp
 
 
 def for_target(spec: ClusterSpec, target: str) -> tuple[Patch, ...]:
-    """The patches for a target, in order."""
+    """Return the patches for a target, in order."""
     return tuple(patch for patch in spec.patches.inline if patch.target == target)
 
 
 def apply(target: Mapping[str, Any], patches: Iterable[Patch]) -> dict[str, Any]:
-    """Apply patches to a document; ConfigInvalid (KB_PATCH) if one cannot be applied."""
+    """Apply patches to a document. Raise ConfigInvalid (KB_PATCH) if one cannot be applied."""
     patched: Any = dict(target)
     for patch in patches:
         try:
@@ -47,7 +47,7 @@ def _apply_one(target: Any, patch: Patch, change: Any) -> Any:  # noqa: ANN401 -
 
 
 def _require_same_object(before: Mapping[str, Any], after: object) -> None:
-    """A pod with another name would be another pod."""
+    """Raise ValueError if the patch changes a field that identifies the object."""
     for path in _FIXED:
         if _value_at(before, path) != _value_at(after, path):
             raise ValueError(f"it changes {'.'.join(path)}, which identifies the object")

@@ -1,4 +1,4 @@
-"""Rules for addons: their names, options, and what they need."""
+"""Rules for addons: their names, options and dependencies."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def _templates(spec: ClusterSpec) -> Iterator[Problem]:
     for name, files in spec.addon_templates.inline.items():
         path = ("addonTemplates", "inline", name)
         if name in addons.shipped():
-            yield Problem(path, f"kubeboot has an addon `{name}` already", "give yours another name")
+            yield Problem(path, f"`{name}` is the name of a built-in addon", "give your addon another name")
             continue
         try:
             addons.parse(name, files)
@@ -29,9 +29,9 @@ def _enabled(spec: ClusterSpec) -> Iterator[Problem]:
     for name, given in spec.addons.items():
         path = ("addons", name)
         if name not in known:
-            own = spec.addon_templates  # a directory is read later; what is wrong in it has its own problem
+            own = spec.addon_templates  # a directory is read later, and its errors are reported then
             if addons.is_enabled(spec, name) and own.directory is None and name not in own.inline:
-                hint = "`kubeboot addon list` shows all; your own are found by addonTemplates.directory"
+                hint = "`kubeboot addon list` shows all addons; add your own with addonTemplates.directory"
                 yield Problem(path, "there is no such addon", did_you_mean(name, list(known)) or hint)
             continue
         if given.get(addons.ENABLED) is False:

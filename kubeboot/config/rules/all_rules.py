@@ -25,7 +25,7 @@ from kubeboot.config.spec import ClusterSpec
 
 
 def check(spec: ClusterSpec) -> list[Problem]:
-    """All problems of a spec whose fields have the right types."""
+    """Return all problems of a spec whose fields have the right types."""
     return [problem for rule in _RULES for problem in rule(spec)]
 
 
@@ -79,7 +79,7 @@ def _endpoint(spec: ClusterSpec) -> Iterator[Problem]:
         yield Problem(
             path,
             f"`{host}` cannot be reached from other machines",
-            "give a DNS name or an address they can reach",
+            "specify a DNS name or an address that they can reach",
         )
     if address is not None:
         yield from outside_subnets(spec, path, address)
@@ -89,7 +89,7 @@ def _validity(spec: ClusterSpec) -> Iterator[Problem]:
     leaf, authority = spec.certificates.validity_days, spec.certificates.ca_validity_days
     if leaf > authority:
         path, other = ("certificates", "validityDays"), ("certificates", "caValidityDays")
-        message = f"certificates are valid for {leaf} days, but the CA that signs them for {authority}"
+        message = f"certificates are valid for {leaf} days, but their CA for only {authority} days"
         yield Problem(
             path, message, "make certificates.caValidityDays at least as long", related_paths=(other,)
         )

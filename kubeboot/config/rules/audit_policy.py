@@ -35,18 +35,18 @@ def _mappings(value: object) -> list[Entry]:
 
 _RULES: tuple[tuple[str, Callable[[Entry], object], str], ...] = (
     ("nonResourceURLs", lambda rule: all(map(_is_url, _list(rule.get("nonResourceURLs")))),
-     "URLs begin with `/`, and `*` is allowed only at the end"),
+     "URLs must begin with `/`, and `*` is allowed only at the end"),
     ("nonResourceURLs",
      lambda rule: not (rule.get("nonResourceURLs") and (rule.get("resources") or rule.get("namespaces"))),
-     "a rule selects URLs or resources, not both"),
-    ("resources", _has_groups, "groups have no version: write them like rbac.authorization.k8s.io"),
-    ("resources", _names_resources, "resourceNames needs resources"),
+     "a rule can select URLs or resources, but not both"),
+    ("resources", _has_groups, "groups must not have a version: write them like rbac.authorization.k8s.io"),
+    ("resources", _names_resources, "resourceNames requires resources"),
 )  # fmt: skip
 """Field, condition and message for each rule of the policy."""
 
 
 def problems(path: FieldPath, policy: Entry) -> Iterator[Problem]:
-    """What keeps the API server from starting. Types are checked elsewhere."""
+    """Yield the problems that prevent the API server from starting. Types are checked elsewhere."""
     yield from _stages(path, policy)
     for n, rule in enumerate(_list(policy.get("rules"))):
         if not isinstance(rule, dict):

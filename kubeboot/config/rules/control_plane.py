@@ -22,7 +22,7 @@ _FORBIDDEN_DATA = (
 )  # fmt: skip
 
 
-_OWN_DIRECTORY = "use a directory for etcd alone"
+_OWN_DIRECTORY = "use a dedicated directory for etcd"
 
 
 def _volumes(spec: ClusterSpec) -> Iterator[Problem]:
@@ -38,7 +38,7 @@ def _volume(path: FieldPath, volume: HostPathMount) -> Iterator[Problem]:
     if wrong := syntax.check_label(volume.name):
         yield Problem((*path, "name"), f"`{volume.name}` {wrong}")
     elif volume.name in OWN_VOLUMES:
-        yield Problem((*path, "name"), f"`{volume.name}` is a volume of kubeboot", "choose another name")
+        yield Problem((*path, "name"), f"the volume name `{volume.name}` is reserved", "choose another name")
     for field, text in (("hostPath", volume.host_path), ("mountPath", volume.mount_path)):
         if wrong := syntax.check_absolute_path(text):
             yield Problem((*path, field), f"`{text}` {wrong}")
@@ -153,24 +153,26 @@ def _never(spec: ClusterSpec, text: str) -> bool:
 
 FLAG_CONDITIONS = (
     Rule("apiServer", "anonymous-auth", lambda spec, text: text.lower() not in ("false", "f", "0"),
-         "the kubelet, haproxy and joining machines could not check whether it is ready",
+         "the kubelet, haproxy and joining machines need anonymous access to check the API server",
          "remove it; --authentication-config can restrict `anonymous` to /livez, /readyz, /healthz and "
          "/api/v1/namespaces/kube-public/configmaps/cluster-info"),
     Rule("apiServer", "authorization-mode", _contains("Node", "RBAC"),
          "kubelets and controllers need Node and RBAC authorization", "add them: Node,RBAC"),
     Rule("apiServer", "secure-port", _equals(lambda spec: spec.api_server.bind_port),
-         "other components use apiServer.bindPort", "set that instead"),
+         "other components use apiServer.bindPort", "set that field instead"),
     Rule("apiServer", "advertise-address", _never,
          "all control planes share these flags", "set node.advertiseAddress on each machine"),
     Rule("apiServer", "service-cluster-ip-range", _equals(lambda spec: spec.networking.service_subnet),
-         "DNS and certificates use networking.serviceSubnet", "set that instead"),
+         "DNS and certificates use networking.serviceSubnet", "set that field instead"),
     Rule("controllerManager", "cluster-cidr", _equals(lambda spec: spec.networking.pod_subnet),
-         "it is derived from networking.podSubnet", "set that instead"),
+         "the flag is derived from networking.podSubnet", "set that field instead"),
     Rule("controllerManager", "allocate-node-cidrs",
          lambda spec, text: text.lower() in ("true", "t", "1") or not spec.networking.has_flannel,
          "flannel needs a pod range for each node", "remove it"),
-    Rule("controllerManager", "secure-port", _equals(lambda spec: 10257), "its probes use it", "remove it"),
-    Rule("scheduler", "secure-port", _equals(lambda spec: 10259), "its probes use it", "remove it"),
+    Rule("controllerManager", "secure-port", _equals(lambda spec: 10257),
+         "the pod's probes use the default port", "remove it"),
+    Rule("scheduler", "secure-port", _equals(lambda spec: 10259),
+         "the pod's probes use the default port", "remove it"),
 )  # fmt: skip
 
 
@@ -194,7 +196,7 @@ REQUIRED_CONTROLLERS = (
     "endpointslice-controller", "node-ipam-controller", "node-lifecycle-controller", "replicaset-controller",
     "root-ca-certificate-publisher-controller", "serviceaccount-controller",
 )  # fmt: skip
-"""Without these no machine can join, or pods have no address, DNS name or ServiceAccount."""
+"""Without these controllers, no machine can join, or pods get no address, DNS name or ServiceAccount."""
 
 
 def _arguments(spec: ClusterSpec) -> Iterator[Problem]:
@@ -231,7 +233,7 @@ def _kubelet_flags(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def check_flag(path: FieldPath, component: str, argument: Argument, schema: Schema) -> Iterator[Problem]:
-    """Problems of a flag with which a component does not start."""
+    """Yield the problems of a flag that would prevent a component from starting."""
     if component == "etcd":
         yield from _etcd_flag(path, argument, schema)
         return
@@ -240,7 +242,7 @@ def check_flag(path: FieldPath, component: str, argument: Argument, schema: Sche
     if name not in known:
         yield _unknown((*path, "name"), component, name, schema)
     elif (type_ := _VALUE_TYPES.get(known[name])) and not type_[0](value):
-        yield Problem((*path, "value"), f"--{name} of {component} must be {type_[1]}, and is `{value}`")
+        yield Problem((*path, "value"), f"--{name} of {component} must be {type_[1]}, but is `{value}`")
     elif name == "feature-gates":
         yield from feature_gates.check_flag((*path, "value"), value, schema)
     elif name == "runtime-config":
@@ -259,20 +261,20 @@ def _etcd_flag(path: FieldPath, argument: Argument, schema: Schema) -> Iterator[
     if instead := etcd_flags.REMOVED.get(minor, {}).get(name):
         yield Problem((*path, "name"), f"etcd {minor} has no flag --{name}", instead)
     elif instead := etcd_flags.DOUBLED.get(minor, {}).get(name):
-        yield Problem((*path, "name"), f"etcd {minor} refuses --{name} beside its new name", instead)
+        yield Problem((*path, "name"), f"etcd {minor} rejects --{name} together with its new name", instead)
     elif name == "feature-gates":
         for gate, _ in etcd_flags.read_gates(argument.value):
             if etcd_flags.lacks_gate(gate, schema.version):
-                yield Problem((*path, "value"), f"etcd {minor} has no setting like {gate}", "remove it")
+                yield Problem((*path, "value"), f"etcd {minor} has no equivalent of {gate}", "remove it")
 
 
 def _runtime_config(path: FieldPath, value: str, schema: Schema) -> Iterator[Problem]:
-    """APIs that only another version has; kube-apiserver does not start with their names."""
+    """Check for APIs that exist only in another version, which prevent kube-apiserver from starting."""
     for item in value.split(","):
         api = "/".join(item.strip().partition("=")[0].split("/")[:2])
         other = next((o for o in component_schema.other_schemas(schema) if api in o.apis), None)
         if other and api not in schema.apis:
-            message = f"kube-apiserver {schema.minor} has no API {api}, {other.minor} has"
+            message = f"kube-apiserver {schema.minor} has no API {api}; it exists in {other.minor}"
             yield Problem(path, message, "remove it", related_paths=(("kubernetesVersion",),))
 
 
@@ -281,7 +283,7 @@ def _unknown(path: FieldPath, component: str, name: str, schema: Schema) -> Prob
     message = f"{component} {schema.minor} has no flag --{name}"
     for other in component_schema.other_schemas(schema):
         if name in other.flags[component]:
-            message = f"{message}, {other.minor} has"
+            message = f"{message}; it exists in {other.minor}"
             return Problem(path, message, "remove it", related_paths=(("kubernetesVersion",),))
     return Problem(path, message, Suggestion(name, tuple(known), "remove it"))
 
@@ -310,7 +312,7 @@ _VALUE_TYPES: Mapping[str, tuple[Callable[[str], bool], str]] = {
     **dict.fromkeys(("int", "int32", "int64", "uint", "uint8", "uint16", "uint32", "uint64"), _INTEGER),
     **dict.fromkeys(("float32", "float64"), (_is_number, "a number")),
 }  # fmt: skip
-"""By the Go type of a flag. Values of other types are not checked."""
+"""Value checks by the Go type of a flag. Values of other types are not checked."""
 
 _CHOICES: Mapping[str, Callable[[Schema], Iterable[str]]] = {
     "enable-admission-plugins": lambda schema: schema.admission_plugins,
@@ -323,7 +325,7 @@ _CHOICES: Mapping[str, Callable[[Schema], Iterable[str]]] = {
 
 
 def _controllers(path: FieldPath, value: str, schema: Schema) -> Iterator[Problem]:
-    """Read the list as kube-controller-manager does: the first word for a controller counts, then `*`."""
+    """Read the list as kube-controller-manager does: the first entry for a controller applies, then `*`."""
     names = {alias: name for name, entry in schema.controllers.items() for alias in (name, *entry.aliases)}
     chosen: dict[str, bool] = {}
     for word in filter(None, (part.strip() for part in value.split(","))):
@@ -343,7 +345,7 @@ def _controllers(path: FieldPath, value: str, schema: Schema) -> Iterator[Proble
     ]
     if off:
         fix = "add them, without `-`" if has_star else "add `*`, which stands for all default controllers"
-        yield Problem(path, f"a cluster needs {', '.join(off)} too", fix)
+        yield Problem(path, f"the cluster also needs these controllers: {', '.join(off)}", fix)
 
 
 FLAG_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (_arguments, _kubelet_flags)

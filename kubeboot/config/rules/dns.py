@@ -33,7 +33,7 @@ def _upstream(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def _split(server: str) -> tuple[str, str, str]:
-    """Address, colon and port of `10.0.0.53`, `10.0.0.53:5353`, `fd00::53` or `[fd00::53]:5353`."""
+    """Split `10.0.0.53`, `10.0.0.53:5353`, `fd00::53` or `[fd00::53]:5353` into address, colon and port."""
     if server.startswith("["):
         host, _, port = server[1:].partition("]:")
         return host, ":", port
@@ -44,11 +44,11 @@ def _corefile(spec: ClusterSpec) -> Iterator[Problem]:
     dns = spec.dns
     for field, text in (("extraCorefile", dns.extra_corefile), ("corefile", dns.corefile)):
         if not _braces_match(text):
-            yield Problem(("dns", field), "its braces do not match", "put spaces around each brace")
+            yield Problem(("dns", field), "has unbalanced braces", "put spaces around each brace")
     for field, value in (("upstream", dns.upstream), ("extraCorefile", dns.extra_corefile)):
         if value and dns.corefile:
-            fix = 'write it into that, or set `corefile: ""`'
-            yield Problem(("dns", field), "has no effect: dns.corefile is the whole Corefile", fix)
+            fix = 'move the setting into dns.corefile, or set `corefile: ""`'
+            yield Problem(("dns", field), "has no effect: dns.corefile replaces the whole Corefile", fix)
 
 
 def _braces_match(text: str) -> bool:

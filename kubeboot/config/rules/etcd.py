@@ -41,7 +41,7 @@ def _check_url(text: str) -> str | None:
     if parts.scheme != "https":
         return "is not an https URL: without client certificates anybody could control the cluster"
     if parts.path.strip("/") or parts.query or parts.fragment:
-        return "has more than a host and a port"
+        return "must consist of only a host and a port"
     address = syntax.parse_ip(host)
     unusable = address is not None and (address.is_unspecified or address.is_multicast)
     return "cannot be reached from other machines" if unusable else None if port else "has no port"
@@ -60,7 +60,7 @@ def _files(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def _unused_settings(spec: ClusterSpec) -> Iterator[Problem]:
-    """Settings for an etcd that kubeboot runs have no effect on an external one."""
+    """Reject settings for a kubeboot-managed etcd, which have no effect on an external one."""
     if spec.etcd.external is None:
         return
     defaults = Etcd(external=spec.etcd.external)

@@ -17,14 +17,14 @@ Gates = Mapping[str, object]
 
 
 def effective_gates(spec: ClusterSpec, own: object) -> dict[str, object]:
-    """The gates of a component: its own over the shared ones."""
+    """Return a component's feature gates. Its own gates override the shared ones."""
     return {**spec.feature_gates, **(own if isinstance(own, dict) else {})}
 
 
 def drop_obsolete(spec: ClusterSpec, target: str) -> ClusterSpec:
-    """The spec for another version, without feature gates that only the present one has, at their default.
+    """Return the spec for another version, without the removed feature gates that are at their default.
 
-    They say what is true anyway, and nobody could remove them: what a configuration leaves out stays.
+    Such gates have no effect, and omitting them from a configuration file would not remove them.
     """
     running, new = (component_schema.for_version(version) for version in (spec.kubernetes_version, target))
 
@@ -66,7 +66,7 @@ def _check_etcd_gate(path: FieldPath, name: str, version: str) -> Iterator[Probl
 
 
 def _sections(spec: ClusterSpec) -> Iterator[tuple[FieldPath, Gates]]:
-    """All sections with feature gates of Kubernetes components."""
+    """Yield all sections with feature gates of Kubernetes components."""
     yield ("featureGates",), spec.feature_gates
     for section, component in spec.component_sections[:3]:
         yield (section, "featureGates"), component.feature_gates
@@ -76,7 +76,7 @@ def _sections(spec: ClusterSpec) -> Iterator[tuple[FieldPath, Gates]]:
 
 
 def check_flag(path: FieldPath, value: str, schema: Schema) -> Iterator[Problem]:
-    """Problems in a value of `--feature-gates`: `A=true,B=false`, with or without `kube:` before a name."""
+    """Check a value of `--feature-gates`: `A=true,B=false`, with or without `kube:` before a name."""
     for item in filter(None, value.split(",")):
         name, _, word = item.strip().removeprefix("kube:").partition("=")
         if word.strip().lower() not in ("true", "false", "t", "f", "1", "0"):
@@ -88,11 +88,13 @@ def check_flag(path: FieldPath, value: str, schema: Schema) -> Iterator[Problem]
 
 def _check_name(path: FieldPath, name: str) -> Iterator[Problem]:
     if not _NAME.match(name):
-        yield Problem(path, f"`{name}` is not a feature gate's name", "write it like UserNamespacesSupport")
+        yield Problem(
+            path, f"`{name}` is not a valid feature gate name", "write it like UserNamespacesSupport"
+        )
 
 
 def check_gate(path: FieldPath, name: str, value: object, schema: Schema) -> Iterator[Problem]:
-    """Problems of one feature gate."""
+    """Yield the problems of one feature gate."""
     if invalid := list(_check_name(path, name)):
         yield from invalid
     elif (known := schema.gates.get(name)) is None:
@@ -107,9 +109,9 @@ def _unknown_gate(path: FieldPath, name: str, schema: Schema) -> Problem:
     if other is None:
         fix = Suggestion(name, tuple(schema.gates), "remove the line")
         return Problem(path, f"{schema.minor} has no feature gate of this name", fix)
-    message = f"{schema.minor} has no feature gate of this name, {other.minor} has"
+    message = f"{schema.minor} has no feature gate of this name; it exists in {other.minor}"
     if other.gates[name].locked:
-        message += f"; there it is always {str(other.gates[name].default).lower()}"
+        message += f", where it is always {str(other.gates[name].default).lower()}"
     return Problem(path, message, "remove the line", related_paths=(("kubernetesVersion",),))
 
 
@@ -119,9 +121,9 @@ def _check_dependencies(path: FieldPath, effective: Gates, own: Gates, schema: S
         off = [other for other in gate.needs if not schema.is_on(other, effective)]
         named = next((gate_name for gate_name in (name, *off) if gate_name in own), None)
         if off and named and schema.is_on(name, effective):
-            are_off = f"{' and '.join(off)}, which {'are' if len(off) > 1 else 'is'} off"
-            fix = f"turn {name} off too, or use the defaults"
-            yield Problem((*path, named), f"{name} is on, and needs {are_off}", fix)
+            are_off = f"{' and '.join(off)}, which {'are' if len(off) > 1 else 'is'} disabled"
+            fix = f"disable {name} too, or use the defaults"
+            yield Problem((*path, named), f"{name} is enabled, but requires {are_off}", fix)
 
 
 def _duplicates(spec: ClusterSpec) -> Iterator[Problem]:
@@ -132,8 +134,8 @@ def _duplicates(spec: ClusterSpec) -> Iterator[Problem]:
         if (component.feature_gates or shared) and _has_flag(component.extra_args):
             yield Problem(
                 path if component.feature_gates else ("featureGates",),
-                f"{section}.extraArgs has `feature-gates` too",
-                "keep featureGates",
+                f"{section}.extraArgs also sets `feature-gates`",
+                "set the gates only in featureGates",
                 related_paths=((section, "extraArgs"),),
             )
 

@@ -59,7 +59,7 @@ def _one_source(section: str, inline: str, data: object, field: str, path: str |
     if path is None:
         return
     if data:
-        yield Problem((section, field), f"{section}.{inline} is set too", "keep one of them")
+        yield Problem((section, field), f"cannot be used with {section}.{inline}", "keep one of them")
     if wrong := syntax.check_absolute_path(path):
         yield Problem((section, field), f"`{path}` {wrong}")
 
@@ -77,7 +77,7 @@ def _plugin_files(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(
                 ("admission", "config", "plugins", n, "path"),
                 f"{file} is not mounted into the API server",
-                "replace `path` by `configuration` with the content of the file",
+                "replace `path` with `configuration`, and put the content of the file there",
             )
 
 
@@ -123,7 +123,7 @@ def _check_proxy(text: str) -> str | None:
     except ValueError:
         return "is not a proxy URL"
     if "@" in text:
-        return "contains a password, and every node can read the configuration"
+        return "must not contain a password, because every node can read the configuration"
     if not is_valid or any(not c.isprintable() or c in " \"'\\%" for c in text):
         return f"`{text}` is not a proxy URL"
     return None
@@ -138,7 +138,7 @@ def _patches(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def check_patch(path: FieldPath, kind: str, text: str) -> Iterator[Problem]:
-    """Problems in the text of a patch."""
+    """Yield the problems in the text of a patch."""
     documents, problems = yaml_document.parse(text.encode("utf-8", "surrogatepass"), "the patch")
     for problem in (*problems, *(problem for document in documents for problem in document.problems)):
         yield Problem(path, problem.message, problem.fix)

@@ -13,7 +13,7 @@ from kubeboot.config.problems import FieldPath, Problem, Suggestion, quote_value
 
 @dataclasses.dataclass(frozen=True)
 class _Scalar:
-    """The values that Go decodes into a scalar type, and its name in messages."""
+    """The values that Go decodes into a scalar type, and the type's name in messages."""
 
     fits: Callable[[object], bool]
     name: str
@@ -56,7 +56,7 @@ _SCALARS: Mapping[str, _Scalar] = {
 
 
 def check_type(path: FieldPath, type_: str, value: object, schema: Schema) -> Iterator[Problem]:
-    """Values that the component cannot decode. Empty and misread values are reported elsewhere."""
+    """Report values that the component cannot decode. Empty and misread values are reported elsewhere."""
     if value is None or isinstance(value, yaml_document.Misread):
         return
     if type_.startswith("[]"):
@@ -92,14 +92,14 @@ def _explain_unknown(type_: str, name: str, schema: Schema) -> str:
     others = [
         other.minor for other in component_schema.other_schemas(schema) if name in other.types.get(type_, {})
     ]
-    return f"{type_} of {schema.minor} has no such field" + (f", that of {others[0]} has" if others else "")
+    return f"{type_} of {schema.minor} has no such field" + (f"; it exists in {others[0]}" if others else "")
 
 
 def _type_problem(path: FieldPath, expected: str, value: object) -> Problem:
-    message = f"must be {expected}, and {quote_value(value)} is {yaml_document.type_name(value)} in YAML"
+    message = f"must be {expected}, but {quote_value(value)} is {yaml_document.type_name(value)} in YAML"
     if isinstance(value, int | float) and not isinstance(value, bool) and expected == "a whole number":
-        reason = "not one" if value % 1 else "out of range"
-        message = f"must be {expected}, and {quote_value(value)} is {reason}"
+        reason = "a fraction" if value % 1 else "out of range"
+        message = f"must be {expected}, but {quote_value(value)} is {reason}"
     if expected == "a string" and not isinstance(value, dict | list):
         return Problem(path, message, f'quote it: "{quote_value(value).strip("`")}"')
     if isinstance(value, str) and (value in ("true", "false") or value.lstrip("-").isdecimal()):

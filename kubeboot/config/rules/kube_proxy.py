@@ -1,6 +1,6 @@
-"""Rules for KubeProxyConfiguration: settings with which kube-proxy does not start.
+"""Rules for KubeProxyConfiguration, which reject settings that prevent kube-proxy from starting.
 
-They follow its pkg/proxy/apis/config/validation for nftables and iptables mode.
+They follow kube-proxy's pkg/proxy/apis/config/validation for nftables and iptables mode.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def _is_range(text: str) -> bool:
 
 
 def _is_allowed(texts: Sequence[str] | None, mode: str, on_loopback: object) -> bool:
-    """In iptables mode NodePorts on loopback addresses need a sysctl, which is set only if that is asked."""
+    """In iptables mode, NodePorts on loopback addresses need a sysctl that is set only on request."""
     return mode != "iptables" or on_loopback is not None or not (not texts or any(map(_has_loopback, texts)))
 
 
@@ -57,7 +57,7 @@ def _has_loopback(text: str) -> bool:
 
 
 def _is_address(text: str) -> bool:
-    """An IP address, with or without a port."""
+    """Return whether the text is an IP address, with or without a port."""
     host, colon, port = text.rpartition(":")
     if syntax.parse_ip(text.strip("[]")) is not None:
         return True
@@ -73,8 +73,8 @@ _RULES = (
     Rule(("bindAddress",), lambda text: syntax.parse_ip(text) is not None, "`{0}` is not an address"),
     Rule(("metricsBindAddress",), _is_address, "`{0}` is not an address with a port",
          "write it like 0.0.0.0:10249"),
-    Rule(("configSyncPeriod",), lambda period: _seconds(period) > 0, "must be longer than 0, and is {0}"),
-    Rule(("nftables.syncPeriod",), lambda period: _seconds(period) > 0, "must be longer than 0, and is {0}"),
+    Rule(("configSyncPeriod",), lambda period: _seconds(period) > 0, "must be longer than 0, but is {0}"),
+    Rule(("nftables.syncPeriod",), lambda period: _seconds(period) > 0, "must be longer than 0, but is {0}"),
     Rule(("nftables.minSyncPeriod", "nftables.syncPeriod"),
          lambda least, period: 0 <= _seconds(least) <= _seconds(period),
          "nftables.minSyncPeriod, {0}, must not be longer than nftables.syncPeriod, {1}"),
@@ -82,7 +82,7 @@ _RULES = (
          f"must be ranges like 10.0.0.0/24, or {', '.join(_NODE_PORT_WORDS)}"),
     Rule(("nodePortAddresses", "mode", "iptables.localhostNodePorts"), _is_allowed,
          "contains loopback addresses, for which kube-proxy would have to set route_localnet",
-         "leave it out, or add `iptables: {localhostNodePorts: false}`; with `true` kubeboot sets it"),
+         "omit it, or set iptables.localhostNodePorts: false, or true to let kubeboot set route_localnet"),
     Rule(("detectLocalMode", "detectLocal.bridgeInterface"),
          lambda mode, name: mode != "BridgeInterface" or name,
          "BridgeInterface needs detectLocal.bridgeInterface"),
@@ -93,7 +93,7 @@ _RULES = (
 
 
 def problems(settings: ComponentSettings, broken: Collection[str]) -> Iterator[Problem]:
-    """What keeps kube-proxy from starting. Fields in `broken` are reported already."""
+    """Yield the problems that prevent kube-proxy from starting. Fields in `broken` are already reported."""
     settings = dataclasses.replace(
         settings, defaults=derived.deep_merge(settings.defaults, _KUBEBOOT_DEFAULTS)
     )

@@ -1,7 +1,7 @@
-"""Rules for KubeletConfiguration: settings with which the kubelet does not start.
+"""Rules for KubeletConfiguration, which reject settings that prevent the kubelet from starting.
 
-They follow its pkg/kubelet/apis/config/validation and the checks of its eviction, CPU, memory and container
-log managers.
+They follow the kubelet's pkg/kubelet/apis/config/validation and the checks of its eviction, CPU, memory and
+container log managers.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ _RESERVABLE = ("cpu", "memory", "ephemeral-storage", "pid")
 _KUBEBOOT_DEFAULTS = {"serializeImagePulls": False}
 """Defaults of kubeboot that differ from the kubelet's, and that a rule checks."""
 _DEFAULT_EVICTION = "100Mi"
-"""memory.available of evictionHard by default."""
+"""The default of memory.available in evictionHard."""
 
 
 def _seconds(text: object) -> float:
@@ -101,7 +101,7 @@ def _reserves_cpu(policy: str, kube: Any, system: Any, cpus: str | None) -> bool
 
 
 def _reserves_memory(policy: str, reserved: Any, kube: Any, system: Any, hard: Any) -> bool:  # noqa: ANN401
-    """The sum of reservedMemory must equal the memory that the node keeps from pods."""
+    """Return whether the sum of reservedMemory equals the memory that the node withholds from pods."""
     eviction = (hard or {"memory.available": _DEFAULT_EVICTION}).get("memory.available", "0")
     if policy != "Static" or (eviction.endswith("%") and reserved):
         return True
@@ -120,7 +120,7 @@ _RULES = (
          "imageMaximumGCAge, {0}, must be longer than imageMinimumGCAge, {1}"),
     Rule(("imageMinimumGCAge",), lambda age: _seconds(age) >= 0, "must not be negative"),
     Rule(("serializeImagePulls", "maxParallelImagePulls"), lambda one, many: not one or (many or 1) <= 1,
-         "images are pulled one by one (serializeImagePulls) or {1} at once (maxParallelImagePulls)",
+         "serializeImagePulls pulls one image at a time, but maxParallelImagePulls is {1}",
          "keep one of them"),
     Rule(("shutdownGracePeriodCriticalPods", "shutdownGracePeriod"),
          lambda critical, all_: _seconds(critical) <= _seconds(all_),
@@ -132,15 +132,15 @@ _RULES = (
          lambda by_priority, all_: not by_priority or _seconds(all_) == 0,
          "cannot be used together with shutdownGracePeriod", "keep one of them"),
     Rule(("enforceNodeAllocatable",), lambda enforced: set(enforced) <= set(_ENFORCED),
-         f"{{0}} must be of {', '.join(_ENFORCED)}"),
+         f"{{0}} may contain only {', '.join(_ENFORCED)}"),
     Rule(("enforceNodeAllocatable",), lambda enforced: len(set(enforced)) == len(enforced),
-         "has a value twice", "keep one of them"),
+         "contains a duplicate value", "keep one of them"),
     Rule(("enforceNodeAllocatable",), lambda enforced: "none" not in enforced or len(enforced) == 1,
          "`none` cannot be combined with other values", "remove the others"),
     Rule(("enforceNodeAllocatable",),
          lambda enforced: not any({part, f"{part}-compressible"} <= set(enforced)
                                   for part in ("system-reserved", "kube-reserved")),
-         "a reservation is enforced either completely or for `-compressible` resources", "keep one of them"),
+         "a reservation cannot be listed both with and without `-compressible`", "keep one of them"),
     Rule(("enforceNodeAllocatable", "systemReservedCgroup"), _enforces("system-reserved"),
          "`system-reserved` needs systemReservedCgroup",
          "remove `system-reserved`, or set the cgroup of system services: /system.slice"),
@@ -149,37 +149,38 @@ _RULES = (
          "remove `kube-reserved`, or set the cgroup of the kubelet and containerd"),
     Rule(("cgroupsPerQOS", "enforceNodeAllocatable"),
          lambda grouped, enforced: grouped or set(enforced) <= {"none"},
-         "without cgroupsPerQOS nothing can be enforced", "write `enforceNodeAllocatable: [none]` too"),
+         "node allocatable cannot be enforced without cgroupsPerQOS",
+         "also set `enforceNodeAllocatable: [none]`"),
     Rule(("reservedSystemCPUs", "systemReservedCgroup", "kubeReservedCgroup"),
          lambda cpus, *cgroups: not cpus or not any(cgroups),
          "reservedSystemCPUs cannot be used with systemReservedCgroup or kubeReservedCgroup",
          "keep one of them"),
     Rule(("cpuManagerPolicy", "kubeReserved", "systemReserved", "reservedSystemCPUs"), _reserves_cpu,
          "the static CPU manager needs CPU time that is reserved for the system",
-         "add `kubeReserved: {{cpu: 500m}}`, or what the machines need"),
+         "add `kubeReserved: {{cpu: 500m}}`, or the amount that your machines need"),
     Rule(("memoryManagerPolicy", "reservedMemory", "kubeReserved", "systemReserved", "evictionHard"),
          _reserves_memory,
          "the static memory manager needs reservedMemory equal to the memory of kubeReserved, "
          "systemReserved and evictionHard together"),
     Rule(("systemCgroups", "cgroupRoot"), lambda system, root: not system or root,
          "systemCgroups needs cgroupRoot"),
-    Rule(("runOnce",), lambda once: not once, "is not supported any more",
+    Rule(("runOnce",), lambda once: not once, "is no longer supported",
          "remove the line"),
     Rule(("cpuCFSQuotaPeriod",), lambda period: 0.001 <= _seconds(period) <= 1,
-         "must be from 1ms to 1s, and is {0}"),
+         "must be between 1ms and 1s, but is {0}"),
     Rule(("containerLogMonitorInterval",), lambda interval: _seconds(interval) >= 3,
-         "must be at least 3s, and is {0}"),
+         "must be at least 3s, but is {0}"),
     Rule(("containerLogMaxSize",), lambda size: syntax.parse_quantity(size) is not None,
          "`{0}` is not a quantity", "write it like 10Mi"),
     Rule(("crashLoopBackOff.maxContainerRestartPeriod",), lambda period: 1 <= _seconds(period or "1s") <= 300,
-         "must be from 1s to 300s, and is {0}"),
+         "must be between 1s and 300s, but is {0}"),
     Rule(("podLogsDir",), lambda path: path.startswith("/") and "//" not in path and path.isascii()
          and not {".", ".."} & set(path.split("/")) and (path == "/" or not path.endswith("/")),
-         "`{0}` must be an absolute path, without `..` and a slash at its end"),
+         "`{0}` must be an absolute path, without `..` or a trailing slash"),
     Rule(("enableSystemLogQuery", "enableSystemLogHandler"), lambda query, handler: not query or handler,
          "enableSystemLogQuery needs enableSystemLogHandler"),
     Rule(("memoryThrottlingFactor",), lambda factor: factor is None or 0 < factor <= 1,
-         "must be more than 0 and at most 1, and is {0}"),
+         "must be greater than 0 and at most 1, but is {0}"),
     Rule(("userNamespaces.idsPerPod",),
          lambda ids: ids is None or (0 < ids < 2**32 and ids % 65536 == 0), "must be a multiple of 65536"),
     Rule(("preloadedImagesVerificationAllowlist", "imagePullCredentialsVerificationPolicy"),
@@ -229,7 +230,7 @@ _ENTRIES: Mapping[str, tuple[Collection[str], Callable[[str], bool], str]] = {
 
 
 def problems(settings: ComponentSettings, broken: Collection[str]) -> Iterator[Problem]:
-    """What keeps the kubelet from starting. Fields in `broken` are reported already."""
+    """Yield the problems that prevent the kubelet from starting. Fields in `broken` are already reported."""
     schema = settings.schema
     settings = dataclasses.replace(settings, defaults={**settings.defaults, **_KUBEBOOT_DEFAULTS})
     choices = {
@@ -254,7 +255,7 @@ def problems(settings: ComponentSettings, broken: Collection[str]) -> Iterator[P
                 fix = did_you_mean(key, keys) or f"known: {', '.join(keys)}"
                 yield Problem((settings.section, field, key), f"`{key}` is not allowed here", fix)
             elif not is_valid(value):
-                yield Problem((settings.section, field, key), f"must be {words}, and is {quote_value(value)}")
+                yield Problem((settings.section, field, key), f"must be {words}, but is {quote_value(value)}")
     if not {"evictionSoft", "evictionSoftGracePeriod"} & set(broken):
         soft, periods = (
             settings.values.get(name) or {} for name in ("evictionSoft", "evictionSoftGracePeriod")

@@ -24,13 +24,13 @@ _CGROUP_DRIVER = "kubeboot configures containerd and the kubelet for systemd"
 
 
 def dns_address(spec: ClusterSpec) -> str | None:
-    """The address of the cluster's DNS service; None if the service subnet is not valid."""
+    """Return the address of the cluster's DNS service, or None if the service subnet is invalid."""
     networks = syntax.parse_ranges(spec.networking.service_subnet)
     return str(networks[0][10]) if networks and networks[0].num_addresses > 10 else None
 
 
 def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
-    """Fields of KubeletConfiguration that users cannot change."""
+    """Return the fields of KubeletConfiguration that users cannot change."""
     cluster_dns = ("it is derived from networking.serviceSubnet", ([dns_address(spec)],))
     return {
         "staticPodPath": ("kubeboot uses /etc/kubernetes/manifests", ("/etc/kubernetes/manifests",)),
@@ -40,17 +40,17 @@ def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
         "clusterDomain": ("set networking.dnsDomain instead", (spec.networking.dns_domain,)),
         "cgroupDriver": (_CGROUP_DRIVER, ("systemd",)),
         "containerRuntimeEndpoint": (
-            "kubeboot brings its own containerd",
+            "kubeboot installs its own containerd",
             ("", *containerd.ENDPOINTS),
         ),
-        "imageServiceEndpoint": ("kubeboot brings its own containerd", ("",)),
+        "imageServiceEndpoint": ("kubeboot installs its own containerd", ("",)),
         "rotateCertificates": ("kubelet certificates are always rotated", (True,)),
         "registerWithTaints": (f"set node.taints instead: {_SHARED}", ([],)),
         "registerNode": ("without it the machine does not become a Node", (True,)),
         "providerID": (f"{_SHARED}; set it in node.kubeletExtraArgs", ("",)),
         "podCIDR": ("it is for standalone kubelets", ("",)),
         "enableServer": ("logs, exec and port-forward need it", (True,)),
-        "healthzPort": ("kubeboot checks the kubelet's health there", (10248,)),
+        "healthzPort": ("kubeboot checks the kubelet's health on this port", (10248,)),
         "port": ("it is 10250 on every machine", (10250, 0)),
         "authentication.x509.clientCAFile": (
             "the kubelet authenticates the API server with this CA", ("/etc/kubernetes/pki/ca.crt",),
@@ -59,9 +59,9 @@ def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
 
 
 def managed_proxy_fields(spec: ClusterSpec) -> Owned:
-    """Fields of KubeProxyConfiguration that users cannot change."""
+    """Return the fields of KubeProxyConfiguration that users cannot change."""
     kubeconfig = "/var/lib/kube-proxy/kubeconfig.conf"
-    sysctl = "kube-proxy runs without the privileges for it; set the sysctl on the machines"
+    sysctl = "kube-proxy lacks the privileges to set this; set the sysctl on the machines"
     health = "[::]:10256" if ":" in spec.networking.service_ranges[0] else "0.0.0.0:10256"
     pod_range = ("set networking.podSubnet instead", (spec.networking.pod_subnet,))
     conntrack = component_schema.for_version(spec.kubernetes_version).types["KubeProxyConntrackConfiguration"]
@@ -71,13 +71,13 @@ def managed_proxy_fields(spec: ClusterSpec) -> Owned:
         "clientConnection.kubeconfig": ("kube-proxy uses its own ServiceAccount", (kubeconfig,)),
         "hostnameOverride": (f"{_SHARED}, and kube-proxy knows the name of its Node", ("",)),
         **{f"conntrack.{field}": (sysctl, ("0s", 0)) for field in sorted(conntrack)},
-        "healthzBindAddress": ("its probes use this port", (health,)),
+        "healthzBindAddress": ("kube-proxy's probes use this port", (health,)),
         "windowsRunAsService": ("the machines run Linux", (False,)),
     }
 
 
 def check_kubelet(spec: ClusterSpec) -> Iterator[Problem]:
-    """The problems of the section `kubelet`."""
+    """Yield the problems of the section `kubelet`."""
     owned = managed_kubelet_fields(spec)
     yield from _check_section(spec, "kubelet", spec.kubelet, _KUBELET_HEAD, owned, kubelet.problems)
 
@@ -86,16 +86,16 @@ def _verification(spec: ClusterSpec) -> Iterator[Problem]:
     if spec.api_server.verify_kubelets and spec.kubelet.get("serverTLSBootstrap") is False:
         yield Problem(
             ("apiServer", "verifyKubelets"),
-            "the API server would refuse all kubelets: with kubelet.serverTLSBootstrap: false they sign "
-            "their certificates themselves",
-            "set apiServer.verifyKubelets to false too, or leave kubelet.serverTLSBootstrap out",
+            "the API server would reject all kubelets, because kubelet.serverTLSBootstrap: false makes them "
+            "use self-signed certificates",
+            "also set apiServer.verifyKubelets to false, or remove kubelet.serverTLSBootstrap",
         )
     gate = derived.missing_serving_gate(spec)
     if spec.api_server.verify_kubelets and gate and not spec.kubelet.get("tlsCertFile"):
         yield Problem(
             ("apiServer", "verifyKubelets"),
-            f"kubelets without the feature gate {gate}, which is off, have no certificates that stay valid",
-            f"leave apiServer.verifyKubelets out, or turn {gate} on",
+            f"the feature gate {gate} is disabled, so kubelets cannot keep their serving certificates valid",
+            f"remove apiServer.verifyKubelets, or enable {gate}",
         )
 
 
@@ -112,7 +112,7 @@ def _check_section(
     owned: Owned,
     rules: Callable[[ComponentSettings, set[str]], Iterator[Problem]],
 ) -> Iterator[Problem]:
-    """Problems of types and of fields that kubeboot sets; then what keeps the component from starting."""
+    """Check types and the fields that kubeboot sets, and then the component's own rules."""
     schema, kind = component_schema.for_version(spec.kubernetes_version), head["kind"]
     fields = {name: value for name, value in given.items() if name not in head}
     problems = [
@@ -136,9 +136,9 @@ def _check_section(
 
 
 def find_unusable_values(path: FieldPath, value: object) -> Iterator[Problem]:
-    """Values that no field can have: empty ones, and dates in YAML."""
+    """Report values that no field can have: empty values, and values that YAML reads as dates."""
     if value is None:
-        yield Problem(path, "must have a value, and is empty", "give a value, or remove the line")
+        yield Problem(path, "must have a value, but is empty", "set a value, or remove the line")
     elif isinstance(value, yaml_document.Misread) and value is not yaml_document.UNREADABLE:
         yield Problem(path, f"is {value.kind} in YAML", "quote it")
     items = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
@@ -153,7 +153,7 @@ def _max_pods(spec: ClusterSpec) -> Iterator[Problem]:
         length = node_cidrs.node_prefix_length(spec, pods.version)
         addresses = 2 ** (pods.max_prefixlen - length) - 3 if length else math.inf
         if isinstance(max_pods, int) and max_pods > addresses:
-            message = f"a node's /{length} has {addresses} addresses for pods, and maxPods is {max_pods}"
+            message = f"a node's /{length} has only {addresses} addresses for pods, but maxPods is {max_pods}"
             fix = "use a lower value, or a shorter node-cidr-mask-size in controllerManager.extraArgs"
             yield Problem(("kubelet", "maxPods"), message, fix)
 

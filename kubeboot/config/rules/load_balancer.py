@@ -22,7 +22,7 @@ def _endpoint_needed(spec: ClusterSpec) -> Iterator[Problem]:
     if mode != "local" and not has_endpoint:
         yield Problem(
             _ENDPOINT,
-            f"`{mode}` needs controlPlaneEndpoint",
+            f"the load balancer mode `{mode}` requires controlPlaneEndpoint",
             "set the name or address of the load balancer",
             related_paths=((*_SECTION, "mode"),),
         )
@@ -64,7 +64,7 @@ def _peers(spec: ClusterSpec) -> Iterator[Problem]:
 def _check_address(text: str) -> str | None:
     address = syntax.parse_ip(text)
     if address is None:
-        return "is not an address"
+        return "is not an IP address"
     if not syntax.is_reachable(address):
         return "cannot be reached from other machines"
     return None

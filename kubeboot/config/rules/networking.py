@@ -30,7 +30,7 @@ _RESERVED = (
 
 
 def _subnets(spec: ClusterSpec) -> tuple[tuple[FieldPath, str], ...]:
-    """Those that the cluster has: another pod network may need no range."""
+    """Return the cluster's subnets. A pod network other than flannel may need no pod subnet."""
     networking = spec.networking
     has_pods = networking.pod_subnet or networking.has_flannel
     return (*(((_POD, networking.pod_subnet),) if has_pods else ()), (_SERVICE, networking.service_subnet))
@@ -44,12 +44,12 @@ def _ranges(spec: ClusterSpec) -> Iterator[Problem]:
                 yield Problem(path, f"{quote_value(part)} {wrong}", fix)
             elif network is not None and network.num_addresses < MIN_ADDRESSES:
                 yield Problem(
-                    path, f"`{part}` has fewer than {MIN_ADDRESSES} addresses", "give a larger range"
+                    path, f"`{part}` has fewer than {MIN_ADDRESSES} addresses", "use a larger range"
                 )
 
 
 def _families(spec: ClusterSpec) -> Iterator[Problem]:
-    """One range, or two with IPv4 first, and the same families for pods and Services."""
+    """Require one range, or two with IPv4 first, and the same families for pods and Services."""
     families: dict[FieldPath, list[int]] = {}
     for path, text in _subnets(spec):
         networks = syntax.parse_ranges(text)
@@ -57,18 +57,18 @@ def _families(spec: ClusterSpec) -> Iterator[Problem]:
         if len(versions) != text.count(",") + 1:
             continue  # `_ranges` reports it
         if len(versions) > 2:
-            yield Problem(path, "has more than two ranges", "give one range, or one of each IP family")
+            yield Problem(path, "has more than two ranges", "specify one range, or one of each IP family")
         elif len(versions) == 2 and versions[0] == versions[1]:
             message = f"`{text}` has two IPv{versions[0]} ranges"
-            yield Problem(path, message, "give one range, or one of each IP family")
+            yield Problem(path, message, "specify one range, or one of each IP family")
         elif versions == [6, 4]:
-            message = f"`{text}` begins with IPv6: in a dual-stack cluster IPv4 is the first family"
+            message = f"`{text}` begins with IPv6, but in a dual-stack cluster the IPv4 range must come first"
             yield Problem(path, message, f"write it as {networks[1]},{networks[0]}")
         else:
             families[path] = versions
     if len(families) == 2 and families[_POD] != families[_SERVICE]:
         pods, services = (" and ".join(f"IPv{version}" for version in found) for found in families.values())
-        message = f"the pod subnet is {pods}, and the service subnet {services}"
+        message = f"the pod subnet is {pods}, but the service subnet is {services}"
         fix = "give both the same IP families: --pod-network-cidr, --service-cidr"
         yield Problem(_POD, message, fix, related_paths=(_SERVICE,))
 
@@ -99,7 +99,7 @@ def _pod_range_size(spec: ClusterSpec, pods: syntax.Network) -> Iterator[Problem
 
 
 def _node_ranges(spec: ClusterSpec) -> Iterator[Problem]:
-    """Flags that kube-controller-manager refuses: wrong lengths, and flags of another IP family."""
+    """Check for flags that kube-controller-manager rejects: invalid lengths, or another IP family."""
     arguments = spec.controller_manager.extra_args
     versions = {network.version for network in syntax.parse_ranges(spec.networking.pod_subnet)}
     for version in sorted(versions):
@@ -156,7 +156,7 @@ def _mtu(spec: ClusterSpec) -> Iterator[Problem]:
     if not networking.has_flannel:
         yield Problem(path, "applies only to flannel", "remove it, and set the MTU in your own pod network")
     elif ":" in networking.pod_subnet and networking.mtu < MIN_IPV6_MTU:
-        yield Problem(path, f"{networking.mtu} is too small for IPv6", f"give at least {MIN_IPV6_MTU}")
+        yield Problem(path, f"{networking.mtu} is too small for IPv6", f"use at least {MIN_IPV6_MTU}")
 
 
 NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (

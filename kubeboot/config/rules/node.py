@@ -19,7 +19,7 @@ KUBELET_LABELS = frozenset(
         "topology.kubernetes.io/zone",
     }
 )
-"""Labels of Kubernetes that a kubelet may set; NodeRestriction refuses the others."""
+"""The Kubernetes labels that a kubelet may set. NodeRestriction rejects the others."""
 
 KUBELET_PREFIXES = ("kubelet.kubernetes.io", "node.kubernetes.io")
 
@@ -54,10 +54,10 @@ def _address(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def first_family(spec: ClusterSpec, path: FieldPath, address: syntax.Address) -> Iterator[Problem]:
-    """An address under which API servers are known has the IP family of the first Service range."""
+    """Check that an API server address has the IP family of the first Service range."""
     services = syntax.parse_ranges(spec.networking.service_subnet)
     if services and services[0].version != address.version:
-        message = f"`{address}` is IPv{address.version}, and the first service subnet is {services[0]}"
+        message = f"`{address}` is IPv{address.version}, but the first service subnet is {services[0]}"
         fix = f"use an IPv{services[0].version} address, or other ranges: --service-cidr, --pod-network-cidr"
         yield Problem(path, message, fix, related_paths=(("networking", "serviceSubnet"),))
 
@@ -68,10 +68,10 @@ def _ipv6_address(spec: ClusterSpec) -> Iterator[Problem]:
     if text is None:
         return
     if address is None or address.version != 6 or not syntax.is_reachable(address):
-        message = f"`{text}` is not an IPv6 address that other machines reach"
+        message = f"`{text}` is not an IPv6 address that other machines can reach"
         yield Problem(path, message, "use an address of this machine")
     elif not node_cidrs.is_dual_stack(spec):
-        message = "is for dual-stack clusters, and networking.podSubnet is one range"
+        message = "applies only to dual-stack clusters, but networking.podSubnet has only one range"
         yield Problem(path, message, "set advertiseAddress", related_paths=(("networking", "podSubnet"),))
     else:
         yield from outside_subnets(spec, path, address)

@@ -29,7 +29,7 @@ _BALANCER: FieldPath = ("loadBalancer", "port")
 
 @dataclasses.dataclass(frozen=True)
 class _Port:
-    """A port and the field that it follows from. `note` explains a port that is not the field's own value."""
+    """A port and the field that it is derived from. `note` explains a port that differs from the field."""
 
     path: FieldPath
     number: int
@@ -54,7 +54,7 @@ def _ports(spec: ClusterSpec) -> Iterator[Problem]:
     if endpoint.runs_haproxy(spec, "control_plane"):
         for port in (balancer, health):
             if port.number == api.number:
-                message = f"the API server and haproxy cannot both have port {api.number}{port.note}"
+                message = f"the API server and haproxy cannot both use port {api.number}{port.note}"
                 yield Problem(_BALANCER, message, "use another port", related_paths=(_API,))
     owners = {**RESERVED_PORTS, **{port.number: port.owner for port in (api, balancer, health)}}
     read_only = spec.kubelet.get("readOnlyPort")
@@ -79,7 +79,7 @@ def _node_ports(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def _node_port_range(spec: ClusterSpec) -> tuple[int, int]:
-    """The first and last NodePort, from a flag like `30000-32767` or `30000+2767`."""
+    """Return the first and last NodePort, from a flag like `30000-32767` or `30000+2767`."""
     values = [argument.value for argument in spec.api_server.extra_args if argument.name == NODE_PORTS]
     match = re.fullmatch(r"([0-9]{1,5})([-+])([0-9]{1,5})", values[-1].strip()) if values else None
     if match is None:

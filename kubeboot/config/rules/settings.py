@@ -22,18 +22,18 @@ class ComponentSettings:
     schema: Schema
 
     def value(self, field: str) -> Any:  # noqa: ANN401 - another program's
-        """The effective value: for the component, an empty string and a zero duration mean the default."""
+        """Return the effective value. To the component, "" and a zero duration mean the default."""
         value = derived.value_at(self.values, field)
         if value in (None, "") or (isinstance(value, str) and syntax.parse_go_duration(value) == 0):
             return derived.value_at(self.defaults, field)
         return value
 
     def is_given(self, field: str) -> bool:
-        """Whether the user set the field."""
+        """Return whether the user set the field."""
         return derived.value_at(self.values, field) is not None
 
     def path(self, field: str) -> FieldPath:
-        """The path of a field, which has dots if it is nested."""
+        """Return the path of a field, whose name contains dots if it is nested."""
         return (self.section, *field.split("."))
 
 
@@ -58,12 +58,12 @@ def check(
     gated: Mapping[str, str],
     broken: Collection[str],
 ) -> Iterator[Problem]:
-    """All problems, except for fields in `broken`, whose values have the wrong type."""
+    """Yield all problems, except for fields in `broken`, whose values have the wrong type."""
     for field, (low, high) in ranges.items():
         value: Any = derived.value_at(settings.values, field)
         if value is not None and _top(field) not in broken and not low <= value <= high:
             limit = f"at least {low:g}" if value < low else f"at most {high:g}"
-            yield Problem(settings.path(field), f"must be {limit}, and is {quote_value(value)}")
+            yield Problem(settings.path(field), f"must be {limit}, but is {quote_value(value)}")
     for field, known in choices.items():
         value = derived.value_at(settings.values, field)
         if value and _top(field) not in broken and value not in known:
@@ -72,8 +72,8 @@ def check(
     for field, gate in gated.items():
         is_asked = settings.is_given(field) and derived.value_at(settings.values, field) is not False
         if is_asked and not settings.schema.is_on(gate, settings.gates):
-            message = f"needs the feature gate {gate}, which is off"
-            yield Problem(settings.path(field), message, f"remove the line, or turn {gate} on")
+            message = f"requires the feature gate {gate}, which is disabled"
+            yield Problem(settings.path(field), message, f"remove the line, or enable {gate}")
     for rule in rules:
         if any(_top(field) in broken for field in rule.fields):
             continue

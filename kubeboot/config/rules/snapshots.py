@@ -1,4 +1,4 @@
-"""Rules for etcd's scheduled snapshots and defragmentation."""
+"""Rules for scheduled etcd snapshots and defragmentation."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _directory(spec: ClusterSpec) -> Iterator[Problem]:
     for emptied in (spec.etcd.data_dir.rstrip("/"), *_EMPTIED):
         if emptied and f"{directory}/".startswith(f"{emptied}/"):
             message = f"`{directory}` is in {emptied}, which a reset or a reboot empties"
-            yield Problem(path, message, "use a directory of its own, like /var/lib/etcd-snapshots")
+            yield Problem(path, message, "use a dedicated directory, like /var/lib/etcd-snapshots")
 
 
 def _command(spec: ClusterSpec) -> Iterator[Problem]:
@@ -79,12 +79,12 @@ def _server(spec: ClusterSpec) -> Iterator[Problem]:
 
 def _names(store: ObjectStore) -> Iterator[Problem]:
     if not _BUCKET.fullmatch(store.bucket):
-        yield Problem((*_S3, "bucket"), f"`{store.bucket}` is not the name of a bucket")
+        yield Problem((*_S3, "bucket"), f"`{store.bucket}` is not a valid bucket name")
     if not _REGION.fullmatch(store.region):
         yield Problem((*_S3, "region"), f"`{store.region}` is not a region", "write it like eu-central-1")
     if not _FOLDER.fullmatch(store.folder):
         fix = "write it like clusters/prod, with letters, digits and `_.-`"
-        yield Problem((*_S3, "folder"), f"`{store.folder}` is not the beginning of an object's name", fix)
+        yield Problem((*_S3, "folder"), f"`{store.folder}` is not a valid object key prefix", fix)
 
 
 def _check_endpoint(text: str) -> str | None:
@@ -98,7 +98,9 @@ def _check_endpoint(text: str) -> str | None:
     if parts.scheme != "https":
         return "is not an https URL: snapshots contain the cluster's Secrets"
     return (
-        "has more than a host and a port" if parts.path.strip("/") or parts.query or parts.fragment else None
+        "must consist of only a host and a port"
+        if parts.path.strip("/") or parts.query or parts.fragment
+        else None
     )
 
 

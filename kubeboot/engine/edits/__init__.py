@@ -1,1 +1,1 @@
-"""Manual edits of the files and API objects that kubeboot writes: none is lost silently."""
+"""Ensures that no manual edit to the files and API objects that kubeboot writes is lost silently."""

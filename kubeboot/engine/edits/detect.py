@@ -16,12 +16,12 @@ from kubeboot.kube.objects import edited_fields
 from kubeboot.kube.records import addon_records
 
 _VERSION_LINE = re.compile(rb"\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment=\"?KUBEBOOT_INPUTS=)")
-"""Lines that differ between two versions of kubeboot or Kubernetes in any case."""
+"""Lines that always differ between two versions of kubeboot or Kubernetes."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Edit:
-    """A manual change. `has_content`: there is more to keep than the description says."""
+    """A manual change. `has_content` means that the description is not enough, so a copy is needed."""
 
     description: str
     advice: str
@@ -30,7 +30,7 @@ class Edit:
 
 
 def in_file(host: HostView, path: str, written: Sequence[Version], new: Version | None = None) -> Edit | None:
-    """How a file differs from the versions that kubeboot wrote, as far as the `new` one would lose that."""
+    """Return how a file differs from the versions that kubeboot wrote, if writing `new` would lose that."""
     stat, known = host.stat(path), (*written, *filter(None, [new]))
     if stat is not None and stat.kind == "link":
         return Edit(f"{path} was replaced by a link to {stat.target}", places.advice(path), has_content=False)
@@ -45,23 +45,23 @@ def in_file(host: HostView, path: str, written: Sequence[Version], new: Version 
 
 
 def in_unrecorded_file(host: HostView, path: str, new: bytes) -> Edit | None:
-    """A possible edit of a configuration file that an earlier kubeboot wrote without recording it."""
+    """Return a possible edit of a configuration file that an earlier kubeboot wrote without recording it."""
     stat = host.stat(path) if places.holds_settings(path) else None
     if stat is None or stat.kind != "file":
         return None
     lost = set((host.read(path) or b"").splitlines()) - set(new.splitlines())
     if all(_VERSION_LINE.match(line) for line in lost):
         return None
-    # A manifest contains its own digest, by which preflight reports an edit with certainty.
+    # A manifest contains its own digest, from which preflight detects an edit with certainty.
     is_manifest = path.startswith(f"{places.MANIFESTS}/")
     description = f"{path} has lines from a manual edit or from an earlier configuration"
     return Edit(description, places.advice(path), needs_warning=not is_manifest)
 
 
 def in_object(drift: Drift, written: Written) -> Edit | None:
-    """The fields of an object that somebody has set or removed, and that applying it changes back.
+    """Return the manually set or removed fields of an object that applying it would revert.
 
-    A removed field has no manager. It is told from a new one by the record of what was applied last.
+    A removed field has no manager. The record of the last applied version distinguishes it from a new field.
     """
     if drift.objects is None:
         return None
@@ -78,7 +78,7 @@ def in_object(drift: Drift, written: Written) -> Edit | None:
 
 
 def in_step(step: Step, drift: Drift, view: View, written: Written) -> Iterator[Edit]:
-    """The edits that a step would overwrite. Its undo names the files that it changes."""
+    """Yield the edits that a step would overwrite. The step's undo lists the files that it changes."""
     if edit := in_object(drift, written):
         yield edit
     undos = step.undo(view) if written else ()

@@ -19,11 +19,11 @@ _UNTRACKED = (
     "/run/", "/var/log/", f"{journal.STATE_DIR}/", "/var/lib/kubelet/pki/", "/etc/cni/net.d/",
     "/etc/kubernetes/load-balancer.token",
 )  # fmt: skip
-"""State, and files that the kubelet, flannel or a timer replaces completely."""
+"""State files, and files that the kubelet, flannel or a timer replaces completely."""
 
 
 def _certificate_names(data: bytes) -> bytes:
-    """What a renewal keeps of a certificate."""
+    """Return the parts of a certificate that a renewal preserves."""
     try:
         certificates = x509.load_pem_x509_certificates(data)
         leaf, names = certificates[0], []
@@ -55,23 +55,23 @@ def _stable_part(path: str) -> Callable[[bytes], bytes] | None:
 
 
 def is_tracked(path: str) -> bool:
-    """Whether a change of this file that kubeboot did not make is a manual edit."""
+    """Return whether a change to this file that kubeboot did not make counts as a manual edit."""
     return not path.startswith(_UNTRACKED)
 
 
 def of_content(path: str, data: bytes) -> str:
-    """The fingerprint of a file with this content."""
+    """Return the fingerprint of a file with this content."""
     part = _stable_part(path)
     return hashlib.sha256(part(data) if part else data).hexdigest()
 
 
 def of_file(host: HostView, path: str) -> str:
-    """The fingerprint of an existing regular file."""
+    """Return the fingerprint of an existing regular file."""
     return of_content(path, host.read(path) or b"") if _stable_part(path) else host.sha256(path) or ""
 
 
 def of_object(applied: Object, live: Object) -> str:
-    """The fingerprint of an applied object. It changes when kubeboot changes the object, from any machine."""
+    """Return an applied object's fingerprint. It changes when kubeboot on any machine changes the object."""
     entries = live["metadata"].get("managedFields") or ()
     times = sorted(entry.get("time", "") for entry in entries if entry.get("manager") == FIELD_MANAGER)
     return hashlib.sha256(json.dumps([applied, times], sort_keys=True, default=str).encode()).hexdigest()

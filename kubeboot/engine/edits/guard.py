@@ -1,4 +1,4 @@
-"""Every write of a step passes through here: a manual edit is copied and reported before it is lost."""
+"""Intercepts every write of a step, to copy and report a manual edit before it is overwritten."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ class EditGuard:
     warn: Callable[[str], None]
 
     def wrap(self, target: Target) -> Target:
-        """The target for a step's `apply`."""
+        """Return the guarded target for a step's `apply`."""
         host, api = _GuardedHost(target.host, self), _RecordingApi(target.api, self.journal)
         return Target(cast(HostTarget, host), cast(Api, api), target.etcd)
 
     def record_unchanged(self, host: HostView, path: str) -> None:
-        """Record a file that is as it should be, if the run that wrote it left no record."""
+        """Record an up-to-date file, if the run that wrote it left no record."""
         if self.journal.written.get(path) or not fingerprints.is_tracked(path):
             return
         if (stat := host.stat(path)) is not None and stat.kind == "file":
             self.journal.record_written(path, Version(fingerprints.of_file(host, path), stat.mode))
 
     def keep_object(self, drift: Drift) -> None:
-        """Copy and report the object of a step, if applying it loses an edit."""
+        """Copy and report a step's object, if applying it would overwrite an edit."""
         edit = detect.in_object(drift, self.journal.written)
         if edit is not None and drift.objects is not None:
             live, wanted = drift.objects
@@ -61,7 +61,7 @@ class EditGuard:
 
     @contextlib.contextmanager
     def replacing(self, path: str, new: Version, data: bytes | None = None) -> Iterator[None]:
-        """Surrounds a write. While it lasts, both versions are recorded: a kill leaves one of them."""
+        """Wrap a write. Both versions are recorded meanwhile, because a crash may leave either of them."""
         self.keep_file(path, new, data)
         if not fingerprints.is_tracked(path) or self._is_edit_put_back(path, data):
             yield
@@ -73,7 +73,7 @@ class EditGuard:
         self.journal.record_written(path, new)
 
     def _is_edit_put_back(self, path: str, data: bytes | None) -> bool:
-        """An edited file that a rollback or a restart puts back is still not kubeboot's."""
+        """Return whether a rollback or restart is restoring an edited file, which stays marked as edited."""
         if data is None or path not in self.journal.written:
             return False
         return self.host.stat(_copy_name(path, hashlib.sha256(data).hexdigest())) is not None
@@ -89,7 +89,7 @@ class EditGuard:
         return _copy_name(subject, sha256)
 
     def _report(self, edit: detect.Edit, copy: str) -> None:
-        kept = f"; a copy is in {copy}" if copy else ""
+        kept = f"; a copy was saved as {copy}" if copy else ""
         if edit.needs_warning:
             self.warn(f"{edit.description}, and this run overwrites it{kept}; {edit.advice}")
 

@@ -1,4 +1,4 @@
-"""Where a setting belongs if it is to survive the next run, for each file and object that kubeboot writes."""
+"""For each file and object that kubeboot writes, the place where a setting survives the next run."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _SETTINGS_FILES = (
     ("/etc/kubernetes/keepalived/*", _fields("loadBalancer")),
     ("/etc/kubernetes/audit/*", _fields("audit.policy")),
     ("/etc/kubernetes/admission/*", _fields("admission")),
-    ("/etc/kubernetes/authentication/*", "name your own file in `apiServer.extraArgs` and `extraVolumes`"),
+    ("/etc/kubernetes/authentication/*", "specify your own file in `apiServer.extraArgs` and `extraVolumes`"),
     ("/etc/kubernetes/resolv.conf", _fields("kubelet.resolvConf")),
     ("/etc/sysctl.d/*", "put your settings into another file in {directory}"),
     ("/etc/modules-load.d/*", "put your modules into another file in {directory}"),
@@ -47,15 +47,15 @@ _OTHERS = (
     ("/etc/kubernetes/pki/etcd/server.*", _fields("etcd.serverCertSANs")),
     ("/etc/kubernetes/pki/etcd/peer.*", _fields("etcd.peerCertSANs")),
     ("/etc/kubernetes/*admin.conf", f"use a copy of the file, or {_fields('controlPlaneEndpoint')}"),
-    ("/etc/kubernetes/kubeboot-config.yaml", "give your settings to `init` or `up` with --config"),
+    ("/etc/kubernetes/kubeboot-config.yaml", "pass your settings to `init` or `up` with --config"),
     ("/usr/local/lib/kubeboot/etcd-defrag", _fields("etcd.defragmentation")),
     ("/usr/local/lib/kubeboot/etcd-snapshot", _fields("etcd.snapshots")),
-    ("/*/bin/*", "install your version under another name, or pin it in the file that --lock names"),
+    ("/*/bin/*", "install your version under another name, or pin it in the lock file (--lock)"),
     ("ConfigMap kube-system/coredns", _fields("dns")),
     ("Deployment kube-system/coredns", _fields("dns.replicas", "patches")),
     ("ConfigMap kube-system/kube-proxy", _fields("kubeProxy")),
     ("ConfigMap kube-system/kubelet-config", _fields("kubelet")),
-    ("ConfigMap kube-system/kube*-config", "give your settings to `init` or `up` with --config"),
+    ("ConfigMap kube-system/kube*-config", "pass your settings to `init` or `up` with --config"),
     ("ConfigMap kube-public/cluster-info", _fields("controlPlaneEndpoint")),
     ("ConfigMap kube-flannel/*", _fields("networking")),
     ("*Role *", "grant further permissions with a role of your own"),
@@ -64,7 +64,7 @@ _OTHERS = (
 
 
 def advice(subject: str, addon: str = "") -> str:
-    """How to keep a change of a path, or of an object such as `ConfigMap kube-system/coredns`."""
+    """Return how to keep a change to a path, or to an object such as `ConfigMap kube-system/coredns`."""
     if addon:
         return f"to keep such a change, {_fields(f'addons.{addon}', 'addonTemplates')}"
     directory, name = posixpath.split(subject)
@@ -75,5 +75,5 @@ def advice(subject: str, addon: str = "") -> str:
 
 
 def holds_settings(path: str) -> bool:
-    """Whether this is a configuration file, as opposed to a key, a script or an executable."""
+    """Return whether this is a configuration file, as opposed to a key, a script or an executable."""
     return any(fnmatch.fnmatchcase(path, pattern) for pattern, _ in _SETTINGS_FILES)
