@@ -185,10 +185,10 @@ def with_open_patch(requested: ClusterSpec, version: str) -> ClusterSpec:
     return changed if "kubernetes_version" in requested.model_fields_set else without_version(changed)
 
 
-def require_no_default_conflicts(doubts: Sequence[Problem]) -> None:
+def require_no_default_conflicts(conflicts: Sequence[Problem]) -> None:
     """Raise ConfigProblems if values conflict with defaults, which a new cluster would get."""
-    if doubts:
-        raise ConfigProblems(doubts)
+    if conflicts:
+        raise ConfigProblems(conflicts)
 
 
 def require_no_new_problems(existing: ClusterSpec, merged: ClusterSpec) -> None:

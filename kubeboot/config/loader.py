@@ -76,11 +76,11 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     if not may_exist:  # an existing cluster keeps its parts, and only skips their phases
         merged = layers.merge(combine.disabled_parts(named.run.skip_phases), merged)
     spec, invalid = validate(_canonical(merged.data), merged.origins)
-    certain, _ = _split_doubts(invalid, merged.origins)
+    certain, _ = _split_conflicts(invalid, merged.origins)
     problems = [*base.problems, *named.problems, *(certain if may_exist else invalid)]
     if problems or spec is None:
         raise ConfigProblems(problems)
-    notes, doubts = list[str](), list[Problem]()
+    notes, conflicts = list[str](), list[Problem]()
     if purpose.include_files:
         spec, unreadable, notes = included_files.read(spec)
         invalid = (
@@ -89,7 +89,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
             else [included_files.move_to_file_field(problem) for problem in all_rules.check(spec)]
         )
         invalid = with_origins([*unreadable, *invalid], merged.origins)
-        certain, doubts = _split_doubts(invalid, merged.origins)
+        certain, conflicts = _split_conflicts(invalid, merged.origins)
         if problems := certain if may_exist else invalid:
             raise ConfigProblems(problems)
     if versions.is_minor(str(merged.data.get("kubernetesVersion"))):
@@ -101,7 +101,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         named.run.merged_over(base.run),
         warnings,
         names,
-        () if joins else tuple(doubts),
+        () if joins else tuple(conflicts),
         not joins and _implies_flannel(merged, named),
     )
 
@@ -112,15 +112,15 @@ def _implies_flannel(merged: Layer, files: _Content) -> bool:
     return has_network and derived.value_at(merged.data, "networking.podNetwork") is None
 
 
-def _split_doubts(
+def _split_conflicts(
     problems: Iterable[Problem], origins: Mapping[FieldPath, Origin]
 ) -> tuple[list[Problem], list[Problem]]:
     """Split problems into definite ones and conflicts with defaults."""
     certain: list[Problem] = []
-    doubts: list[Problem] = []
+    conflicts: list[Problem] = []
     for problem in problems:
-        (doubts if _conflicts_with_default(problem, origins) else certain).append(problem)
-    return certain, doubts
+        (conflicts if _conflicts_with_default(problem, origins) else certain).append(problem)
+    return certain, conflicts
 
 
 def _conflicts_with_default(problem: Problem, origins: Mapping[FieldPath, Origin]) -> bool:

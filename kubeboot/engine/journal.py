@@ -134,7 +134,7 @@ class Journal:
         self._earlier_subjects, self._versions = frozenset(self._subjects), dict(_written(data))
         self.outlasts_run = command != "reset"
         self._repair_last_line(data)
-        self._create_home()
+        self._create_state_dir()
         if remove_leftovers:
             self._remove_temporary_files(uploads=command == "reset")
         self._append([_with_time({"run": command})])
@@ -222,7 +222,7 @@ class Journal:
             complete, _, _ = data.rpartition(b"\n")
             self._host.write(PATH, complete + b"\n" if complete else b"", 0o600)
 
-    def _create_home(self) -> None:
+    def _create_state_dir(self) -> None:
         """Create the state directory for root only. `reset` restores the mode of an existing directory."""
         stat = self._host.stat(STATE_DIR)
         if stat and stat.kind == "dir" and stat.mode != DIR_MODE:

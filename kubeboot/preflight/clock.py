@@ -41,14 +41,14 @@ def find_problem(host: HostView, facts: Facts, peers: Iterable[tuple[str, int]])
     shown = f"this machine's clock shows {now:%Y-%m-%d %H:%M} UTC"
     if not RELEASED <= now < LATEST:
         return f"{shown}, which cannot be correct: no certificate would be valid"
-    path, start = _latest_authority(host)
+    path, start = _newest_ca(host)
     if now < start:
         return (
             f"{shown}, but {path} is not valid before {start:%Y-%m-%d %H:%M}: either this clock is behind, "
             "or the CA was created on a machine whose clock was ahead"
         )
     own = model.machine_addresses(facts)
-    others = _ask_clocks(host, [server for server in peers if server[0] not in own])
+    others = _read_peer_clocks(host, [server for server in peers if server[0] not in own])
     tolerance = build.CLOCK_TOLERANCE.total_seconds()
     if others and all(abs(facts.clock - time) > tolerance for time in others.values()):
         address, time = next(iter(others.items()))
@@ -57,7 +57,7 @@ def find_problem(host: HostView, facts: Facts, peers: Iterable[tuple[str, int]])
     return None
 
 
-def _latest_authority(host: HostView) -> tuple[str, datetime.datetime]:
+def _newest_ca(host: HostView) -> tuple[str, datetime.datetime]:
     """Return the path of the newest CA certificate on the machine, and the start of its validity."""
     paths = [f"{profiles.PKI_DIRECTORY}/{row.file}.crt" for row in profiles.AUTHORITIES]
     starts = {"": RELEASED}
@@ -67,7 +67,7 @@ def _latest_authority(host: HostView) -> tuple[str, datetime.datetime]:
     return max(starts.items(), key=lambda item: item[1])
 
 
-def _ask_clocks(host: HostView, servers: Sequence[tuple[str, int]]) -> dict[str, float]:
+def _read_peer_clocks(host: HostView, servers: Sequence[tuple[str, int]]) -> dict[str, float]:
     """Return the time of each API server that responds, by address.
 
     The requests use no credentials and no TLS verification: with a wrong clock, certificates may look expired

@@ -28,7 +28,7 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
         names[pod.full_name].append(budget["metadata"]["name"])
     blocked: dict[str, tuple[Object, list[PodState]]] = {}
     for budget, pod in protected:  # if a pod has several budgets, Kubernetes updates the status of only one
-        if len(names[pod.full_name]) == 1 and not _lets_go(budget, pod):
+        if len(names[pod.full_name]) == 1 and not _allows_eviction(budget, pod):
             meta = budget["metadata"]
             blocked.setdefault(f"{meta['namespace']}/{meta['name']}", (budget, []))[1].append(pod)
     yield from (_blocked(budget, pods) for budget, pods in blocked.values())
@@ -42,7 +42,7 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
         )
 
 
-def _lets_go(budget: Object, pod: PodState) -> bool:
+def _allows_eviction(budget: Object, pod: PodState) -> bool:
     """Return whether the budget allows the eviction, as registry/core/pod/storage/eviction.go decides."""
     status = budget.get("status") or {}
     if not pod.is_ready:

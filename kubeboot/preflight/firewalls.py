@@ -28,7 +28,7 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
         *firewall.closed_chains(context.host.nft_chains()),
         *(chain for chain in context.host.nft_chains() if chain.hook in ("output", "prerouting")),
     )
-    dropping = (chain for chain in chains if chain.policy == "drop" and not _is_dockers(context, chain))
+    dropping = (chain for chain in chains if chain.policy == "drop" and not _is_docker_chain(context, chain))
     closed = [f"{chain.family} {chain.table} {chain.name}" for chain in dropping]
     if closed and not units:
         problem = f"the default policy of nftables is `drop` in {', '.join(closed)}"
@@ -43,7 +43,7 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
         yield _firewall_finding(context, "Firewall-rules", f"nftables blocks traffic with the rule {problem}")
 
 
-def _is_dockers(context: PreflightContext, chain: Chain) -> bool:
+def _is_docker_chain(context: PreflightContext, chain: Chain) -> bool:
     """Return whether this is Docker's FORWARD chain, to which a step adds rules for the pods."""
     if not (context.node.cri_socket and context.spec.networking.has_flannel and chain.name == "FORWARD"):
         return False

@@ -229,7 +229,7 @@ def manifests(context: PreflightContext) -> Iterable[Finding]:
     if context.is_managed:
         others = [name for name in names if name not in {f"{pod}.yaml" for pod in STATIC_PODS}]
         texts = context.texts(f"{MANIFEST_DIR}/{name}" for name in others)
-        names = [name for name in others if not _is_owners_pod(texts[f"{MANIFEST_DIR}/{name}"])]
+        names = [name for name in others if not _is_user_managed_pod(texts[f"{MANIFEST_DIR}/{name}"])]
     for name in names:
         yield Finding(
             f"FileAvailable--etc-kubernetes-manifests-{name}",
@@ -238,7 +238,7 @@ def manifests(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-def _is_owners_pod(manifest: str) -> bool:
+def _is_user_managed_pod(manifest: str) -> bool:
     try:
         pod = render.load_untrusted(manifest.encode())
         return bool(pod["kind"] == "Pod" and pod["metadata"]["name"] not in STATIC_PODS)

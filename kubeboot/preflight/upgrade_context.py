@@ -111,7 +111,7 @@ class UpgradeContext:
     @functools.cached_property
     def drained(self) -> frozenset[str]:
         """The Nodes to drain: their kubelet changes its minor version, and their pods can run elsewhere."""
-        return frozenset(node.name for node in self._changing if self._has_room_elsewhere(node))
+        return frozenset(node.name for node in self._changing if self._can_be_drained(node))
 
     @property
     def staying(self) -> frozenset[str]:
@@ -126,7 +126,7 @@ class UpgradeContext:
             if node.name in self.machines and versions.is_other_minor(node.version, self.target)
         )
 
-    def _has_room_elsewhere(self, node: NodeState) -> bool:
+    def _can_be_drained(self, node: NodeState) -> bool:
         return any(other.can_take_pods_of(node) for other in self.nodes)
 
     @functools.cached_property

@@ -63,7 +63,7 @@ class EditGuard:
     def replacing(self, path: str, new: Version, data: bytes | None = None) -> Iterator[None]:
         """Wrap a write. Both versions are recorded meanwhile, because a crash may leave either of them."""
         self.keep_file(path, new, data)
-        if not fingerprints.is_tracked(path) or self._is_edit_put_back(path, data):
+        if not fingerprints.is_tracked(path) or self._is_restored_edit(path, data):
             yield
             return
         if (written := self.journal.written.get(path)) and new not in written:
@@ -72,7 +72,7 @@ class EditGuard:
         yield
         self.journal.record_written(path, new)
 
-    def _is_edit_put_back(self, path: str, data: bytes | None) -> bool:
+    def _is_restored_edit(self, path: str, data: bytes | None) -> bool:
         """Return whether a rollback or restart is restoring an edited file, which stays marked as edited."""
         if data is None or path not in self.journal.written:
             return False
