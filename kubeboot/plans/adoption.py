@@ -62,7 +62,7 @@ _ADMIN = "kubeconfig/admin"
 _CLUSTER_INFO = ("v1", "ConfigMap", configmaps.CLUSTER_INFO, KUBE_PUBLIC)
 """The key of cluster-info, whose step builds its object only at run time. It gets haproxy's address."""
 _KUBECONFIGS = ("kubeconfig/controller-manager", "kubeconfig/scheduler")
-_RIGHTS = ("clusterrole", "clusterrolebinding", "namespace", "role", "rolebinding")
+_RBAC_KINDS = ("clusterrole", "clusterrolebinding", "namespace", "role", "rolebinding")
 """The kinds of objects that a machine managed by kubeboot needs in order to work."""
 
 
@@ -192,7 +192,7 @@ def plan_rights(plan: Plan) -> Plan:
         lambda step: (
             isinstance(step, EnsureObject)
             and step.id.startswith("cluster/")
-            and str(step.obj.get("kind", "")).lower() in _RIGHTS
+            and str(step.obj.get("kind", "")).lower() in _RBAC_KINDS
         )
     )
     return dataclasses.replace(kept, command=PHASE)

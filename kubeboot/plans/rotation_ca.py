@@ -77,7 +77,7 @@ def plan_accept(
         wanted |= {haproxy.MANIFEST, haproxy.READY}
     pods = plan.only(lambda step: step.id in wanted)
     requires = frozenset({INSTALL, *(leaf.id for leaf in leaves)})
-    steps = (*_signing_alone(pods.steps, alone=bool(use.accepted)),)
+    steps = (*_with_signing_file(pods.steps, alone=bool(use.accepted)),)
     return dataclasses.replace(
         pods,
         command=COMMAND,
@@ -87,10 +87,10 @@ def plan_accept(
 
 def with_signing_certificate(plan: Plan) -> Plan:
     """Adapt the plan of a control plane that is set up while ca.crt has two certificates."""
-    return dataclasses.replace(plan, steps=tuple(_signing_alone(plan.steps, alone=True)))
+    return dataclasses.replace(plan, steps=tuple(_with_signing_file(plan.steps, alone=True)))
 
 
-def _signing_alone(steps: Sequence[Step], *, alone: bool) -> Iterator[Step]:
+def _with_signing_file(steps: Sequence[Step], *, alone: bool) -> Iterator[Step]:
     """Give the controller manager a signing file with a single certificate, while ca.crt has two."""
     for step in steps:
         if alone and isinstance(step, EnsureStaticPod) and step.id == CONTROLLER_MANAGER:
@@ -155,7 +155,7 @@ def plan_credentials(plan: Plan, node: NodeSettings, signer: build.KeyPair, spec
     if node.role == "worker" and derived.kubelets_are_signed(spec):
         steps.append(_serving_certificate(node, signer))
     return dataclasses.replace(
-        kept, command=COMMAND, steps=(first, *_signing_alone(steps, alone=is_control_plane))
+        kept, command=COMMAND, steps=(first, *_with_signing_file(steps, alone=is_control_plane))
     )
 
 

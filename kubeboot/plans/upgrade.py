@@ -134,7 +134,7 @@ def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pod
     The API server restarts once etcd is running. The controller manager and the scheduler do not wait for it.
     """
     has_etcd = any(step.id == stacked_etcd.MANIFEST for step in plan.steps)
-    before = _end_pods(plan, pause, has_etcd=has_etcd) if restarts_pods else ()
+    before = _stop_pods(plan, pause, has_etcd=has_etcd) if restarts_pods else ()
     back = (pause.etcd_runs("kubelet/service", restores=restarts_pods),) if has_etcd else ()
     kubelet = pause.start_kubelet("kubelet/service")
     resume = pause.resume(kubelet.id, *(step.id for step in back))
@@ -153,7 +153,7 @@ def _with_pause(plan: Plan, steps: Iterable[Step], pause: Pause, *, restarts_pod
     return (*before, *with_order(restored_on_failure(steps), after), kubelet, *back, resume)
 
 
-def _end_pods(plan: Plan, pause: Pause, *, has_etcd: bool) -> tuple[Step, ...]:
+def _stop_pods(plan: Plan, pause: Pause, *, has_etcd: bool) -> tuple[Step, ...]:
     """Stop a control plane's static pods: the API server first, and etcd without causing an election."""
     kubelet = _kubelet_step(plan)
     members = (static_pod(plan, stacked_etcd.MANIFEST),) if has_etcd else ()

@@ -34,7 +34,7 @@ from kubeboot.kube.records import addon_records
 COOKIE = "kubeboot-open"
 ENTRANCE = "/kubeboot-open/"
 LOGIN_HOURS = 8
-_PASSED_ON = ("accept", "accept-language", "content-type", "range", "if-none-match", "if-modified-since")
+_FORWARDED = ("accept", "accept-language", "content-type", "range", "if-none-match", "if-modified-since")
 """The request headers that are forwarded to the addon. Cookies are not, because they contain the key."""
 _RETURNED = (
     "content-type",
@@ -158,7 +158,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             self._send(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, b"too large\n")
             return
         body = self.rfile.read(int(length)) if self.command == "POST" else None
-        headers = {name: self.headers[name] for name in _PASSED_ON if name in self.headers}
+        headers = {name: self.headers[name] for name in _FORWARDED if name in self.headers}
         try:
             target = self.server.page.target(self.path)
         except ValueError:

@@ -21,16 +21,16 @@ from kubeboot.host.local import SEARCH_PATH
 from kubeboot.kube.clients import built_in_kinds
 
 _SKIP_SCHEMA = "--skip-schema-validation"
-_GIVE_VALUES = "set the chart's values with --values FILE or --set PATH=VALUE"
+_VALUES_HINT = "set the chart's values with --values FILE or --set PATH=VALUE"
 LEAVE_PARTS_OUT = "disable parts of the chart with --values, or import them as separate addons"
 _HINTS = (
     ("kubeVersion", "specify the version of your cluster with --kubernetes-version VERSION"),
     ("missing in charts/", "`helm dependency build CHART` downloads the charts that it depends on"),
     (
         r"\.[a-z]+/v\d(\w*\d)?\b(?!\.)|\bCRDs?\b",
-        f"specify the APIs that your cluster serves with --api-versions GROUP/VERSION; {_GIVE_VALUES}",
+        f"specify the APIs that your cluster serves with --api-versions GROUP/VERSION; {_VALUES_HINT}",
     ),
-    ("", _GIVE_VALUES),
+    ("", _VALUES_HINT),
 )
 """Hints for errors of `helm template`. The first pattern that occurs in the error selects the hint."""
 
@@ -162,6 +162,6 @@ def _failure(command: str, messages: str) -> HelmFailed:
     )
 
 
-def unusable(name: str, why: str, hint: str = _GIVE_VALUES) -> errors.ConfigInvalid:
+def unusable(name: str, why: str, hint: str = _VALUES_HINT) -> errors.ConfigInvalid:
     """Return the error for a chart that cannot be imported as an addon."""
     return errors.ConfigInvalid(f"{name} cannot be imported as an addon: {why}", hint=hint, reason="KB_ADDON")

@@ -11,7 +11,7 @@ from kubeboot.pki import build
 from kubeboot.preflight.model import Finding
 
 _REGISTRATION = "apiregistration.k8s.io/v1"
-_ENDS_WITHIN = datetime.timedelta(minutes=2)
+_TERMINATION_GRACE = datetime.timedelta(minutes=2)
 """How long a namespace may be terminating before it is reported."""
 _NORMAL = ("True", "Unknown")
 
@@ -37,7 +37,7 @@ def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
     for namespace in context.list_objects("Namespace"):
         meta = namespace["metadata"]
         since = meta.get("deletionTimestamp")
-        if not since or build.utc_now() - datetime.datetime.fromisoformat(since) < _ENDS_WITHIN:
+        if not since or build.utc_now() - datetime.datetime.fromisoformat(since) < _TERMINATION_GRACE:
             continue
         if reasons := [c["message"] for c in _conditions(namespace) if c["status"] == "True"]:
             yield Finding(

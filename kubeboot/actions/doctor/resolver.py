@@ -33,14 +33,14 @@ def external_names(context: DoctorContext) -> Iterable[Finding]:
     if not settings.managed:
         return
     name = f"kubeboot-{secrets.token_hex(6)}.example.com"
-    working = _answering(host, (*filter(is_ip, settings.upstream), *_current_servers(context)), name)
+    working = _responding(host, (*filter(is_ip, settings.upstream), *_current_servers(context)), name)
     if not working and not settings.upstream:
         return
     pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
     pod_addresses = [address for pod in pods if (address := pod.get("status", {}).get("podIP"))]
     internal = f"kubernetes.default.svc.{context.spec.networking.dns_domain}"
-    running = _answering(host, pod_addresses or [coredns.service_address(context.spec)], internal)
-    if failing := sorted(set(running) - set(_answering(host, running, name))):
+    running = _responding(host, pod_addresses or [coredns.service_address(context.spec)], internal)
+    if failing := sorted(set(running) - set(_responding(host, running, name))):
         contrast = f", although this machine can reach the name server {working[0]}" if working else ""
         yield Finding(
             "ExternalNames",
@@ -77,7 +77,7 @@ def stale_name_servers(context: DoctorContext) -> Iterable[Finding]:
             return
 
 
-def _answering(host: SendsDatagrams, servers: Sequence[str], name: str) -> list[str]:
+def _responding(host: SendsDatagrams, servers: Sequence[str], name: str) -> list[str]:
     query = dns.encode_question(name, secrets.randbits(16))
     with ThreadPoolExecutor(8) as pool:
         responses = pool.map(lambda server: host.exchange(server, 53, query), servers)

@@ -36,7 +36,7 @@ from kubeboot.plans import etcd_plans, settings
 from kubeboot.plans.etcd_plans import RestoredControlPlane
 
 RESTORE = "restore"
-_START_ANEW = (
+_NEW_MACHINE_HINT = (
     "copy /etc/kubernetes/pki of the snapshot's cluster to this machine, run `sudo kubeboot init`, and then "
     "repeat the restore"
 )
@@ -61,7 +61,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     require_same_cluster(host, stored, current)
     others = local.other_members(host, member, local.known_members(member, etcd))
     former = local.other_members(host, member, members)
-    is_new = bool(members) and not _knows(host, members, member)
+    is_new = bool(members) and not _was_member(host, members, member)
     _require_image(host, member)
     has_leader = bool(local.has_leader(etcd, member))
     if unfinished is None and not has_leader:
@@ -84,7 +84,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         emit(
             Notice("warning", f"{name} ({address}) still has the old data: reset it before it is used again")
         )
-    lost, workers = _left_behind(api, host.name) if api and is_new else ((), ())
+    lost, workers = _stranded_nodes(api, host.name) if api and is_new else ((), ())
     return EtcdRepairResult(
         outcome.changed,
         outcome.ok,
@@ -97,13 +97,13 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     )
 
 
-def _knows(host: HostView, members: Iterable[Member], own: LocalMember) -> bool:
+def _was_member(host: HostView, members: Iterable[Member], own: LocalMember) -> bool:
     """Return whether this machine, or its address, was a member of the snapshot's cluster."""
     member_id = local_member.read_member_id(host, own.data_dir)
     return any(member_id == each.id or each.has_peer(own.address) for each in members)
 
 
-def _left_behind(api: ApiView, own_name: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _stranded_nodes(api: ApiView, own_name: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the other control planes and the workers, none of which knows this machine's address."""
     others = [node for node in kube_cluster.list_nodes(api) if node.name != own_name]
     return (
@@ -118,7 +118,7 @@ def _find_member(host: HostView) -> LocalMember:
         return local.find_local_member(host)
     except errors.PreflightFailed as error:
         if error.reason == "KB_NO_ETCD" and membership.find(host) is None:
-            error.hint = f"for a new machine: {_START_ANEW}"
+            error.hint = f"for a new machine: {_NEW_MACHINE_HINT}"
         raise
 
 
@@ -144,7 +144,7 @@ def require_same_cluster(host: HostView, stored: StoredCluster, current: StoredC
     if own.isdisjoint(others) and (not stored.uid or stored.uid != current.uid):
         raise errors.KubebootError(
             "the snapshot is from another cluster: its CAs differ from the CAs on this machine",
-            hint=f"to restore that cluster here, run `sudo kubeboot reset --yes`, {_START_ANEW}",
+            hint=f"to restore that cluster here, run `sudo kubeboot reset --yes`, {_NEW_MACHINE_HINT}",
             reason="KB_OTHER_CLUSTER",
         )
 

@@ -282,7 +282,7 @@ def _node(node: Object) -> NodeStatus:
     )
 
 
-def _is_over(pod: Object) -> bool:
+def _is_terminated(pod: Object) -> bool:
     """Return whether a pod has completed, or failed and was replaced. Static pods are never replaced."""
     phase, owners = pod.get("status", {}).get("phase"), pod["metadata"].get("ownerReferences") or ()
     replaced = any(owner.get("controller") and owner.get("kind") != "Node" for owner in owners)
@@ -291,7 +291,7 @@ def _is_over(pod: Object) -> bool:
 
 def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
     """Return the pod's status; None if the pod has terminated."""
-    if _is_over(pod):
+    if _is_terminated(pod):
         return None
     status: Mapping[str, Any] = pod.get("status", {})
     containers = status.get("containerStatuses", ())

@@ -70,12 +70,12 @@ class _Cluster:
     stacked: bool
 
 
-_KUBEADMS_WAY = "to remove a kubeadm worker, run `kubectl drain NODE`, then `kubectl delete node NODE`"
+_KUBEADM_HINT = "to remove a kubeadm worker, run `kubectl drain NODE`, then `kubectl delete node NODE`"
 
 
 def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
     host = LocalView()
-    foreign_cluster.require_none(host, hint=_KUBEADMS_WAY)
+    foreign_cluster.require_none(host, hint=_KUBEADM_HINT)
     external = external_etcd.read_manifest(host)
     shared_files, own_addresses = (
         cluster_access.read_shared_files(host, external),
@@ -90,7 +90,7 @@ def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
     try:
         control_planes = tuple(address for address, _ in cluster.control_planes(api))
     except errors.KubebootError as error:
-        raise (_explain_silent_api(host, shared_files, error) if stacked else error) from error
+        raise (_explain_unavailable_api(host, shared_files, error) if stacked else error) from error
     etcd: Etcd = NoEtcd()
     if stacked:
         tell = lambda text: emit(Notice("info", text))  # noqa: E731
@@ -139,7 +139,7 @@ def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Api:
     return cluster_access.connect_with_kubeconfig(kubeconfig)
 
 
-def _explain_silent_api(
+def _explain_unavailable_api(
     host: HostView, shared_files: Mapping[str, bytes], error: errors.KubebootError
 ) -> errors.KubebootError:
     """Return the API's error, or a more specific one if etcd has lost quorum."""

@@ -24,7 +24,7 @@ _NOT_FOUND, _INVALID = 404, 422
 _TOO_EARLY = re.compile("failed calling webhook|error looking up service account")
 _SYSTEM_NAMESPACES = ("default", "kube-node-lease", "kube-public", KUBE_SYSTEM)
 """A new API server creates them within its first seconds."""
-_TRIAL = "kubeboot-trial"
+_DRY_RUN_NAME = "kubeboot-trial"
 """The name used in dry runs of Jobs, and of objects whose namespace does not exist yet."""
 
 
@@ -62,7 +62,9 @@ class RequireApplicable(Step):
             if key in foreign:
                 if key not in shared and (missing := _missing_labels(obj, foreign[key])):
                     return _lacks(key, missing)
-            elif error := _refusal(api, _on_trial(obj) if key.namespace in new else _as_new(obj)):
+            elif error := _refusal(
+                api, _in_existing_namespace(obj) if key.namespace in new else _as_new(obj)
+            ):
                 is_missing = isinstance(error, ApiError) and error.status == _NOT_FOUND
                 if blocked := self._missing(api, obj) if is_missing else self._refused(obj, live[key], error):
                     return blocked
@@ -126,16 +128,16 @@ def _reason(obj: Object, message: str) -> str:
     return re.sub(r", got .*?(?=, \.|$)", "", reason) if obj["kind"] == "Secret" else reason
 
 
-def _on_trial(obj: Object) -> Object:
+def _in_existing_namespace(obj: Object) -> Object:
     """Move an object whose namespace does not exist yet into an existing namespace, for a dry run."""
     is_custom = built_in_kinds.is_custom(obj["apiVersion"])  # its schema may allow only one name
-    name = obj["metadata"]["name"] if is_custom else _TRIAL
+    name = obj["metadata"]["name"] if is_custom else _DRY_RUN_NAME
     return {**obj, "metadata": {**obj["metadata"], "name": name, "namespace": KUBE_SYSTEM}}
 
 
 def _as_new(obj: Object) -> Object:
     """Rename a Job for a dry run, because a changed Job replaces the existing one instead of updating it."""
-    return {**obj, "metadata": {**obj["metadata"], "name": _TRIAL}} if obj["kind"] == "Job" else obj
+    return {**obj, "metadata": {**obj["metadata"], "name": _DRY_RUN_NAME}} if obj["kind"] == "Job" else obj
 
 
 def _arguments(key: ObjectKey) -> str:

@@ -17,7 +17,7 @@ from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 
 CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 CLAIM = ("v1", "PersistentVolumeClaim")
-_MAKERS = (FIELD_MANAGER, "kube-controller-manager")
+_CREATORS = (FIELD_MANAGER, "kube-controller-manager")
 """kubeboot, and the controllers that create pods, endpoints and claims for its objects."""
 _POLICY = "helm.sh/resource-policy"
 _NAMES_SHOWN = 4
@@ -31,7 +31,7 @@ def is_made_by_kubeboot(live: Object) -> bool:
     labels (`metadata.managedFields`); programs that change a part of it later do not.
     """
     meta = live["metadata"]
-    return has_label(live) and not any(map(_is_other_maker, meta.get("managedFields") or ()))
+    return has_label(live) and not any(map(_is_other_creator, meta.get("managedFields") or ()))
 
 
 def has_label(live: Object) -> bool:
@@ -44,10 +44,10 @@ def is_kept(live: Object) -> bool:
     return str((live["metadata"].get("annotations") or {}).get(_POLICY)).strip().lower() == "keep"
 
 
-def _is_other_maker(entry: Mapping[str, Any]) -> bool:
+def _is_other_creator(entry: Mapping[str, Any]) -> bool:
     labels = ((entry.get("fieldsV1") or {}).get("f:metadata") or {}).get("f:labels") or {}
-    is_maker = bool(labels) if entry.get("operation") == "Apply" else "." in labels
-    return is_maker and entry.get("manager") not in _MAKERS
+    is_creator = bool(labels) if entry.get("operation") == "Apply" else "." in labels
+    return is_creator and entry.get("manager") not in _CREATORS
 
 
 def claims(api: ApiView, record: Record) -> tuple[Object, ...]:
@@ -131,9 +131,11 @@ class Leftovers:
         uids = {obj["metadata"].get("uid") for obj in found}
         deleted = claims(self.api, self.record) if self.volumes else ()
         going = {ObjectKey.of(claim) for claim in deleted if not is_kept(claim)}
-        return tuple(obj for obj in found if ObjectKey.of(obj) not in going and not self._goes(obj, uids))
+        return tuple(
+            obj for obj in found if ObjectKey.of(obj) not in going and not self._is_deleted(obj, uids)
+        )
 
-    def _goes(self, obj: Object, uids: Iterable[object]) -> bool:
+    def _is_deleted(self, obj: Object, uids: Iterable[object]) -> bool:
         """Return whether an object is deleted with the addon, or depends on another object in `uids`."""
         meta = obj["metadata"]
         if owners := meta.get("ownerReferences"):

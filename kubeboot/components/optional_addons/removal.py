@@ -22,7 +22,7 @@ from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
 from kubeboot.steps.objects import check_api
 
-_ENTRANCES = ("APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
+_API_EXTENSIONS = ("APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 """While their servers are down, the API server rejects other requests, and no namespace can be deleted."""
 _NAMES_SHOWN = 4
 
@@ -39,7 +39,7 @@ STAGES = {
 
 def stage(key: ObjectKey) -> int:
     """Return the stage in which an object of an addon is removed."""
-    if key.kind in _ENTRANCES:
+    if key.kind in _API_EXTENSIONS:
         return ENTRANCES
     if key.kind == "Namespace":
         return NAMESPACES
@@ -64,13 +64,13 @@ class DeleteObjects(Step):
         return check_api(view, lambda: self._check(view.api))
 
     def _check(self, api: ApiView) -> Check:
-        objects = tuple(map(ObjectKey.of, self._doomed(api)))
+        objects = tuple(map(ObjectKey.of, self._objects_to_delete(api)))
         if not objects:
             return Ok()
         diff = "".join(f"-{key}\n" for key in objects)
         return Drift(f"delete {shortened(map(str, objects), _NAMES_SHOWN)}", "remove", diff)
 
-    def _doomed(self, api: ApiView) -> tuple[Object, ...]:
+    def _objects_to_delete(self, api: ApiView) -> tuple[Object, ...]:
         record = addon_records.read(api, self.addon)
         if record is None:
             return ()
@@ -88,7 +88,7 @@ class DeleteObjects(Step):
         return any(each is not None and each["metadata"].get("uid") == meta.get("uid") for each in kept)
 
     def apply(self, target: Target, values: Values) -> None:
-        for live in self._doomed(target.api):
+        for live in self._objects_to_delete(target.api):
             if live["kind"] == "StatefulSet":
                 self._label_claims(target.api, live)
             target.api.delete(*ObjectKey.of(live), uid=live["metadata"].get("uid", ""))
