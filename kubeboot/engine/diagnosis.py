@@ -26,14 +26,14 @@ RECENT = 30.0
 BEFORE_WAIT = 15.0
 """Unscaled seconds by which a stopped component's error may precede the start of the wait."""
 
-_API = r"\bAPI\b|does not answer"
+_API = r"\bAPI\b|does not (answer|respond)"
 _NETWORK = r"pod network|\bcni\b|flannel|\bDNS\b"
 COMPONENTS = {
     "etcd": rf"{_API}|\betcd\b",
     "kube-apiserver": rf"{_API}|kube-apiserver",
     "kube-controller-manager": r"kube-controller-manager|pod network",
     "kube-scheduler": r"kube-scheduler|\bDNS\b",
-    "haproxy": r"haproxy|does not answer",
+    "haproxy": r"haproxy|does not (answer|respond)",
     "keepalived": r"keepalived",
     "kube-proxy": r"kube-proxy|\bDNS\b",
     "kube-flannel": _NETWORK,
