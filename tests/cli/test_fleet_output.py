@@ -40,17 +40,17 @@ def plain(verbose: bool = False) -> list[str]:
     return [line for event in EVENTS for line in lines.format_event(event)]
 
 
-def test_one_line_an_event_and_a_summary_of_machines() -> None:
+def test_one_line_per_machine_and_stage_and_a_summary_of_machines() -> None:
     assert plain() == [
         "prod: hosts.ini · cp-1, w-1, w-2",
-        f"✓ {'cp-1  Run the kubelet':<56}  1.0s",
+        "cp-1  changing",
         "cp-1  done, 1 changed  3.0s",
         "w-1  unchanged",
         "w-2  unreachable: w-2: no answer",
         "  hint: check the address",
         "stopped after 12.0s: machines: 1 changed, 1 unchanged, 1 failed or unreachable",
     ]
-    assert "cp-1  changing" in plain(verbose=True)
+    assert plain(verbose=True)[1:3] == ["cp-1  changing", f"✓ {'cp-1  Run the kubelet':<56}  1.0s"]
 
 
 def board(*events: Event, width: int = 80) -> list[str]:

@@ -43,15 +43,15 @@ def test_colour_is_never_the_only_signal() -> None:
 
 
 def test_ascii_terminals_get_ascii_marks() -> None:
-    said = plain_text(GOOD[1:], Terminal(utf8=False))
+    said = plain_text(GOOD[1:], Terminal(utf8=False), verbose=True)
     assert said.isascii()
     assert "* " in said
     assert "up to 4m0s" in said
 
 
-def test_a_long_wait_is_told_of_every_five_seconds() -> None:
+def test_verbose_output_reports_a_wait_every_five_seconds() -> None:
     clock = Clock()
-    lines = LineFormatter(Terminal(), False, clock)
+    lines = LineFormatter(Terminal(), True, clock)
     told = []
     for second in range(12):
         clock.now = float(second)

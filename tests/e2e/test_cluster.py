@@ -103,6 +103,8 @@ def test_preflight_finds_nothing_wrong(cp: Machine) -> None:
 def test_init_makes_a_control_plane_whose_dns_answers(cp: Machine) -> None:
     done = cp.run("kubeboot", "init")
     assert "kubeboot join 192.168." in done.out + done.err
+    lines = [line for line in (done.err + done.out).splitlines() if not line.startswith("warning:")]
+    assert len(lines) <= 25, done.err
     answer = cp.run("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "get", "nodes", "-o", "name")
     assert answer.out.split() == ["node/cp-1"]
 

@@ -75,7 +75,7 @@ def without(lab: Lab, folder: Path, *names: str) -> Path:
 def test_all_of_it_is_made_in_one_run(lab: Lab, clean: dict[str, dict[str, str]], config: str) -> None:
     told = kubeboot(lab, "plan", "--config", config, code=10).out
     assert "hook/before_host" in told and "Join as a load balancer" in told
-    said = kubeboot(lab, "up", "--config", config).err
+    said = kubeboot(lab, "up", "-v", "--config", config).err
     assert f"machines: {len(ALL)} changed" in said and "harden.yml: Harden it" in said
     assert set(nodes(lab)) == {"cp-1", "cp-2", "worker-1"}
     assert members(lab["etcd-1"]) == dict.fromkeys(ALL[:3], True)

@@ -1,12 +1,13 @@
-"""The plain reporter: a line for each step that changed something, was waited for or failed."""
+"""The plain reporter, which prints progress line by line, and the reporter for dry runs."""
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 
 from kubeboot.cli.console import Console, Terminal
-from kubeboot.cli.output import text
+from kubeboot.cli.output import brief, text
 from kubeboot.engine.events import (
     Event,
     HostFinished,
@@ -20,65 +21,110 @@ from kubeboot.engine.events import (
 )
 
 _WAIT_INTERVAL = 5.0
-"""Seconds between two lines about the same wait."""
+"""With -v: seconds between two lines about the same wait."""
+_POLL_INTERVAL = 0.5
+"""Seconds between two checks for waits that have become long enough to report."""
 
 
 class LineFormatter:
-    """Turns the events of a run into lines, and counts its steps."""
+    """Turns the events of a run into lines, and counts its steps.
+
+    With `verbose`, every step gets a line. Otherwise every phase does, or in a fleet every stage of each
+    machine. Failures, warnings and results always get a line.
+    """
 
     def __init__(self, terminal: Terminal, verbose: bool, clock: Callable[[], float]) -> None:
         self._terminal = terminal
         self._verbose = verbose
         self._clock = clock
         self._waited: dict[tuple[str, str], float] = {}
+        self._phases = brief.PhaseTracker()
+        self._waits = brief.WaitTracker()
+        self._stages: dict[str, str] = {}
         self.hosts: tuple[str, ...] = ()
         self.total = 0
         self._is_fleet = False
         self.done = 0
 
     def format_event(self, event: Event) -> list[str]:
-        """The lines to print for an event."""
+        """Return the lines to print for an event."""
         match event:
             case RunStarted():
                 self.hosts, self.total, self.done = event.hosts, event.steps, 0
-                self._is_fleet = event.fleet
+                self._is_fleet, self._phases, self._stages = event.fleet, brief.PhaseTracker(), {}
                 return [text.format_run_start(event, self._terminal)]
             case StepStarted():
+                self._phases.record(event, self._clock())
                 return []
             case StepWaiting():
                 return self._waiting(event)
             case StepFinished():
-                return self._finished(event)
+                self.done += 1
+                return self._finished_verbose(event) if self._verbose else self._finished_brief(event)
             case Notice():
-                return [text.format_notice(event, self._terminal)]
+                is_shown = self._verbose or self._waits.should_print(event, self._clock())
+                return [text.format_notice(event, self._terminal)] if is_shown else []
             case RunFinished():
-                return [
-                    text.format_summary(event) if not self._is_fleet else text.format_fleet_summary(event)
-                ]
+                return self._run_finished(event)
             case HostStage():
-                return [text.format_stage(event, self._terminal)] if self._verbose else []
+                is_repeated = self._stages.get(event.host) == event.stage
+                self._stages[event.host] = event.stage
+                return [text.format_stage(event, self._terminal)] if self._verbose or not is_repeated else []
             case HostFinished():
                 return text.format_host_result(event, self._terminal)
 
+    def format_long_waits(self) -> list[str]:
+        """Return the lines for waits that have lasted long enough to be reported now."""
+        waits = self._waits.take_due(self._clock())
+        return [text.format_wait(wait, self._terminal, self.hosts) for wait in waits]
+
     def _waiting(self, event: StepWaiting) -> list[str]:
         now, key = self._clock(), (event.host, event.step)
+        if not self._verbose:
+            self._waits.record(event, now, self._machine(event.host))
+            return []
         if now - self._waited.get(key, -_WAIT_INTERVAL) < _WAIT_INTERVAL:
             return []
         self._waited[key] = now
         return [text.format_wait(event, self._terminal, self.hosts)]
 
-    def _finished(self, event: StepFinished) -> list[str]:
-        self.done += 1
+    def _machine(self, host: str) -> str:
+        """Return the name under which waits are grouped. A run on one machine includes the cluster's."""
+        return host if len(self.hosts) > 1 else ""
+
+    def _finished_verbose(self, event: StepFinished) -> list[str]:
         waited = self._waited.pop((event.host, event.step), None) is not None
-        if event.state == "skipped" or (event.state == "ok" and not waited and not self._verbose):
+        if event.state == "skipped":
             return []
         width = len(str(self.total))
         counter = f"[{self.done:>{width}}/{self.total}] " if self.total else ""
         return [text.format_step(event, self._terminal, self.hosts, counter, waited=waited)]
 
+    def _finished_brief(self, event: StepFinished) -> list[str]:
+        now = self._clock()
+        self._waits.record(event, now, self._machine(event.host))
+        self._phases.record(event, now)
+        stands_alone = not self._is_fleet and brief.phase_of(event.step) is None
+        has_line = event.state == "failed" or (event.state == "changed" and stands_alone)
+        lines = [text.format_step(event, self._terminal, self.hosts)] if has_line else []
+        return lines if self._is_fleet else [*lines, *self._complete_phases()]
+
+    def _run_finished(self, event: RunFinished) -> list[str]:
+        if self._is_fleet:
+            return [text.format_fleet_summary(event)]
+        has_succeeded = not (event.failed or event.interrupted)
+        return [*self._complete_phases(at_end=has_succeeded), text.format_summary(event)]
+
+    def _complete_phases(self, *, at_end: bool = False) -> list[str]:
+        phases = self._phases.take_complete(at_end=at_end)
+        return [text.format_phase(title, seconds, self._terminal) for title, seconds in phases]
+
 
 class PlainReporter:
-    """Prints lines on stderr."""
+    """Prints lines on stderr.
+
+    A wait produces no events while its state stays the same, so a background thread reports long waits.
+    """
 
     def __init__(
         self,
@@ -89,15 +135,34 @@ class PlainReporter:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._console = console
+        self._verbose = verbose
         self._lines = LineFormatter(terminal, verbose, clock)
+        self._lock = threading.RLock()  # a signal handler may emit an event while its thread prints one
+        self._stop: threading.Event | None = None
 
     def show(self, event: Event) -> None:
-        """Print the event's lines."""
-        for line in self._lines.format_event(event):
-            self._console.say(line)
+        """Print the lines of an event."""
+        with self._lock:
+            for line in self._lines.format_event(event):
+                self._console.say(line)
+            if isinstance(event, RunFinished):
+                self.close()
+            elif isinstance(event, StepWaiting) and self._stop is None and not self._verbose:
+                self._stop = threading.Event()
+                threading.Thread(target=self._watch, args=(self._stop,), name="waits", daemon=True).start()
+
+    def _watch(self, stop: threading.Event) -> None:
+        while not stop.wait(_POLL_INTERVAL):
+            with self._lock:
+                for line in () if stop.is_set() else self._lines.format_long_waits():
+                    self._console.say(line)
 
     def close(self) -> None:
-        """Nothing to close."""
+        """Stop reporting waits, until the next one begins."""
+        with self._lock:
+            if self._stop is not None:
+                self._stop.set()
+                self._stop = None
 
 
 # The plan that a dry run prints.

@@ -80,6 +80,12 @@ def format_step(
     )
 
 
+def format_phase(title: str, seconds: float, terminal: Terminal) -> str:
+    """Format the line of a completed phase."""
+    mark, duration = terminal.paint("good", terminal.symbols.done), format_seconds(seconds)
+    return f"{mark} {_padded(title, terminal)}  {terminal.paint('dim', duration)}"
+
+
 def _padded(text: str, terminal: Terminal) -> str:
     return text if terminal.width and terminal.width < _TITLE_WIDTH + 24 else f"{text:<{_TITLE_WIDTH}}"
 
