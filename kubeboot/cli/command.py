@@ -44,7 +44,9 @@ def _print_help(ctx: click.Context, _param: click.Parameter, value: bool) -> Non
 def _shared_options() -> list[click.Parameter]:
     stored: dict[str, Any] = {"expose_value": False, "callback": _store_setting}
     return [
-        click.Option(["-v", "--verbose"], count=True, help="more output; -vv also prints the log", **stored),
+        click.Option(
+            ["-v", "--verbose"], count=True, help="print every step; -vv also prints the log", **stored
+        ),
         click.Option(["-q", "--quiet"], is_flag=True, help="print only errors on stderr", **stored),
         click.Option(["--debug"], is_flag=True, help="show tracebacks", **stored),
         click.Option(
@@ -56,6 +58,24 @@ def _shared_options() -> list[click.Parameter]:
             **stored,
         ),
     ]
+
+
+def _yes_option(params: Sequence[click.Parameter]) -> list[click.Parameter]:
+    """Return --yes for a command that does not define it, so that scripts can pass it to any command.
+
+    A command that passes its arguments on to another program gets no -y, which may be meant for that program.
+    """
+    if any("--yes" in param.opts for param in params):
+        return []
+    passes_arguments = any(param.type is click.UNPROCESSED for param in params)
+    option = click.Option(
+        ["--yes"] if passes_arguments else ["-y", "--yes"],
+        is_flag=True,
+        expose_value=False,
+        allow_from_autoenv=False,
+        help="accepted for scripts; this command needs no confirmation",
+    )
+    return [option]
 
 
 def _output_option(choices: Sequence[str]) -> click.Option:
@@ -130,7 +150,8 @@ class Command(_WithHelp):
         kwargs.setdefault("context_settings", dict(_CONTEXT))
         super().__init__(*args, **kwargs)
         self.examples = tuple(examples)
-        self.params += ([_output_option(outputs)] if outputs else []) + _shared_options()
+        self.params += ([_output_option(outputs)] if outputs else []) + _yes_option(self.params)
+        self.params += _shared_options()
         for param in self.params:
             if param.metavar in ("FILE", "FILE..."):
                 param.type = FileName()
