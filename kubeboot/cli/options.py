@@ -98,9 +98,19 @@ def list_option(*names: str, help: str, metavar: str) -> Callable[[F], F]:
     )
 
 
+bundle_key_option = spec_option(
+    "--bundle-key",
+    field="artifacts.bundleKeyFile",
+    local_path=True,
+    metavar="FILE",
+    help="accept only a bundle that is signed by one of the SSH public keys in this file",
+)
+
+
 def make_bundle_option(help: str) -> Callable[[F], F]:
-    """The option that names a bundle."""
-    return spec_option("--bundle", field="artifacts.bundle", local_path=True, metavar="FILE", help=help)
+    """Return the options that specify a bundle and the key that must have signed it."""
+    bundle = spec_option("--bundle", field="artifacts.bundle", local_path=True, metavar="FILE", help=help)
+    return lambda command: bundle(bundle_key_option(command))
 
 
 config_option = click.option(

@@ -6,13 +6,11 @@ from typing import Any
 
 import click
 
+from kubeboot import errors
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
-
-_WOULD_CHANGE = 10
-"""The exit code of `plan` when `up` would change something."""
 
 
 @click.command(
@@ -78,7 +76,7 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     with command_output.open_output(ctx, dry_run=True) as emit:
         result = fleet_plan.plan(run_options, emit, prompter)
     exit_code = fleet_options.print_result(current_runtime(ctx), "PlanResult", result)
-    return exit_code or (0 if result.clean else _WOULD_CHANGE)
+    return exit_code or (0 if result.clean else errors.EXIT_WOULD_CHANGE)
 
 
 @click.command(

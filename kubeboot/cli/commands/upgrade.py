@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from kubeboot import errors
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -23,9 +24,6 @@ if TYPE_CHECKING:
     from kubeboot.fleet.upgrade.preview import UpgradePlan
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-_WOULD_CHANGE = 10
-"""The exit code of `upgrade plan` when there is something to do."""
 
 
 class Share(click.ParamType[str]):
@@ -118,7 +116,7 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     command_output.print_output(
         current_runtime(ctx), "UpgradePlan", _plan_data(found), lambda: _plan_text(found)
     )
-    return _WOULD_CHANGE if found.has_changes else 0
+    return errors.EXIT_WOULD_CHANGE if found.has_changes else 0
 
 
 @upgrade.command(
