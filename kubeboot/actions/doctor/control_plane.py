@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -17,10 +15,10 @@ from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import defragmentation
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.kube.clients import answers, client
-from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.kube.clients import client
 from kubeboot.kube.etcd import etcd_usage
-from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, Member
+from kubeboot.kube.etcd.etcd_client import ClientCredentials, MemberClient
 from kubeboot.kube.etcd.etcd_usage import Ask
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
@@ -39,10 +37,10 @@ def etcd(context: DoctorContext) -> Iterable[Finding]:
         yield Finding("EtcdData", missing.message, missing.hint)
         return
     try:
-        ask = member(context)
-        members = ask("/v3/cluster/member/list", {}).get("members", ())
-        advice = space.advise(context.host, context.address, len(members))
-        yield from etcd_findings(ask, members, advice, context.remove_command)
+        with contextlib.closing(connect_member(context)) as local:
+            members = local.stored_members()
+            advice = space.advise(context.host, context.address, len(members))
+            yield from etcd_findings(local, members, advice, context.remove_command)
     except errors.KubebootError as error:
         yield Finding(
             "Etcd",
@@ -75,28 +73,27 @@ def snapshots(context: DoctorContext) -> Iterable[Finding]:
 
 
 def etcd_findings(
-    ask: Ask, members: Sequence[Mapping[str, Any]], advice: RoomAdvice, remove_command: str
+    local: MemberClient, members: Sequence[Member], advice: RoomAdvice, remove_command: str
 ) -> Iterable[Finding]:
     """Yield the findings that follow from a member's responses."""
-    status = ask("/v3/maintenance/status", {})
-    alarms = ask("/v3/maintenance/alarm", {"action": "GET"}).get("alarms", ())
+    status, alarms = local.own_status(), local.alarms()
     yield from _leader(status)
-    if any(alarm.get("alarm") == "NOSPACE" for alarm in alarms):
-        usage = advice.read_usage(ask)
+    if any(alarm.kind == "NOSPACE" for alarm in alarms):
+        usage = advice.read_usage(local.ask)
         message = f"etcd accepts no writes (alarm NOSPACE): {space.describe(usage)}"
         yield Finding("EtcdAlarm-NOSPACE", message, advice.hint(usage, alarmed=True))
     else:
-        yield from _size(status, ask, advice)
+        yield from _size(status, local.ask, advice)
     for alarm in alarms:
-        if alarm.get("alarm") != "NOSPACE":
+        if alarm.kind != "NOSPACE":
             yield _alarm(alarm, members, advice.function)
     for entry in members:
         yield from _learner(entry, remove_command)
 
 
-def _alarm(alarm: Mapping[str, Any], members: Sequence[Mapping[str, Any]], etcdctl_function: str) -> Finding:
-    kind, id = str(alarm.get("alarm", "UNKNOWN")), str(alarm.get("memberID", "0"))
-    name = next((str(member.get("name")) for member in members if str(member.get("ID")) == id), "")
+def _alarm(alarm: Alarm, members: Sequence[Member], etcdctl_function: str) -> Finding:
+    kind, id = alarm.kind, alarm.member_id
+    name = next((member.name for member in members if member.id == id), "")
     text = f"etcd has raised the alarm {kind}"
     if kind != "CORRUPT":
         return Finding(f"EtcdAlarm-{kind}", text, f"as root: {etcdctl_function}; e alarm disarm")
@@ -132,10 +129,10 @@ def _size(status: Mapping[str, Any], ask: Ask, advice: RoomAdvice) -> Iterable[F
         )
 
 
-def _learner(member: Mapping[str, Any], remove_command: str) -> Iterable[Finding]:
-    if member.get("isLearner") or not member.get("name"):
-        hosts = [addresses.host_of(url.partition("://")[2]) for url in member.get("peerURLs", ())]
-        name = member.get("name") or next(iter(hosts), "")
+def _learner(member: Member, remove_command: str) -> Iterable[Finding]:
+    if member.learner or not member.name:
+        hosts = [addresses.host_of(url.partition("://")[2]) for url in member.peer_urls]
+        name = member.name or next(iter(hosts), "")
         yield Finding(
             "EtcdLearner",
             f"etcd member {name} is a learner: it is joining, or its join did not finish",
@@ -144,8 +141,8 @@ def _learner(member: Mapping[str, Any], remove_command: str) -> Iterable[Finding
         )
 
 
-def member(context: DoctorContext) -> Ask:
-    """Requests to this machine's etcd member; KubebootError if there are no credentials for it."""
+def connect_member(context: DoctorContext) -> MemberClient:
+    """Return a client for the local etcd member. Raise KubebootError if there are no credentials for it."""
     read = context.host.read
     identity = f"{space.PKI}/healthcheck-client"
     authority, certificate, key = (
@@ -154,19 +151,7 @@ def member(context: DoctorContext) -> Ask:
     if not key:
         raise errors.KubebootError(f"there is no {identity}.key on this machine")
     server = addresses.url(loopback(context.address), CLIENT_PORT)
-    session = Session(Endpoint(server, authority, certificate, key, tls_server_name="localhost"))
-
-    def ask(path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
-        answer = session.request(
-            "POST", path, json.dumps(data).encode(), {"Content-Type": "application/json"}, 5.0
-        )
-        result = json.loads(answer.body) if answer.status == 200 else None
-        if not isinstance(result, dict):
-            message = answers.status_message(answer.body)
-            raise errors.KubebootError(f"it answers {answer.status} to {path}: {message}")
-        return result
-
-    return ask
+    return MemberClient(ClientCredentials(authority, certificate, key), server)
 
 
 # Encryption of Secrets in etcd
@@ -186,38 +171,25 @@ def encryption(context: DoctorContext) -> Iterable[Finding]:
     if not (context.control_plane and context.spec.api_server.encrypt_secrets):
         return
     if context.spec.etcd.external is None:
-        with contextlib.suppress(errors.KubebootError):
-            directory = f"{external_etcd.prefix(context.spec)}secrets/"
-            yield from unencrypted_secrets(member(context), directory.encode())
+        with contextlib.suppress(errors.KubebootError), contextlib.closing(connect_member(context)) as local:
+            yield from unencrypted_secrets(local, f"{external_etcd.prefix(context.spec)}secrets/")
     admin = context.host.read(ADMIN_CONF)
     for address, port in haproxy.read_api_servers(context.host) if admin else ():
         yield from _unreadable_secrets(admin or b"", addresses.join(address, port))
 
 
-def unencrypted_secrets(ask: Ask, directory: bytes) -> Iterable[Finding]:
+def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding]:
     """Report unencrypted Secrets in etcd. `directory` is the prefix of their keys."""
-    rows = [row for order in ("ASCEND", "DESCEND") for row in _rows(ask, directory, order)]
-    unencrypted = sorted({key for key, value in rows if not value.startswith(ENCRYPTED)})
+    values = local.sample_values(directory, SAMPLE)
+    unencrypted = sorted(key for key, value in values.items() if not value.startswith(ENCRYPTED))
     if unencrypted:
-        names = ", ".join(key.removeprefix(directory).decode(errors="replace") for key in unencrypted[:3])
+        names = ", ".join(key.removeprefix(directory) for key in unencrypted[:3])
         more = " and more" if len(unencrypted) > 3 else ""
         yield Finding(
             "SecretsInClear",
             f"Secrets are unencrypted in etcd: {names}{more}",
             f"if the API servers show no Drift, rewrite all Secrets: {REWRITE}",
         )
-
-
-def _rows(ask: Ask, directory: bytes, order: str) -> Iterable[tuple[bytes, bytes]]:
-    end = directory[:-1] + bytes([directory[-1] + 1])
-    request = {"key": _base64(directory), "range_end": _base64(end), "limit": SAMPLE,
-                "sort_target": "MOD", "sort_order": order}  # fmt: skip
-    for row in ask("/v3/kv/range", request).get("kvs", ()):
-        yield base64.b64decode(row["key"]), base64.b64decode(row.get("value", ""))
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 def _unreadable_secrets(admin: bytes, server: str) -> Iterable[Finding]:

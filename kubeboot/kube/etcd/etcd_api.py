@@ -78,6 +78,14 @@ class MemberStatus:
     """The member's alarms and errors."""
 
 
+@dataclasses.dataclass(frozen=True)
+class Alarm:
+    """An alarm, such as NOSPACE or CORRUPT. `member_id` is "0" if it does not refer to one member."""
+
+    kind: str
+    member_id: str = "0"
+
+
 class EtcdView(Protocol):
     """Read-only access to etcd."""
 

@@ -14,7 +14,7 @@ from kubeboot import errors
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
-from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, EtcdRefused, EtcdUnavailable, Member, MemberStatus
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, EtcdRefused, EtcdUnavailable, Member, MemberStatus
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.pki import build, pem, profiles
 
@@ -120,6 +120,25 @@ class Client:
             size=int(fields.get("dbSize", 0)),
             problems=tuple(map(str, fields.get("errors") or ())),
         )
+
+    def alarms(self) -> tuple[Alarm, ...]:
+        """Return the alarms that are raised for any member."""
+        entries = self._request("/v3/maintenance/alarm", {"action": "GET"}).get("alarms", ())
+        return tuple(Alarm(str(e.get("alarm", "UNKNOWN")), str(e.get("memberID", "0"))) for e in entries)
+
+    def sample_values(self, prefix: str, count: int) -> Mapping[str, bytes]:
+        """Return the `count` oldest and the `count` newest values under a prefix, by their last change."""
+        start = prefix.encode()
+        request = {"key": _base64(start), "range_end": _base64(_end_of(start)), "limit": count}
+        pages = (
+            self._request("/v3/kv/range", {**request, "sort_target": "MOD", "sort_order": order})
+            for order in ("ASCEND", "DESCEND")
+        )
+        return {
+            base64.b64decode(row["key"]).decode(errors="replace"): base64.b64decode(row.get("value", ""))
+            for page in pages
+            for row in page.get("kvs", ())
+        }
 
     def value_heads(self, prefix: str) -> Mapping[str, bytes]:
         return {key: base64.b64decode(value[:_HEAD]) for key, value in self._encoded_values(prefix)}
@@ -245,6 +264,23 @@ class Client:
             tls_server_name=self._server_name,
         )
         return Session(endpoint, self._dialler, self._scale)
+
+
+class MemberClient(Client):
+    """A client for the one member at `server`. It never falls back to another, which would hide a failure."""
+
+    def __init__(self, credentials: ClientCredentials, server: str) -> None:
+        super().__init__(credentials, (server,))
+        self._server = server
+
+    def own_status(self) -> Mapping[str, Any]:
+        """Return this member's status, waiting as long as for any other request."""
+        return self._request("/v3/maintenance/status", {})
+
+    def _request(
+        self, path: str, data: Mapping[str, Any], last: frozenset[str] = frozenset()
+    ) -> Mapping[str, Any]:
+        return self._post(self._server, path, data, REQUEST_TIMEOUT)
 
 
 def _is_unavailable(status: int, reason: str) -> bool:

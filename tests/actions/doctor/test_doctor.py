@@ -26,6 +26,7 @@ from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.records.addon_records import Record
 from kubeboot.kube.records.upgrade_record import CORDONED as BY_UPGRADE
 from kubeboot.preflight.model import Finding
+from tests.actions.doctor.support import ScriptedMember
 from tests.cli.support import run
 from tests.fakes.api import FakeApi
 from tests.fakes.healthy_cluster import a_node, a_pod, api_of, found, host_of, well
@@ -214,14 +215,12 @@ def _findings(
     answers: Mapping[str, Mapping[str, Any]] = {
         "/v3/maintenance/status": {"leader": "7", "dbSize": "20480", **status},
         "/v3/maintenance/alarm": {"alarms": list(alarms)},
+        "/v3/cluster/member/list": {"members": [{"ID": "1", **member} for member in members]},
         "/v3/kv/range": {},
     }
-    advice = RoomAdvice("e() { :; }")
-    return list(
-        control_plane.etcd_findings(
-            lambda path, data: answers[path], members, advice, "sudo kubeboot node remove"
-        )
-    )
+    advice, local = RoomAdvice("e() { :; }"), ScriptedMember(lambda path, data: answers[path])
+    members = local.stored_members()
+    return list(control_plane.etcd_findings(local, members, advice, "sudo kubeboot node remove"))
 
 
 def _etcd(status: dict[str, Any], alarms: tuple[str, ...] = (), members: tuple[Any, ...] = ()) -> list[str]:
@@ -269,7 +268,7 @@ THREE = tuple({"ID": str(number), "name": f"cp-{number - 9}"} for number in (10,
 
 def test_a_member_with_other_data_is_replaced_before_the_alarm_is_disarmed() -> None:
     (one,) = _findings({}, ({"memberID": "12", "alarm": "CORRUPT"},), THREE)
-    assert one.message == "etcd raises the alarm CORRUPT: the data of cp-3 differ from the others'"
+    assert one.message == "etcd has raised the alarm CORRUPT: the data of cp-3 differs from other members"
     assert "e member remove c && e alarm disarm; then `sudo kubeboot reset --force` on cp-3" in one.hint
     assert "compact" not in one.hint
     for raised, members in (

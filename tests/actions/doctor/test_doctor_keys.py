@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import pytest
@@ -20,13 +20,14 @@ from kubeboot.kube.clients.api import ApiError
 from kubeboot.kube.clients.http import Response
 from kubeboot.pki import kubeconfig
 from kubeboot.preflight.model import Finding
+from tests.actions.doctor.support import ScriptedMember
 from tests.fakes import tls
 from tests.fakes.healthy_cluster import host_of, well
 
 pytestmark = pytest.mark.sim
 
 
-def _stored(*values: bytes) -> Callable[[str, Any], dict[str, Any]]:
+def _stored(*values: bytes) -> ScriptedMember:
     """etcd's answers: Secrets s0, s1 … with these values, the last ones with their order turned round."""
 
     def ask(path: str, body: Mapping[str, Any]) -> dict[str, Any]:
@@ -39,11 +40,11 @@ def _stored(*values: bytes) -> Callable[[str, Any], dict[str, Any]]:
         found = rows if body["sort_order"] == "ASCEND" else rows[::-1]
         return {"kvs": found[: body["limit"]]}
 
-    return ask
+    return ScriptedMember(ask)
 
 
 def unencrypted(*values: bytes) -> Iterable[Finding]:
-    return control_plane.unencrypted_secrets(_stored(*values), b"/registry/secrets/")
+    return control_plane.unencrypted_secrets(_stored(*values), "/registry/secrets/")
 
 
 def test_a_secret_in_clear_is_found_among_the_oldest_and_the_newest() -> None:
@@ -58,7 +59,7 @@ def test_a_secret_in_clear_is_found_among_the_oldest_and_the_newest() -> None:
 
 def test_secrets_are_looked_for_below_the_api_servers_own_prefix(monkeypatch: pytest.MonkeyPatch) -> None:
     context = encrypted()
-    monkeypatch.setattr(control_plane, "member", lambda _: _stored(b"k8s\x00"))
+    monkeypatch.setattr(control_plane, "connect_member", lambda _: _stored(b"k8s\x00"))
     monkeypatch.setattr(haproxy, "read_api_servers", lambda _: ())
     assert [said.name for said in control_plane.encryption(context)] == ["SecretsInClear"]
     elsewhere = (Argument(name="etcd-prefix", value="/prod"),)
