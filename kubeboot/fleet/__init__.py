@@ -1,1 +1,1 @@
-"""Machines: this one, and many over SSH. Opening them, locking them, running a plan on them."""
+"""Connects to machines, locally or over SSH, locks them, and runs plans on them."""

@@ -25,9 +25,9 @@ class FleetOptions:
     limit: tuple[str, ...] = ()
     """Machines, groups or roles; all by default."""
     confirm_reset: Callable[[tuple[str, ...]], bool] = lambda names: False
-    """Asks whether these machines may be reset: they left the inventory or the control plane."""
+    """Asks whether to reset these machines, which have left the inventory or the control plane."""
     confirm_ipv6: Callable[[], bool] = lambda: False
-    """Asks whether an IPv4 cluster may get IPv6, which stays."""
+    """Asks whether to add IPv6 to an IPv4 cluster, which cannot be undone."""
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
@@ -44,17 +44,17 @@ class UpgradeOptions:
 
     fleet: FleetOptions
     drain_seconds: float = 300.0
-    """For the pods of one Node to move."""
+    """How long to wait for the pods of one Node to be evicted."""
     drains: bool = True
-    """Move the pods before a kubelet of another minor version starts."""
+    """Whether to drain a Node before a kubelet of another minor version starts."""
     max_unavailable: str = "10%"
-    """Workers to replace at once after the first one: a number, or a share of all."""
+    """How many workers to upgrade at once after the first one: a number or a percentage."""
 
     is_local: bool = False
-    """Only this machine, without an inventory."""
+    """Whether to upgrade only this machine, without an inventory."""
 
     def batch_size(self, workers: int) -> int:
-        """How many workers are replaced at once, at least one."""
+        """Return how many workers are upgraded at once, which is at least one."""
         text = self.max_unavailable
         return max(1, workers * int(text[:-1]) // 100 if text.endswith("%") else int(text))
 
@@ -65,7 +65,7 @@ class RotateOptions:
 
     fleet: FleetOptions
     subject: str
-    """The authority or key, as in `components.rotation_steps.SUBJECTS`."""
+    """The CA or key to rotate, as in `components.rotation.rotation_steps.SUBJECTS`."""
     until: str = "distrust"
     """The last stage of this run."""
     undo: bool = False
@@ -78,7 +78,7 @@ class FleetResult:
     hosts: tuple[HostFinished, ...]
     seconds: float
     kept: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
-    """What `down` has left on each machine because other software owns or uses it."""
+    """The items that `down` left on each machine because other software owns or uses them."""
 
     @property
     def failed(self) -> tuple[HostFinished, ...]:
@@ -87,7 +87,7 @@ class FleetResult:
 
     @property
     def clean(self) -> bool:
-        """Every machine answered, and nothing had to change."""
+        """Whether every machine responded and nothing had to change."""
         return all(host.state == "ok" for host in self.hosts)
 
 
@@ -111,7 +111,7 @@ class MergeOptions:
     target: str
     """The user's kubeconfig."""
     inventory: Inventory | None = None
-    """Where control planes are; None: this machine is one."""
+    """The inventory with the control planes, or None if this machine is a control plane."""
     path: str = ADMIN_CONF
     server: str | None = None
     context: str | None = None

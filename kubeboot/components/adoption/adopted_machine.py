@@ -1,6 +1,7 @@
-"""What only an adopted machine needs before its kubelet is replaced.
+"""The steps that prepare an adopted machine before its kubelet is replaced.
 
-These are the kubelet's own settings, its first serving certificate, haproxy's port, and a guard for kubeadm.
+They keep the kubelet's custom settings, sign its first serving certificate, free haproxy's port, and install
+a guard script for kubeadm.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _HEADER = (
 
 
 def without_derived(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """A KubeletConfiguration without what kubeadm and kubeboot both find out on each machine."""
+    """Return a KubeletConfiguration without the fields that kubeadm and kubeboot detect on each machine."""
     is_resolved = fields.get("resolvConf") == RESOLVED_RESOLV_CONF
     names = {"containerRuntimeEndpoint", *(("resolvConf",) if is_resolved else ())}
     return {name: value for name, value in fields.items() if name not in names}
@@ -42,7 +43,7 @@ def without_derived(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 @dataclasses.dataclass(frozen=True)
 class KeptKubelet:
-    """What only this machine's kubelet has."""
+    """The kubelet settings that are specific to one machine."""
 
     settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     """Fields of its configuration; None removes a shared one."""
@@ -51,17 +52,17 @@ class KeptKubelet:
 
 
 def file_steps(host: str, kubelet: KeptKubelet, *, has_kubeadm: bool) -> tuple[Step, ...]:
-    """The kubelet's drop-ins and the guard for kubeadm, as far as the machine needs them."""
+    """Return the steps that write the kubelet's drop-ins and the guard for kubeadm, where needed."""
     settings = (
         "adopt/kubelet-settings",
-        "Keep the kubelet's own settings",
+        "Keep the kubelet's custom settings",
         kubelet_service.ADOPTED_CONFIG,
         _HEADER + render.dump({**_KIND, **kubelet.settings}),
         0o600,
     )
     guard = (
         "adopt/kubeadm",
-        "Let kubeadm name the commands that take its place",
+        "Install a kubeadm guard that lists the equivalent kubeboot commands",
         KUBEADM_GUARD,
         render.template("adoption/kubeadm.sh"),
         0o755,
@@ -82,7 +83,7 @@ def file_steps(host: str, kubelet: KeptKubelet, *, has_kubeadm: bool) -> tuple[S
 
 
 def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair) -> tuple[Step, ...]:
-    """The steps with which a worker's new kubelet serves logs at once, and can start haproxy."""
+    """Return the steps that let a worker's new kubelet serve logs immediately and start haproxy."""
     row = next(row for row in profiles.CERTIFICATES if row.name == "kubelet-server")
     certificate = EnsureServingCertificate(
         id="adopt/serving-certificate",
@@ -97,7 +98,7 @@ def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair
     )
     port = EndHaproxyPod(
         id="adopt/haproxy-pod",
-        title="End the haproxy of kubeadm-joined nodes",
+        title="Stop the haproxy pod for nodes that joined with kubeadm",
         on=node.name,
         settle=_HaproxyPodEnded(node.name),
     )
@@ -107,7 +108,7 @@ def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureServingCertificate(Step):
-    """The kubelet's store has a serving certificate: it would answer nobody until its request is approved."""
+    """Ensures that the kubelet has a serving certificate, so it can respond before its CSR is approved."""
 
     profile: profiles.Profile
     authority: build.KeyPair = dataclasses.field(repr=False)
@@ -129,17 +130,17 @@ class EnsureServingCertificate(Step):
 
 
 def has_haproxy_pod(api: ApiView, node: str) -> bool:
-    """Whether the DaemonSet runs haproxy there, as on each Node that kubeadm joins after the adoption."""
+    """Return whether the haproxy DaemonSet runs on the Node, as it does where kubeadm joined later."""
     labels = f"k8s-app={haproxy_kubeadm_nodes.NAME}"
     return bool(api.list("v1", "Pod", haproxy_kubeadm_nodes.NAMESPACE, labels, f"spec.nodeName={node}"))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EndHaproxyPod(Step):
-    """That pod has ended, while the kubelet needs no haproxy yet: the static pod has the same ports."""
+    """Stops the haproxy DaemonSet's pod before the kubelet needs the static pod, which has the same ports."""
 
     def check(self, view: View, values: Values) -> Check:
-        return Drift("end its pod", "remove") if has_haproxy_pod(view.api, self.on) else Ok()
+        return Drift("stop the haproxy pod", "remove") if has_haproxy_pod(view.api, self.on) else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         target.api.patch_merge("v1", "Node", self.on, {"metadata": {"labels": dict((LOCAL_LB,))}})
@@ -149,10 +150,10 @@ class EndHaproxyPod(Step):
 class _HaproxyPodEnded:
     node: str
     deadline: float = 180.0
-    sentence: str = f"the pod of DaemonSet {haproxy_kubeadm_nodes.NAME} to end"
+    sentence: str = f"the pod of DaemonSet {haproxy_kubeadm_nodes.NAME} to terminate"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        return "it is still there" if has_haproxy_pod(view.api, self.node) else None
+        return "the pod still exists" if has_haproxy_pod(view.api, self.node) else None
 
     def explain(self, view: View) -> str:
         return f"see `kubectl get pods -n kube-system --field-selector spec.nodeName={self.node}`"

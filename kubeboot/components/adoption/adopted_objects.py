@@ -1,4 +1,4 @@
-"""API objects of a cluster that kubeadm made: kept for the way back, and then owned by kubeboot."""
+"""Saves the API objects of a kubeadm cluster for rollback, and transfers their ownership to kubeboot."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _KEY = "objects"
 
 _CONTROLLERS_ANNOTATIONS = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
 _SIGNATURE = "jws-kubeconfig-"
-"""In cluster-info, for each token."""
+"""The prefix of each bootstrap token's signature in the cluster-info ConfigMap."""
 
 Key = tuple[str, str, str, str | None]
 
@@ -40,7 +40,7 @@ class FormerObjects:
 
 
 def read_former(api: ApiView) -> FormerObjects | None:
-    """What `KeepObjects` has kept; None if there is nothing."""
+    """Return the objects that `KeepObjects` saved, or None if it saved nothing."""
     secret = api.get("v1", "Secret", SECRET, KUBE_SYSTEM)
     if secret is None:
         return None
@@ -50,14 +50,14 @@ def read_former(api: ApiView) -> FormerObjects | None:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepObjects(Step):
-    """A Secret has the objects that an adoption will change, as they were before it."""
+    """Saves the original state of the objects that an adoption will change in a Secret."""
 
     objects: tuple[Key, ...]
 
     def check(self, view: View, values: Values) -> Check:
         if view.api.get("v1", "Secret", SECRET, KUBE_SYSTEM) is not None:
             return Ok()
-        return Drift(f"keep {len(self.objects)} objects in Secret {KUBE_SYSTEM}/{SECRET}")
+        return Drift(f"save {len(self.objects)} objects in Secret {KUBE_SYSTEM}/{SECRET}")
 
     def apply(self, target: Target, values: Values) -> None:
         found = {key: target.api.get(*key) for key in self.objects}
@@ -73,7 +73,7 @@ class KeepObjects(Step):
 
 
 def _without_controllers(obj: Object) -> dict[str, Any]:
-    """The object without what controllers and the server write into it."""
+    """Return the object without the fields that controllers and the API server write."""
     kept = comparable(obj, {})
     if "data" in kept:
         kept["data"] = {name: text for name, text in kept["data"].items() if not name.startswith(_SIGNATURE)}
@@ -85,7 +85,7 @@ def _without_controllers(obj: Object) -> dict[str, Any]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordAdoption(Step):
-    """ConfigMap kubeboot-config, which did not exist, says from its first moment that this is an adoption."""
+    """Creates the ConfigMap kubeboot-config with the adoption record already in it."""
 
     description: Object = dataclasses.field(repr=False)
     record: Adoption
@@ -106,10 +106,10 @@ class RecordAdoption(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class OwnFields(Step):
-    """kubeboot owns the fields of `obj` that kubeadm and kubectl have written, and a workload's whole spec.
+    """Takes over the fields of `obj` that kubeadm and kubectl wrote, and a workload's whole spec.
 
-    Otherwise a server-side apply would leave their fields beside its own, and a privileged container would
-    stay privileged. Everything else, such as a Namespace's labels or a Service's type, stays with its owner.
+    Otherwise a server-side apply would keep their fields next to kubeboot's, and a privileged container would
+    stay privileged. Other fields, such as a Namespace's labels or a Service's type, keep their manager.
     """
 
     obj: Object = dataclasses.field(repr=False)
@@ -120,7 +120,7 @@ class OwnFields(Step):
         others = sorted({str(entry.get("manager")) for entry in entries if self._split(entry)[0]})
         if not others:
             return Ok()
-        return Drift(f"own the fields of {', '.join(others)} in {describe_object(self.obj)}", "change")
+        return Drift(f"take over the fields of {', '.join(others)} in {describe_object(self.obj)}", "change")
 
     def apply(self, target: Target, values: Values) -> None:
         api_version, kind, name, namespace = object_key(self.obj)
@@ -140,7 +140,7 @@ class OwnFields(Step):
         target.api.patch_merge(api_version, kind, name, patch, namespace)
 
     def _split(self, entry: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-        """The fields of another manager that kubeboot takes, and those that it leaves."""
+        """Split another manager's fields into those that kubeboot takes over and those that it leaves."""
         fields = dict(entry.get("fieldsV1") or {})
         whole = (
             {"f:spec": fields.pop("f:spec")} if self.obj["kind"] in WORKLOADS and "f:spec" in fields else {}
@@ -154,13 +154,13 @@ def _is_own(entry: Mapping[str, Any]) -> bool:
 
 
 def _others(obj: Object) -> list[Mapping[str, Any]]:
-    """The entries of installers and people, but for the status."""
+    """Return the managedFields entries of installers and users, except those for the status."""
     return [entry for entry in entries_of_others(obj) if not entry.get("subresource")]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteNewObject(Step):
-    """An object that the adoption has created does not exist."""
+    """Deletes an object that the adoption created."""
 
     key: Key
 
@@ -174,7 +174,7 @@ class DeleteNewObject(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveOwnLabels(Step):
-    """A Node that is kubeadm's again has none of kubeboot's labels: they say that it runs haproxy."""
+    """Removes kubeboot's labels from a rolled-back Node, because they indicate that it runs haproxy."""
 
     node: str
 

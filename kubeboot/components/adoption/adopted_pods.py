@@ -1,4 +1,4 @@
-"""What people have added to the static pods that kubeadm writes: flags, variables, volumes, resources."""
+"""Custom flags, variables, volumes and resources that users added to kubeadm's static pods."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ _ATTRIBUTES = {
 """The configuration's section of each component."""
 COMPONENTS = frozenset(_ATTRIBUTES)
 _OF_ONE_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
-"""etcd's flags that count for its first start alone, and the one that has a field of its own."""
+"""The etcd flags that apply only to the first start, and the one that has its own configuration field."""
 
 
 @dataclasses.dataclass(frozen=True)
 class PodSettings:
-    """The settings of one component beyond those that the configuration gives already."""
+    """The settings of one component that the configuration does not already specify."""
 
     arguments: tuple[tuple[str, str], ...] = ()
     variables: tuple[tuple[str, str], ...] = ()
@@ -36,18 +36,18 @@ class PodSettings:
     patch: str = ""
     """Everything else, as a strategic merge patch in JSON."""
     data_dir: str = ""
-    """Where the machine has etcd's data."""
+    """The etcd data directory on the machine."""
 
     def describe(self) -> dict[str, str]:
-        """Each setting's value by its name, to compare machines."""
+        """Return each setting's value by its name, for comparing machines."""
         flags = {f"--{name}": " and ".join(values) for name, values in _by_name(self.arguments).items()}
         volumes = {f"volume {each.name}": each.host_path for each in self.volumes}
-        variables = {name: f"a value with the sum {digest(value)[:8]}" for name, value in self.variables}
+        variables = {name: f"a value with the checksum {digest(value)[:8]}" for name, value in self.variables}
         return {**flags, **variables, **volumes, **({"patch": self.patch} if self.patch else {})}
 
 
 def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
-    """The flags, variables and volumes in a manifest that `pod` lacks; ValueError for a damaged one."""
+    """Return the manifest's flags, variables and volumes that `pod` lacks; raise ValueError if damaged."""
     try:
         spec = render.load_untrusted(manifest)["spec"]
         container = next(each for each in spec["containers"] if each["name"] == pod.name)
@@ -66,7 +66,7 @@ def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
 
 
 def _flags(words: Iterable[object]) -> Iterator[tuple[str, str]]:
-    """Name and value of `--name=value`, `--name value` and `--name`."""
+    """Yield the name and value of each `--name=value`, `--name value` and `--name`."""
     texts = [static_pod.unescape(str(word)) for word in words]
     for word, following in zip(texts, (*texts[1:], "-"), strict=True):
         name, has_value, value = word.lstrip("-").partition("=")
@@ -82,7 +82,7 @@ def _by_name(flags: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def _arguments(found: Mapping[str, Sequence[str]], pod: StaticPod) -> Iterator[tuple[str, str]]:
-    """A flag that is repeated keeps all of its values: the first extra one would replace kubeboot's."""
+    """Yield the custom flags. A repeated flag keeps all values, because the first replaces kubeboot's."""
     wanted = _by_name(_flags(pod.command[1:]))
     for name, values in found.items():
         if values != wanted.get(name) and not (pod.name == "etcd" and name in _OF_ONE_MEMBER):
@@ -103,7 +103,7 @@ def _mounts(spec: Mapping[str, Any], container: Mapping[str, Any]) -> Iterator[H
 
 
 def _find_data(path: str, mounts: Iterable[HostPathMount]) -> tuple[HostPathMount, str]:
-    """The mount that has etcd's data, and their directory on the machine: a restore often leaves another."""
+    """Return the mount and host directory of the etcd data, which a restore has often changed."""
     directory = PurePosixPath(path)
     around = (mount for mount in mounts if directory.is_relative_to(mount.mount_path))
     mount = max(around, key=lambda each: len(each.mount_path))
@@ -111,7 +111,7 @@ def _find_data(path: str, mounts: Iterable[HostPathMount]) -> tuple[HostPathMoun
 
 
 def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPathMount]:
-    """Further ones, and those with another source, which take the name and the place of kubeboot's."""
+    """Yield additional volumes, and volumes with a different source that replace kubeboot's."""
     own = {volume.mount_path: volume for volume in pod.volumes}
     for mount in mounts:
         known = own.get(mount.mount_path)
@@ -122,14 +122,14 @@ def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPa
 
 
 def without_settings(spec: ClusterSpec) -> ClusterSpec:
-    """The configuration without flags, variables and volumes: kubeadm's record of them may be stale."""
+    """Return the configuration without flags, variables and volumes, since kubeadm's record may be stale."""
     nothing: dict[str, object] = {"extra_args": (), "extra_envs": (), "extra_volumes": ()}
     sections = {name: getattr(spec, name).model_copy(update=nothing) for name in _ATTRIBUTES.values()}
     return spec.model_copy(update=sections)
 
 
 def undecided(found: Mapping[str, PodSettings], spec: ClusterSpec) -> dict[str, PodSettings]:
-    """The settings of each component, without those for which the configuration has a value itself."""
+    """Return the settings of each component, except those that the configuration sets explicitly."""
     return {name: _undecided(settings, getattr(spec, _ATTRIBUTES[name])) for name, settings in found.items()}
 
 
@@ -147,7 +147,7 @@ def _undecided(settings: PodSettings, section: Component) -> PodSettings:
 
 
 def with_settings(spec: ClusterSpec, found: Mapping[str, PodSettings]) -> ClusterSpec:
-    """The configuration with these settings of each component, by its name."""
+    """Return the configuration with the given settings, which are keyed by component name."""
     updates: dict[str, object] = {
         _ATTRIBUTES[name]: _add(getattr(spec, _ATTRIBUTES[name]), settings)
         for name, settings in found.items()
@@ -175,7 +175,7 @@ def _add(section: Component, settings: PodSettings) -> Component:
 
 
 def differences(by_machine: Mapping[str, Mapping[str, PodSettings]]) -> Iterator[str]:
-    """Where control planes have other settings: the component, the setting, and each machine's value."""
+    """Yield each difference between control planes: the component, the setting and each machine's value."""
     for component in sorted({name for pods in by_machine.values() for name in pods}):
         values = {machine: pods[component].describe() for machine, pods in by_machine.items()}
         for setting in sorted({name for each in values.values() for name in each}):

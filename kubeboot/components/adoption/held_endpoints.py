@@ -1,8 +1,8 @@
-"""Services keep their endpoints while a kubelet of 1.34 or before starts again.
+"""Keeps the endpoints of Services while a kubelet of version 1.34 or earlier restarts.
 
-Such a kubelet calls each container with a readiness probe not ready until it has probed it, up to a period
-later (kubernetes#100277). A Service with all of its pods on that machine would refuse connections meanwhile,
-so it publishes addresses that are not ready for that time.
+Such a kubelet reports each container with a readiness probe as not ready until it has probed it, up to one
+period later (kubernetes#100277). A Service with all of its pods on that machine would refuse connections
+meanwhile, so publishNotReadyAddresses is set on the Service for that time.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from kubeboot.steps import waits
 MARK = "kubeboot.io/endpoints-held"
 """The label of such a Service, by which any later run finds it."""
 KEEPS_READINESS = 35
-"""The first minor whose kubelet does."""
+"""The first minor version whose kubelet preserves readiness across a restart."""
 _OWNER = "kubernetes.io/service-name"
 
 
 def is_needed(kubernetes_version: str) -> bool:
-    """Whether kubelets of this version forget what was ready."""
+    """Return whether kubelets of this version lose the readiness of containers when they restart."""
     version = versions.parse(kubernetes_version)
     return version is not None and version.minor < KEEPS_READINESS
 
 
 def read_probed_pods(api: ApiView, nodes: Collection[str]) -> dict[str, str]:
-    """The ready pods with a readiness probe on these Nodes (namespace/name), and since when each is ready."""
+    """Return when each ready pod (namespace/name) with a readiness probe on these Nodes became ready."""
     found = (api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=_ready_since) for node in nodes)
     return {name: since for pods in found for name, since in pods if since}
 
@@ -55,12 +55,12 @@ class ServicePods:
     is_local: bool = False
 
     def depends_on(self, pods: Collection[str]) -> bool:
-        """Whether it refuses connections while these are not ready."""
+        """Return whether the Service refuses connections while the given pods are not ready."""
         return not self.pods.isdisjoint(pods) if self.is_local else self.pods.issubset(pods)
 
 
 def read_services(api: ApiView) -> tuple[ServicePods, ...]:
-    """The Services whose pods are all ready: others would send requests to a pod that cannot answer."""
+    """Return the Services whose pods are all ready. Others would route to a pod that cannot respond."""
     pods: dict[str, set[str]] = defaultdict(set)
     unready: set[str] = set()
     for name, ready, is_complete in api.list("discovery.k8s.io/v1", "EndpointSlice", keep=_slice_pods):
@@ -83,7 +83,7 @@ def _slice_pods(endpoint_slice: Object) -> tuple[str, set[str], bool]:
 
 
 def _locality(service: Object) -> tuple[str, bool | None]:
-    """None for a Service whose endpoints do not follow the readiness of pods."""
+    """Return the Service's name and whether it is node-local, or None if it ignores pod readiness."""
     spec = service["spec"]
     if not spec.get("selector") or spec.get("publishNotReadyAddresses"):
         return full_name(service), None
@@ -95,13 +95,13 @@ def _locality(service: Object) -> tuple[str, bool | None]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class HoldEndpoints(Step):
-    """These Services, and no others, are marked, and publish addresses that are not ready."""
+    """Ensures that exactly these Services are labelled and publish addresses that are not ready."""
 
     services: frozenset[str]
 
     def check(self, view: View, values: Values) -> Check:
         changes = self._changes(view.api)
-        verb = "keep the endpoints of" if self.services else "follow the readiness of pods again in"
+        verb = "keep the endpoints of" if self.services else "stop publishing not-ready addresses for"
         return Drift(f"{verb} {shortened(sorted(changes))}", "change") if changes else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
@@ -119,5 +119,5 @@ class HoldEndpoints(Step):
 
 
 def read_held(api: ApiView) -> frozenset[str]:
-    """The Services that a run has marked."""
+    """Return the Services that a run has labelled."""
     return frozenset(api.list("v1", "Service", labels=MARK, keep=full_name))

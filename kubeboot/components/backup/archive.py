@@ -31,7 +31,7 @@ class SavedFile:
 
 @dataclasses.dataclass(frozen=True)
 class Archive:
-    """The members of an archive. `files` are by absolute path."""
+    """The members of an archive. `files` is keyed by absolute path."""
 
     machine: str
     files: Mapping[str, SavedFile]
@@ -41,23 +41,23 @@ class Archive:
 
 
 def manifest(machine: str) -> str:
-    """The content of backup.json. Its modification time is the time of the backup."""
+    """Return the content of backup.json. Its modification time is the time of the backup."""
     return json.dumps({"format": FORMAT, "kubebootVersion": kubeboot.__version__, "machine": machine})
 
 
 def size_of(file: IO[bytes]) -> int:
-    """The size of an open file."""
+    """Return the size of an open file."""
     return file.seek(0, os.SEEK_END)
 
 
 def read_chunks(file: IO[bytes]) -> Iterator[bytes]:
-    """The whole content of an open file."""
+    """Yield the whole content of an open file."""
     file.seek(0)
     yield from iter(lambda: file.read(_CHUNK), b"")
 
 
 def write(archive: Archive) -> Iterator[bytes]:
-    """The archive as a stream."""
+    """Yield the archive as a stream."""
 
     def member(name: str, size: int, mode: int, chunks: Iterable[bytes]) -> Iterator[bytes]:
         info = tarfile.TarInfo(name)
@@ -75,7 +75,7 @@ def write(archive: Archive) -> Iterator[bytes]:
 
 
 def read(file: IO[bytes]) -> Archive:
-    """Read an archive, whose snapshot stays in the file; ValueError says why that is not possible."""
+    """Read an archive and leave its snapshot in the file. Raise ValueError if it cannot be read."""
     file.seek(0)
     try:
         tar = tarfile.TarFile(fileobj=file)
@@ -88,7 +88,7 @@ def read(file: IO[bytes]) -> Archive:
         fields = json.loads(content(members[MANIFEST]))
         version, number = str(fields["kubebootVersion"]), fields["format"]
     except (tarfile.TarError, LookupError, TypeError, ValueError):
-        raise ValueError("its content is not a backup of kubeboot") from None
+        raise ValueError("its content is not a kubeboot backup") from None
     if number != FORMAT:
         raise ValueError(f"it has format {number}, which needs kubeboot {version} or later")
     files = {

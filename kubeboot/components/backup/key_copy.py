@@ -28,13 +28,13 @@ _KEYS, _DIGEST = "keys.tar.age", "digest"
 
 
 def read(api: ApiView) -> bytes:
-    """The encrypted archive; empty if the cluster has none."""
+    """Return the encrypted archive, or no bytes if the cluster has none."""
     return base64.b64decode(((api.get(*_CONFIG_MAP) or {}).get("binaryData") or {}).get(_KEYS, ""))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKeyCopy(Step):
-    """The ConfigMap holds the current files for the current recipients, or does not exist without any."""
+    """Keeps the ConfigMap current for the files and recipients, or deletes it if there are no recipients."""
 
     paths: tuple[str, ...]
     recipients: tuple[str, ...]
@@ -72,12 +72,12 @@ class EnsureKeyCopy(Step):
         )
 
     def _digest(self, host: HostView) -> str:
-        """It covers only what all control planes have in common, so that any of them may compare it."""
+        """Return a digest of the data that all control planes share, so that any of them can check it."""
         return files.digest(*self.recipients, *(host.sha256(path) or "" for path in self.paths))
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, *, api_is_ready: bool = False) -> tuple[Step, ...]:
-    """The step, where etcd does not run on the control planes."""
+    """Return the step if etcd does not run on the control planes."""
     if spec.etcd.external is None:
         return ()
     recipients = spec.etcd.snapshots.recipients

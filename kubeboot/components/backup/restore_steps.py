@@ -25,12 +25,12 @@ from kubeboot.steps import files, restarts
 STARTED = f"{journal.STATE_DIR}/restore-started"
 """On each machine that a restore sets up as a control plane or etcd member: the backup's identifier."""
 FINISHED = f"{journal.STATE_DIR}/restore-finished"
-"""The same on the first control plane, once all machines have joined or reconnected."""
+"""The same identifier on the first control plane, once all machines have joined or reconnected."""
 _WAL_BYTES = 128 << 20
 
 
 def space_problem(host: HostView, data_dir: str, snapshot_bytes: int) -> str | None:
-    """Why the disk cannot hold both the snapshot and the database that is created from it."""
+    """Return a problem if the disk cannot hold both the snapshot and the database created from it."""
     free, needed = host.free_bytes(data_dir), 2 * snapshot_bytes + _WAL_BYTES
     if free >= needed or host.stat(f"{data_dir}/member") or host.stat(_work_dir(data_dir)):
         return None
@@ -43,7 +43,7 @@ def _work_dir(data_dir: str) -> str:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class CreateData(Step):
-    """etcd's data is created from a snapshot on the workstation. Existing data is never replaced."""
+    """Creates the etcd data from a snapshot on the workstation. Existing data is never replaced."""
 
     data_dir: str
     snapshot: IO[bytes] = dataclasses.field(repr=False)
@@ -74,7 +74,7 @@ class CreateData(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ExpireLeases(Step):
-    """etcd no longer has the leases of the lost control planes, which their successors would wait for.
+    """Deletes the leases of the lost control planes from etcd, so that their successors need not wait.
 
     `leases` are the snapshot's values by key. A lease that was renewed since then has a new holder.
     """
@@ -97,7 +97,7 @@ class ExpireLeases(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreFile(files.EnsureFile):
-    """A file from the backup. One that the user has already provided stays as it is."""
+    """Restores a file from the backup, unless the user has already provided it."""
 
     def exact_file(self) -> str | None:
         return None
@@ -108,10 +108,10 @@ class RestoreFile(files.EnsureFile):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceServers(haproxy.EnsureServers):
-    """haproxy forwards to the new API servers only, so that a former one cannot come back with old data."""
+    """Points haproxy at the new API servers only, so that a former one cannot return with old data."""
 
     def apply(self, target: Target, values: Values) -> None:
-        """The updater would reload haproxy too, but then wait for an API server that does not run yet."""
+        """Reload haproxy directly, because the updater would wait for an API server that is not running."""
         host = target.host
         host.write(self.path, self._wanted(host, host.read(self.path)))
         pids = {each.pid for each in host.processes() if each.name == "haproxy" and self.path in each.cmdline}
@@ -131,11 +131,11 @@ class ReplaceServers(haproxy.EnsureServers):
 
 @dataclasses.dataclass(frozen=True)
 class KubeletReconnected:
-    """The kubelet has renewed its Lease since the restore. Its Node is Ready in the snapshot in any case."""
+    """Waits for the kubelet to renew its Lease. The Node's Ready status may just come from the snapshot."""
 
     node: str
     revision: int
-    """The snapshot's."""
+    """The revision of the snapshot."""
     deadline: float = 180.0
 
     @property
@@ -148,7 +148,7 @@ class KubeletReconnected:
         except errors.Unreachable as error:
             return error.message
         is_renewed = lease is not None and int(lease["metadata"]["resourceVersion"]) > self.revision
-        return None if is_renewed else "it has not renewed its Lease yet"
+        return None if is_renewed else "the kubelet has not renewed its Lease yet"
 
     def explain(self, view: View) -> str:
         return view.host.journal_tail(restarts.KUBELET_UNIT)

@@ -1,4 +1,4 @@
-"""Which files of a control plane a backup holds beside the snapshot."""
+"""The control plane files that a backup contains in addition to the snapshot."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from kubeboot.steps import files
 
 FORMER_ENCRYPTION = f"{PKI_DIRECTORY}/encryption-*"
 PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", SIGNING_CERTIFICATE)
-"""Shell patterns for the keys that rotations leave, or need until they end."""
+"""Shell patterns for the keys that rotations leave behind, or need while they are in progress."""
 _OF_ONE_MACHINE = frozenset(
     {"kubelet.resolvConf", "kubelet.tlsCertFile", "kubelet.tlsPrivateKeyFile", "--resolv-conf",
      "--tls-cert-file", "--tls-private-key-file"}
@@ -31,7 +31,7 @@ _OF_ONE_MACHINE = frozenset(
 
 
 def required(spec: ClusterSpec) -> tuple[str, ...]:
-    """The keys without which the cluster cannot be restored."""
+    """Return the keys without which the cluster cannot be restored."""
     external = external_etcd.certificate_files(spec.etcd.external) if spec.etcd.external else {}
     encryption = (sealed.ENCRYPTION_CONFIG,) if spec.api_server.encrypt_secrets else ()
     names = (*sealed.shared_files(bool(external)), *encryption)
@@ -39,7 +39,7 @@ def required(spec: ClusterSpec) -> tuple[str, ...]:
 
 
 def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
-    """The user's own files that the configuration names for a machine of this role."""
+    """Return the user-managed files that the configuration refers to for a machine of this role."""
     paths = [
         each.path
         for each in machine_paths.list_paths(spec, node)
@@ -53,17 +53,17 @@ def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
 
 
 def optional(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
-    """The files that a backup holds if the machine has them, apart from PATTERNS."""
+    """Return the files that a backup contains if the machine has them, apart from PATTERNS."""
     return (cluster_description.PATH, *configured(spec, node))
 
 
 def matches(path: str, pattern: str) -> bool:
-    """Whether a shell would expand the pattern to this path."""
+    """Return whether a shell would expand the pattern to this path."""
     return posixpath.dirname(path) == posixpath.dirname(pattern) and fnmatch.fnmatchcase(path, pattern)
 
 
 def read(host: HostView, paths: Iterable[str]) -> dict[str, SavedFile]:
-    """Read these files and those of PATTERNS, as far as they exist."""
+    """Read the given files and those that match PATTERNS, if they exist."""
     directories = dict.fromkeys(map(posixpath.dirname, PATTERNS))
     listed = (f"{directory}/{name}" for directory in directories for name in host.listdir(directory))
     saved = {}

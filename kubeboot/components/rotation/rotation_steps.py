@@ -1,7 +1,7 @@
-"""Another authority or key for a running cluster: what each stage puts on a control plane.
+"""The steps that rotate a CA or key in a running cluster, and the files that each stage writes.
 
-Two pairs exist during the change. One signs, and the others are only accepted; which is which, decides the
-content of the files. So the way back is the same as the way there.
+Two key pairs exist during a rotation. One signs and the other is only accepted, and these roles determine the
+content of the files. A rollback therefore uses the same steps with the roles swapped.
 """
 
 from __future__ import annotations
@@ -31,59 +31,59 @@ SA, ENCRYPTION, FRONT_PROXY, CA, ETCD = "sa", "encryption", "front-proxy-ca", "c
 SUBJECTS: Mapping[str, str] = {
     SA: "the key that signs ServiceAccount tokens",
     ENCRYPTION: "the key that encrypts Secrets in etcd",
-    FRONT_PROXY: "the authority by which aggregated API servers know the API server",
-    CA: "Kubernetes' authority, by which all components and administrators know each other",
-    ETCD: "the authority of etcd's members and their clients",
+    FRONT_PROXY: "the CA with which aggregated API servers authenticate the API server",
+    CA: "the Kubernetes CA, with which all components and administrators authenticate each other",
+    ETCD: "the CA of the etcd members and their clients",
 }
 
 DIRECTORY = "/etc/kubernetes/rotation"
-"""Both pairs, on every control plane until the change has ended."""
+"""Holds both key pairs on every control plane until the rotation has finished."""
 _PKI = profiles.PKI_DIRECTORY
 SIGNING_CERTIFICATE = f"{_PKI}/signing-ca.crt"
-"""While ca.crt has two certificates: the signer's, for the controller manager, which signs with one alone."""
+"""The signing CA alone, while ca.crt has two certificates. The controller manager accepts only one."""
 
 _END = b"-----END CERTIFICATE-----\n"
 
 
 @dataclasses.dataclass(frozen=True)
 class Pairs:
-    """The old and the new authority or key. For encryption, `key` is a whole EncryptionConfiguration."""
+    """The old and the new CA or key. For encryption, `key` is a whole EncryptionConfiguration."""
 
     old: build.KeyPair
     new: build.KeyPair
 
     def use(self, *, new: bool, both: bool) -> Use:
-        """The new one signs, or the old one; with `both` the other one is accepted."""
+        """Select the new or the old pair as the signer. With `both`, the other pair is accepted too."""
         first, other = (self.new, self.old) if new else (self.old, self.new)
         return Use(first, (other,) if both else ())
 
 
 @dataclasses.dataclass(frozen=True)
 class Use:
-    """`signer` signs or encrypts; `accepted` are valid beside it."""
+    """The roles of the pairs: `signer` signs or encrypts, and those in `accepted` are also valid."""
 
     signer: build.KeyPair
     accepted: tuple[build.KeyPair, ...] = ()
 
 
 def fingerprint(pair: build.KeyPair) -> str:
-    """What the record in the cluster says of a pair; a random key cannot be found by its sum."""
+    """Return the digest that identifies a pair in the cluster's record. It does not reveal a random key."""
     return hashlib.sha256(pair.certificate or pair.key).hexdigest()[:32]
 
 
-# What is in the files.
+# File contents.
 
 
 def current_pair(subject: str, shared_files: Mapping[str, bytes]) -> build.KeyPair:
-    """The cluster's pair, from the files that control planes share; ConfigInvalid if it cannot be changed."""
+    """Return the current pair from the shared files. Raise ConfigInvalid if it cannot be rotated."""
     if subject != ENCRYPTION:
         stem, public = (SA, "pub") if subject == SA else (authority_row(subject).file, "crt")
         return build.KeyPair(shared_files[f"{stem}.{public}"], shared_files[f"{stem}.key"])
     data = shared_files.get("encryption.yaml")
     if data is None:
         raise errors.ConfigInvalid(
-            "this cluster does not encrypt Secrets: there is no key to change",
-            hint="apiServer.encryptSecrets is decided when a cluster is created",
+            "this cluster does not encrypt Secrets, so there is no key to rotate",
+            hint="apiServer.encryptSecrets can be set only when a cluster is created",
             reason="KB_ROTATION",
         )
     _keys(data)
@@ -93,7 +93,7 @@ def current_pair(subject: str, shared_files: Mapping[str, bytes]) -> build.KeyPa
 def new_pair(
     subject: str, spec: ClusterSpec, old: build.KeyPair | None = None, clock: build.Clock = build.utc_now
 ) -> build.KeyPair:
-    """A new authority or key, which encrypts the same resources as `old`."""
+    """Create a new CA or key. An encryption key covers the same resources as `old`."""
     if subject == ENCRYPTION:
         resources = encrypted_resources(old) if old else (secret_encryption.SECRETS,)
         data = shared_certs.new_encryption_config(f"key-{secrets.token_hex(4)}", resources)
@@ -107,9 +107,9 @@ def new_pair(
 
 
 def require_bridge(pairs: Pairs) -> None:
-    """Refuse Kubernetes' authority if clients that know it alone could not verify API servers by the new one.
+    """Refuse to rotate the Kubernetes CA if clients that trust only the old CA could not verify the new one.
 
-    openssl does not count an authority that is signed by another one against a path length, but Go does.
+    openssl does not count a cross-signed CA against a path length constraint, but Go does.
     """
     try:
         build.cross_signed(pairs.new.certificate, pairs.old, at=build.utc_now())
@@ -117,13 +117,14 @@ def require_bridge(pairs: Pairs) -> None:
         problem = (
             ""
             if inspect.allows_authorities(pem.certificates(pairs.old.certificate)[0])
-            else "it allows no other authority below it (pathlen:0)"
+            else "the CA does not allow intermediate CAs (pathlen:0)"
         )
     except ValueError as error:
-        problem = f"it cannot be signed by another one: {error}"
+        problem = f"the CA cannot be cross-signed: {error}"
     if problem:
         raise errors.ConfigInvalid(
-            f"pods that know {_PKI}/ca.crt alone could not verify API servers during its change: {problem}",
+            f"pods that trust only the current {_PKI}/ca.crt could not verify API servers during the CA "
+            f"rotation: {problem}",
             hint="follow https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/, which "
             "restarts all pods in between",
             reason="KB_ROTATION",
@@ -131,30 +132,30 @@ def require_bridge(pairs: Pairs) -> None:
 
 
 def authority_row(subject: str) -> profiles.Authority:
-    """The authority of this name."""
+    """Return the CA with this name."""
     return next(row for row in profiles.AUTHORITIES if row.name == subject)
 
 
 def key_id(public: bytes) -> str:
-    """The id by which API servers and tokens name a ServiceAccount key (PEM)."""
+    """Return the key id that API servers and tokens use for a ServiceAccount key (PEM)."""
     return tokens.encode(hashlib.sha256(pem.spki(pem.public_keys(public)[0])).digest())
 
 
 def encryption_key_name(pair: build.KeyPair) -> str:
-    """The name of the key that encrypts; it stands before each value in etcd."""
+    """Return the name of the encrypting key, which prefixes each value in etcd."""
     return str(_keys(pair.key)[0]["name"])
 
 
 def encrypted_resources(pair: build.KeyPair) -> tuple[str, ...]:
-    """The names of the resources that are encrypted, such as `secrets`."""
+    """Return the names of the encrypted resources, such as `secrets`."""
     (section,) = render.load(pair.key)["resources"]
     return tuple(section["resources"])
 
 
 def _keys(data: bytes) -> list[dict[str, Any]]:
-    """The keys of an EncryptionConfiguration; ConfigInvalid if it is not of the kind that kubeboot writes.
+    """Return the keys of an EncryptionConfiguration. Raise ConfigInvalid if it is not in kubeboot's form.
 
-    Others may have added resources to it.
+    Users may have added resources to it.
     """
     try:
         (section,) = render.load(data)["resources"]
@@ -164,8 +165,9 @@ def _keys(data: bytes) -> list[dict[str, Any]]:
     except (KeyError, TypeError, ValueError):
         pass
     raise errors.ConfigInvalid(
-        f"{shared_certs.ENCRYPTION_CONFIG} was changed by hand: it has more than one key for named resources",
-        hint="change its key by hand too, as Kubernetes' documentation says",
+        f"{shared_certs.ENCRYPTION_CONFIG} was edited manually: kubeboot can rotate only a single key for "
+        "explicitly named resources",
+        hint="rotate the key manually, as described in the Kubernetes documentation",
         reason="KB_ROTATION",
     )
 
@@ -178,7 +180,7 @@ def _merge_encryption(use: Use) -> bytes:
 
 
 def shared_content(subject: str, use: Use) -> dict[str, bytes]:
-    """The files that every control plane has, by path, in the order in which they are written."""
+    """Return the files that every control plane has, by path, in the order in which they are written."""
     if subject == ENCRYPTION:
         return {shared_certs.ENCRYPTION_CONFIG: _merge_encryption(use) if use.accepted else use.signer.key}
     stem = f"{_PKI}/{SA if subject == SA else authority_row(subject).file}"
@@ -194,9 +196,9 @@ def shared_content(subject: str, use: Use) -> dict[str, bytes]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class InstallShared(Step):
-    """The files of an authority or key are those of this stage. Nothing of them is copied to the journal.
+    """Installs this stage's files for a CA or key. Their content is never copied to the journal.
 
-    `reader`: a pod that reads the authorities only when it starts. Which one of them signs is nothing to it.
+    `reader` is a pod that reads the CAs only at startup. It is not affected by which of them signs.
     """
 
     subject: str
@@ -217,7 +219,7 @@ class InstallShared(Step):
         return (*restart, *(undo for path in missing for undo in files.undo_path(view, path)))
 
     def _changes(self, host: HostView) -> bool:
-        """Whether other authorities are accepted than before."""
+        """Return whether the set of accepted CAs changes."""
         path = f"{_PKI}/{authority_row(self.subject).file}.crt"
         current = host.read(path)
         if not current:
@@ -238,13 +240,13 @@ class InstallShared(Step):
                 target.host.write(path, data, stat.mode if stat else default_mode)
 
     def read(self, view: View, key: Key[Secret[build.KeyPair]]) -> Secret[build.KeyPair] | None:
-        """The signer alone: what another one has signed is replaced."""
+        """Return only the signer, so that certificates signed by any other CA are replaced."""
         return Secret(self.use.reveal().signer) if self.check(view, Values()) == Ok() else None
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Reissue(certificates.EnsureCertificate):
-    """A certificate by the authority that signs in this stage. One by another gets a new key too."""
+    """Reissues a certificate with this stage's signing CA, with a new key if another CA had signed it."""
 
     def apply(self, target: Target, values: Values) -> None:
         signer = values.need(certificates.AUTHORITIES[self.row.signer]).reveal()
@@ -256,9 +258,9 @@ class Reissue(certificates.EnsureCertificate):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReissueWithChain(Reissue):
-    """The API server's certificate, followed by the signer's own, signed by the authority from before.
+    """Reissues the API server's certificate, followed by the signing CA cross-signed by the previous CA.
 
-    Without `other` it stands alone again.
+    Without `other`, the file contains only the API server's certificate.
     """
 
     other: Secret[build.KeyPair] | None = None
@@ -284,7 +286,7 @@ class ReissueWithChain(Reissue):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class KnownAuthority(Step):
-    """The authority that signs, for the steps after this one. Nothing of it is on the machine."""
+    """Provides the signing CA to later steps without storing it on the machine."""
 
     signer: Secret[build.KeyPair]
 
@@ -295,11 +297,11 @@ class KnownAuthority(Step):
         return self.signer
 
 
-# Both pairs, kept until the end.
+# Both pairs are kept until the rotation has finished.
 
 
 def pair_files(pairs: Pairs) -> dict[str, bytes]:
-    """Both pairs as files."""
+    """Return both pairs as files."""
     halves = {
         "old.crt": pairs.old.certificate,
         "old.key": pairs.old.key,
@@ -310,7 +312,7 @@ def pair_files(pairs: Pairs) -> dict[str, bytes]:
 
 
 def read_pairs(host: HostView, record: Rotation) -> Pairs | None:
-    """The pairs of this change on a control plane; None if it has others, or none."""
+    """Return this rotation's pairs from a control plane, or None if it has different pairs or none."""
     old, new = (
         build.KeyPair(*(host.read(f"{DIRECTORY}/{which}.{half}") or b"" for half in ("crt", "key")))
         for which in ("old", "new")
@@ -322,7 +324,7 @@ def read_pairs(host: HostView, record: Rotation) -> Pairs | None:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepPairs(Step):
-    """The machine has both pairs, so that the change can go on, or back, from any workstation."""
+    """Stores both pairs on the machine, so that any workstation can resume or roll back the rotation."""
 
     pairs: Secret[Pairs]
 
@@ -342,7 +344,7 @@ class KeepPairs(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ForgetPairs(Step):
-    """Both pairs are gone. `kept_key`: where the old encryption key stays, for snapshots from before."""
+    """Removes both pairs. `kept_key` is where the old encryption key is kept for older snapshots."""
 
     kept_key: str = ""
 
@@ -363,7 +365,7 @@ class ForgetPairs(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ForgetUploads(Step):
-    """No uploaded certificates wait for a control plane that joins: it would get old ones."""
+    """Deletes the uploaded certificates, because a joining control plane would get outdated ones."""
 
     def check(self, view: View, values: Values) -> Check:
         found = view.api.get("v1", "Secret", uploaded_certs.NAME, KUBE_SYSTEM)

@@ -1,7 +1,7 @@
-"""Writes all Secrets again, so that etcd has none by an old encryption key.
+"""Rewrites all Secrets, so that none in etcd is encrypted with an old key.
 
-The old key may go only after etcd has shown every object that the API has, each by the new key. One that etcd
-does not show, because it is elsewhere or below another prefix, may still need it.
+The old key may be removed only after every object of the API has been found in etcd, encrypted with the new
+key. An object that is not found, because it is in another etcd or under another prefix, may still need it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ SECRETS = "secrets"
 
 @dataclasses.dataclass(frozen=True)
 class StoredKind:
-    """A kind of objects. `directory`: how their keys in etcd begin."""
+    """A kind of object. `directory` is the prefix of its keys in etcd."""
 
     api_version: str
     kind: str
@@ -27,9 +27,9 @@ class StoredKind:
 
 
 def stored_kinds(api: ApiView, prefix: str, resources: tuple[str, ...]) -> Iterator[StoredKind]:
-    """The kinds of resources with the names of an EncryptionConfiguration: `secrets`, `widgets.example.org`.
+    """Yield the kinds for an EncryptionConfiguration's resource names: `secrets`, `widgets.example.org`.
 
-    `prefix`: how all of the API servers' keys in etcd begin.
+    `prefix` is the prefix of all of the API servers' keys in etcd.
     """
     for resource in resources:
         plural, _, group = resource.partition(".")
@@ -42,7 +42,7 @@ def stored_kinds(api: ApiView, prefix: str, resources: tuple[str, ...]) -> Itera
 
 
 def find_hidden_object(api: ApiView, etcd: EtcdView, prefix: str, resources: tuple[str, ...]) -> str | None:
-    """Where etcd should have an object that the API has, and shows none; None if it shows all."""
+    """Return the expected etcd key of an API object that is missing from etcd, or None if all are found."""
     for stored in stored_kinds(api, prefix, resources):
         listed = [obj["metadata"] for obj in api.list(stored.api_version, stored.kind)]
         keys = etcd.value_heads(stored.directory).keys()
@@ -57,7 +57,7 @@ def find_hidden_object(api: ApiView, etcd: EtcdView, prefix: str, resources: tup
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EncryptAgain(Step):
-    """Every object of these resources in etcd is encrypted with this key: etcd itself is asked."""
+    """Ensures that every object of these resources is encrypted with this key, by reading etcd directly."""
 
     key_name: str
     prefix: str = "/registry/"
@@ -67,15 +67,16 @@ class EncryptAgain(Step):
         hidden = find_hidden_object(view.api, view.etcd, self.prefix, self.resources)
         if hidden is not None:
             return Blocked(
-                f"etcd does not show {hidden}, which the API has: it may need the old key, so that stays",
+                f"the API has an object that was not found in etcd at {hidden}; the old key is kept because "
+                "the object may need it",
                 hint=HIDDEN_HINT,
                 reason="KB_ROTATION",
             )
         count = sum(1 for _ in self._others(view))
-        return Drift(f"encrypt {count} Secrets again", "change") if count else Ok()
+        return Drift(f"re-encrypt {count} Secrets", "change") if count else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        """A change without content makes the API server write what another key has encrypted."""
+        """Send an empty patch, which makes the API server rewrite an object encrypted with another key."""
         for stored, name, namespace in self._others(target.view):
             try:
                 target.api.patch_merge(stored.api_version, stored.kind, name, {}, namespace)
@@ -84,7 +85,7 @@ class EncryptAgain(Step):
                     raise
 
     def _others(self, view: View) -> Iterator[tuple[StoredKind, str, str | None]]:
-        """The kind, name and namespace of each object by another key, or by none."""
+        """Yield the kind, name and namespace of each object that is unencrypted or uses another key."""
         mark = f"k8s:enc:secretbox:v1:{self.key_name}:".encode()
         for stored in stored_kinds(view.api, self.prefix, self.resources):
             for key, head in view.etcd.value_heads(stored.directory).items():
@@ -95,5 +96,5 @@ class EncryptAgain(Step):
 
 HIDDEN_HINT = (
     "compare --etcd-prefix, --etcd-servers and --etcd-servers-overrides of kube-apiserver with "
-    "apiServer.extraArgs; for objects in another etcd, change the key by hand"
+    "apiServer.extraArgs; if objects are stored in another etcd, rotate the key manually"
 )

@@ -1,4 +1,4 @@
-"""ServiceAccount tokens by another key: those in pods, in Secrets, and of load balancer machines."""
+"""Renews the ServiceAccount tokens in pods, in Secrets and on load balancer machines with another key."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from kubeboot.steps import restarts, waits
 SECRET_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - no password
 _VOLUMES = "/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~projected/{volume}/{path}"
 DEFAULT_SECONDS = 3607
-"""The life of the token that a pod gets without asking. The kubelet renews it after 80 % of that."""
+"""The lifetime of a pod's default token. The kubelet renews the token after 80 % of it."""
 
 
 def key_of(token: bytes) -> str:
-    """The id of the key that signed a token; empty for anything else. The signature is not verified."""
+    """Return the id of the key that signed a token, or "" if it is invalid. The signature is not verified."""
     try:
         return str(tokens.read_jwt_part(token, 0)["kid"])
     except (ValueError, KeyError, TypeError):
@@ -30,7 +30,7 @@ def key_of(token: bytes) -> str:
 
 
 def _token_sources(pod: Object) -> Iterator[tuple[str, Object]]:
-    """The projected tokens of a pod, each with the name of its volume."""
+    """Yield the projected tokens of a pod, each with the name of its volume."""
     for volume in pod["spec"].get("volumes") or ():
         for source in (volume.get("projected") or {}).get("sources") or ():
             if "serviceAccountToken" in source:
@@ -45,7 +45,7 @@ def _living_pods(api: ApiView, node: str) -> Iterator[Object]:
 
 
 def longest_seconds(api: ApiView, node: str) -> int:
-    """After how many seconds every pod on a Node has another token."""
+    """Return the number of seconds after which every pod on a Node has a renewed token."""
     asked = (
         int(source.get("expirationSeconds") or DEFAULT_SECONDS)
         for pod in _living_pods(api, node)
@@ -55,7 +55,7 @@ def longest_seconds(api: ApiView, node: str) -> int:
 
 
 def old_tokens(view: View, node: str, key_id: str) -> tuple[str, ...]:
-    """The pods on this machine with a token by another key."""
+    """Return the pods on this machine that have a token signed with another key."""
     found = {}
     for pod in _living_pods(view.api, node):
         for volume, source in _token_sources(pod):
@@ -68,7 +68,7 @@ def old_tokens(view: View, node: str, key_id: str) -> tuple[str, ...]:
 
 @dataclasses.dataclass(frozen=True)
 class PodTokensSigned:
-    """All pods on the machine have tokens by this key."""
+    """Waits until all pods on the machine have tokens signed with this key."""
 
     node: str
     key_id: str
@@ -83,7 +83,7 @@ class PodTokensSigned:
             old = old_tokens(view, self.node, self.key_id)
         except ApiUnavailable as error:
             return error.message
-        return f"{len(old)} still have old ones, such as {old[0]}" if old else None
+        return f"{len(old)} pods still have old tokens, such as {old[0]}" if old else None
 
     def explain(self, view: View) -> str:
         return view.host.journal_tail(restarts.KUBELET_UNIT)
@@ -91,14 +91,14 @@ class PodTokensSigned:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewPodTokens(Step):
-    """Pods have tokens by this key. A kubelet that starts requests all of them again; pods go on running."""
+    """Restarts the kubelet, which then requests new tokens for all pods. The pods keep running."""
 
     node: str
     key_id: str
 
     def check(self, view: View, values: Values) -> Check:
         old = old_tokens(view, self.node, self.key_id)
-        return Drift(f"restart the kubelet, for new tokens in {len(old)} pods", "change") if old else Ok()
+        return Drift(f"restart the kubelet to renew the tokens of {len(old)} pods", "change") if old else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.restart(restarts.KUBELET_UNIT)
@@ -106,7 +106,7 @@ class RenewPodTokens(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewBalancerToken(haproxy_machine.EnsureBalancerToken):
-    """The token of a load balancer machine is by this key."""
+    """Ensures that the token of a load balancer machine is signed with this key."""
 
     key_id: str
 
@@ -119,7 +119,7 @@ class RenewBalancerToken(haproxy_machine.EnsureBalancerToken):
 
 
 def old_secrets(api: ApiView, key_id: str) -> tuple[Object, ...]:
-    """The Secrets with a token by another key, or without one."""
+    """Return the Secrets that have no token, or a token signed with another key."""
     secrets = api.list("v1", "Secret", fields=f"type={SECRET_TYPE}")
     return tuple(secret for secret in secrets if key_of(_token(secret)) != key_id)
 
@@ -130,7 +130,7 @@ def _token(secret: Object) -> bytes:
 
 @dataclasses.dataclass(frozen=True)
 class SecretTokensSigned:
-    """All tokens in Secrets are by this key."""
+    """Waits until all tokens in Secrets are signed with this key."""
 
     key_id: str
     deadline: float = 120.0
@@ -144,18 +144,18 @@ class SecretTokensSigned:
         return f"{full_name(old[0])} has no new token yet" if old else None
 
     def explain(self, view: View) -> str:
-        return "kube-controller-manager signs them: check its log"
+        return "kube-controller-manager signs these tokens; check its log"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewSecretTokens(Step):
-    """Tokens in Secrets are by this key."""
+    """Ensures that the tokens in Secrets are signed with this key."""
 
     key_id: str
 
     def check(self, view: View, values: Values) -> Check:
         names = [full_name(secret) for secret in old_secrets(view.api, self.key_id)]
-        return Drift(f"let the tokens in {', '.join(names)} be signed again", "change") if names else Ok()
+        return Drift(f"reissue the tokens in {', '.join(names)}", "change") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         for secret in old_secrets(target.api, self.key_id):

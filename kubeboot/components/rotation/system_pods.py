@@ -1,4 +1,4 @@
-"""Restarts the cluster's own pods: most clients read the cluster's CA certificates only when they start."""
+"""Restarts the system pods, because most clients read the cluster's CA certificates only at startup."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from kubeboot.kube.records import addon_records
 from kubeboot.steps.objects import check_api
 
 ANNOTATION = "kubeboot.io/authority"
-"""On the pods of a workload: the authority that they have known since their start."""
+"""An annotation on a workload's pods that identifies the CA that was published when they started."""
 _KINDS = ("DaemonSet", "Deployment")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartSystemPods(Step):
-    """The pods of the system's namespaces, and of addons', were started when this authority was published.
+    """Restarts the pods of system namespaces and addons that started before this CA was published.
 
-    `has_flannel`: there is no pod network of somebody else's, whose pods are restarted too.
+    If `has_flannel` is false, the pods of the user-managed pod network are restarted too.
     """
 
     authority: str

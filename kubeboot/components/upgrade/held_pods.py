@@ -1,7 +1,7 @@
-"""Pods that a rolling update does not reach while machines are off.
+"""Replaces the pods that a rolling update does not reach while machines are down.
 
-A DaemonSet replaces the pods of silent Nodes first, and each of them counts as unavailable. Once they are as
-many as may be, it leaves all other Nodes alone until the machines are back.
+A DaemonSet replaces the pods on unreachable Nodes first, and each of them counts as unavailable. Once they
+reach maxUnavailable, it does not update any other Node until the machines are back.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _INTERVAL = 1.0
 
 @dataclasses.dataclass(frozen=True)
 class _Pod:
-    """A DaemonSet's pod: what its replacement needs of it."""
+    """The facts about a DaemonSet's pod that are needed to replace it."""
 
     name: str
     uid: str
@@ -37,9 +37,9 @@ class _Pod:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceHeldPods(Step):
-    """The pods of these DaemonSets on Ready Nodes have the current template, though other machines are off.
+    """Updates these DaemonSets' pods on Ready Nodes to the current template while other machines are down.
 
-    They are replaced one after the other, so that a template that does not work stops at the first Node.
+    The pods are replaced one at a time, so that a broken template affects only the first Node.
     """
 
     daemon_sets: frozenset[tuple[str, str]]
@@ -56,7 +56,7 @@ class ReplaceHeldPods(Step):
         names = [f"{namespace}/{pod.name}" for namespace, _, pod in self._held(api)]
         if not names:
             return Ok()
-        return Drift(f"replace {shortened(names)}: machines that are off hold the update up", "change")
+        return Drift(f"replace {shortened(names)}, because machines that are down block the update", "change")
 
     def apply(self, target: Target, values: Values) -> None:
         for namespace, name, pod in tuple(self._held(target.api)):
@@ -77,7 +77,7 @@ class ReplaceHeldPods(Step):
     def _await_successor(self, api: ApiView, namespace: str, name: str, node: str) -> None:
         limit = self.clock() + self.within
         while self.clock() < limit:
-            with contextlib.suppress(ApiUnavailable):  # it answers again, or the time ends
+            with contextlib.suppress(ApiUnavailable):  # retry until the deadline
                 daemon_set = api.get("apps/v1", "DaemonSet", name, namespace)
                 pods = _pods(api, daemon_set) if daemon_set else ()
                 if any(pod.node == node and pod.is_current and pod.is_ready for pod in pods):
@@ -85,7 +85,7 @@ class ReplaceHeldPods(Step):
             self.pause(_INTERVAL)
         raise errors.TimedOut(
             f"the new pod of {namespace}/{name} on {node} is not Ready after {self.within:.0f}s",
-            hint=f"`kubectl -n {namespace} describe pods` says why",
+            hint=f"run `kubectl -n {namespace} describe pods` to see why",
         )
 
 
@@ -94,7 +94,7 @@ def _name_and_readiness(node: Object) -> tuple[str, bool]:
 
 
 def _is_held_up(daemon_set: Object, silent: int) -> bool:
-    """Whether so many silent Nodes are all that a rolling update may leave without a pod."""
+    """Return whether this many unreachable Nodes use up the rolling update's maxUnavailable."""
     strategy = daemon_set["spec"].get("updateStrategy") or {}
     if strategy.get("type") == "OnDelete":
         return False
@@ -105,7 +105,7 @@ def _is_held_up(daemon_set: Object, silent: int) -> bool:
 
 
 def _pods(api: ApiView, daemon_set: Object) -> list[_Pod]:
-    """Those that are not ending."""
+    """Return the DaemonSet's pods that are not terminating."""
 
     def keep(pod: Object) -> _Pod | None:
         meta = pod["metadata"]

@@ -24,7 +24,7 @@ from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.upgrade_record import CORDONED, held_until
 from kubeboot.steps import waits
 
-# The catalogs of the old version: with them the way back needs no bundle and no download.
+# The catalogs of the old version, which allow a rollback without a bundle or a download.
 
 CATALOGS = "kubeboot-upgrade"
 """The ConfigMap with one key for each architecture."""
@@ -32,10 +32,10 @@ CATALOGS = "kubeboot-upgrade"
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepCatalogs(Step):
-    """The cluster stores what its machines were made of before the upgrade."""
+    """Stores the catalogs of what the machines had installed before the upgrade in the cluster."""
 
     catalogs: Mapping[str, Catalog]
-    """By architecture."""
+    """The catalogs by architecture."""
 
     def check(self, view: View, values: Values) -> Check:
         return Ok() if read_catalogs(view.api) == dict(self.catalogs) else Drift("store the old catalog")
@@ -47,7 +47,7 @@ class KeepCatalogs(Step):
 
 
 def read_catalogs(api: ApiView) -> dict[str, Catalog]:
-    """What `KeepCatalogs` stored; empty if there is nothing that this version can read."""
+    """Return the catalogs that `KeepCatalogs` stored, or none if this version cannot read them."""
     config_map = api.get("v1", "ConfigMap", CATALOGS, KUBE_SYSTEM) or {}
     try:
         return {
@@ -63,11 +63,11 @@ def _encode(catalog: Catalog) -> str:
 
 
 def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
-    """The executables and images of `version` that the machine has, where `wanted` has others.
+    """Return the machine's installed executables and images of `version` that correspond to `wanted`.
 
-    Images of earlier versions and of the wanted one may be there too. The one that runs counts, else a
-    pinned one, and the wanted one only where there is no other. So does a wanted executable: an adopted
-    machine has containerd elsewhere.
+    Images of earlier versions and of the wanted version may be present too. A running image is preferred,
+    then a pinned one; the wanted image is used only if there is no other. Likewise, a wanted executable is
+    used if none is installed at its path, because an adopted machine has containerd elsewhere.
     """
     binaries = tuple(
         Binary(binary.name, version, sha256, stat.size, binary.path)
@@ -91,12 +91,12 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
     return Catalog(version, wanted.arch, binaries, tuple(images))
 
 
-# Executables beside those in use: new ones before a machine's turn, old ones for the way back.
+# Staged executables: new ones are copied before a machine is upgraded, and old ones are kept for rollback.
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StageBinaries(Step):
-    """The machine has copies of the executables that will be installed, and of those that they replace.
+    """Stages copies of the executables that will be installed, and of the ones that they replace.
 
     A reset removes them with the journal's directory.
     """
@@ -119,7 +119,7 @@ class StageBinaries(Step):
                 host.put(new, self.source.binary(binary), binary.sha256, 0o755)
 
     def _missing(self, host: HostView) -> Iterator[tuple[Binary, str]]:
-        """Binaries that will be replaced and lack a copy, each with the sum of the current file."""
+        """Yield the binaries to replace that lack a copy, each with the checksum of the current file."""
         for binary in self.binaries:
             current = host.sha256(binary.path) or ""
             sums = (current, binary.sha256) if current else (binary.sha256,)
@@ -131,10 +131,10 @@ class StageBinaries(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveStagedBinaries(Step):
-    """Of the copies only those that the way back needs remain."""
+    """Removes the staged executables that a rollback does not need."""
 
     kept: frozenset[str]
-    """Their sha256 sums."""
+    """The SHA-256 checksums of the executables to keep."""
 
     def check(self, view: View, values: Values) -> Check:
         count = len(self._unused(view.host))
@@ -150,10 +150,10 @@ class RemoveStagedBinaries(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class UnpinImages(Step):
-    """No image of another version is pinned: the kubelet removes them when it needs the space."""
+    """Unpins the images of other versions, so that the kubelet can remove them when it needs the space."""
 
     images: tuple[str, ...]
-    """The names of the current ones."""
+    """The names of the current images."""
 
     def check(self, view: View, values: Values) -> Check:
         old = self._old(view.host)
@@ -164,7 +164,7 @@ class UnpinImages(Step):
             target.host.pin_image(name, pinned=False)
 
     def _old(self, host: HostView) -> tuple[str, ...]:
-        """Without the pause image that the configuration of an adopted machine's containerd names."""
+        """Return the old pinned images, except the pause image that an adopted containerd is set to use."""
         repositories = {_repository(name) for name in self.images}
         kept = re.findall(r"[^'\"\s]+", host.runtime_config()) if host.stat(containerd.KEPT) else ()
         used = {*self.images, *kept}
@@ -179,14 +179,14 @@ def _repository(image: str) -> str:
     return image.partition("@")[0].rpartition(":")[0]
 
 
-# Nodes that the upgrade cordons, and only those, are uncordoned by it.
+# An upgrade uncordons only the Nodes that it cordoned itself.
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class HoldPods(Step):
-    """The Node takes no pods until its machine has this version.
+    """Cordons the Node until its machine has this version.
 
-    The machine was off, and cannot pull the images of the new kube-proxy: Services would not work there.
+    The machine was down and cannot pull the new kube-proxy image, so Services would not work on it.
     """
 
     node: str
@@ -206,11 +206,11 @@ class HoldPods(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Uncordon(Step):
-    """The Node takes pods again, if the upgrade cordoned it."""
+    """Uncordons the Node if the upgrade cordoned it."""
 
     node: str
     version: str
-    """The one that machines have after this run."""
+    """The version that the machines have after this run."""
 
     def check(self, view: View, values: Values) -> Check:
         node = view.api.get("v1", "Node", self.node)
@@ -221,7 +221,7 @@ class Uncordon(Step):
 
 
 def may_uncordon(node: Object, version: str) -> bool:
-    """Whether an upgrade cordoned the Node, and has no reason left for it: its kubelet has this version."""
+    """Return whether an upgrade cordoned the Node and no longer needs to keep it cordoned."""
     if held_until(node):
         return kubelet_version(node) == version
     return CORDONED in (node["metadata"].get("annotations") or {})
@@ -232,7 +232,7 @@ def may_uncordon(node: Object, version: str) -> bool:
 
 @dataclasses.dataclass(frozen=True)
 class NodeUpgraded(waits.NodeReady):
-    """The Node is Ready with this kubelet, and so are the network's pods on it."""
+    """Waits until the Node is Ready with this kubelet version and its network pods are Ready too."""
 
     version: str = ""
 
@@ -256,7 +256,7 @@ class NodeUpgraded(waits.NodeReady):
 
 
 def daemon_pods(api: ApiView, node: str) -> Iterator[tuple[Object, tuple[str, str]]]:
-    """The pods of DaemonSets on a Node that are not ending, with namespace and name of their DaemonSets."""
+    """Yield a Node's non-terminating DaemonSet pods, each with its DaemonSet's namespace and name."""
     for pod in drain.pods_on_node(api, node):
         meta = pod["metadata"]
         for owner in meta.get("ownerReferences") or ():
@@ -266,7 +266,7 @@ def daemon_pods(api: ApiView, node: str) -> Iterator[tuple[Object, tuple[str, st
 
 @dataclasses.dataclass(frozen=True)
 class DaemonSetsRolledOut:
-    """Every Ready Node runs the current pods of kubeboot's DaemonSets."""
+    """Waits until every Ready Node runs the current pods of kubeboot's DaemonSets."""
 
     deadline: float = 600.0
     sentence: str = "kube-proxy and flannel to be replaced on every Node"
@@ -282,7 +282,7 @@ class DaemonSetsRolledOut:
 
 
 def _unfinished_rollouts(api: ApiView, *, own: bool) -> Iterator[str]:
-    """DaemonSets in the system's namespaces without all of their current pods: kubeboot's, or the others."""
+    """Describe the unfinished rollouts in system namespaces, of kubeboot's DaemonSets or of all others."""
     silent = waits.count_silent_nodes(api)
     for each in (
         each for namespace in SYSTEM_NAMESPACES for each in api.list("apps/v1", "DaemonSet", namespace)
@@ -293,22 +293,22 @@ def _unfinished_rollouts(api: ApiView, *, own: bool) -> Iterator[str]:
         wanted = status.get("desiredNumberScheduled", 0) - silent
         done = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
         if status.get("observedGeneration", 0) < meta.get("generation", 0):
-            yield f"{full_name(each)}: its change has not been noticed yet"
+            yield f"{full_name(each)}: the DaemonSet controller has not observed the change yet"
         elif done < wanted:
             by_hand = each.get("spec", {}).get("updateStrategy", {}).get("type") == "OnDelete"
-            note = " (updateStrategy OnDelete: delete the old ones)" if by_hand else ""
+            note = " (updateStrategy is OnDelete, so delete the old pods manually)" if by_hand else ""
             yield f"{full_name(each)}: {done} of {wanted} pods are replaced{note}"
 
 
-# Nobody waits for what others run beside kubeboot's pods: their DaemonSets may never be complete.
+# The upgrade does not wait for user-managed DaemonSets, because their rollouts may never complete.
 
 
 def describe_other_daemon_sets(api: ApiView) -> str:
-    """Those in the system's namespaces without all of their current pods; empty if there is none."""
+    """Describe the unfinished rollouts of user-managed DaemonSets in system namespaces, or return ""."""
     return "; ".join(_unfinished_rollouts(api, own=False))
 
 
 def describe_other_pods(api: ApiView, node: str) -> str:
-    """The pods of such DaemonSets on a Node that are not Ready; empty if there is none."""
+    """List the pods of user-managed DaemonSets on a Node that are not Ready, or return ""."""
     others = (pod for pod, owner in daemon_pods(api, node) if owner not in addons.daemon_sets())
     return shortened([full_name(pod) for pod in others if not waits.is_ready(pod)])

@@ -27,11 +27,11 @@ from kubeboot.host.ssh.sessions import MAX_CONNECTIONS, Pool
 from kubeboot.inventory.model import Machine
 
 MAX_PARALLEL = 128
-"""Machines that are changed at once. Reads are limited by the number of connections (ROOM)."""
+"""The number of machines changed at once. Reads are limited by the number of connections."""
 LOGINS_PER_JUMP_HOST = 4
-"""Logins at once through one jump host: its sshd refuses more than ten (MaxStartups)."""
+"""Concurrent logins through one jump host, whose sshd refuses more than ten (MaxStartups)."""
 EARLY_CONNECTIONS = 16
-"""Machines to connect before they are needed. In a large fleet the others wait until the cluster is known."""
+"""The number of machines to connect to early. The others wait until the cluster has been discovered."""
 MAX_PROMPTS = 8
 """Questions to the user about one machine; each answer may lead to the next jump host."""
 DISCOVERY_ROLES: tuple[Role, ...] = ("control_plane", "etcd")
@@ -43,33 +43,33 @@ T = TypeVar("T")
 
 @dataclasses.dataclass(frozen=True)
 class ConnectedMachine:
-    """A machine that answered."""
+    """A machine to which the connection succeeded."""
 
     entry: Machine
-    """Its entry in the inventory."""
+    """The machine's entry in the inventory."""
     host: HostTarget
     facts: Facts
     clock_offset: float = 0.0
-    """Seconds by which its clock is ahead of this computer's, at least; negative if it is behind."""
+    """The minimum number of seconds by which its clock is ahead of this computer's; negative if behind."""
 
     @property
     def name(self) -> str:
-        """Its name in the inventory."""
+        """The machine's name in the inventory."""
         return self.entry.name
 
     @property
     def role(self) -> Role:
-        """Its main role in the inventory."""
+        """The machine's main role in the inventory."""
         return self.entry.role
 
     def view(self) -> HostView:
-        """The machine without its writes; over SSH it reads in batches."""
+        """Return a read-only view of the machine. Over SSH, it reads in batches."""
         if isinstance(self.host, SshHost):
             return BatchView(self.host.connection)
         return LocalView(self.host.name) if isinstance(self.host, LocalHost) else self.host
 
     def keep_connected(self) -> AbstractContextManager[None]:
-        """Keep its connection open, even if others need one."""
+        """Keep the machine's connection open, even if other machines are waiting for one."""
         return (
             self.host.connection.keep_connected()
             if isinstance(self.host, SshHost)
@@ -79,16 +79,16 @@ class ConnectedMachine:
 
 @dataclasses.dataclass(frozen=True)
 class ConnectResult:
-    """Machines that answered, in the inventory's order, and by name why the others did not."""
+    """The connected machines in inventory order, and the errors of the other machines by name."""
 
     machines: tuple[ConnectedMachine, ...]
     failures: Mapping[str, errors.KubebootError]
 
 
 class Connector:
-    """Connects to machines when they are needed, and closes all connections in the end.
+    """Connects to machines when they are needed, and closes all connections on exit.
 
-    `prepare` is called for each machine before anything else sees it; it may raise, as a connection does.
+    `prepare` is called for each machine before it is used. It may raise the same errors as a connection.
     """
 
     def __init__(
@@ -126,19 +126,19 @@ class Connector:
         return self._background.submit(lambda: look(connecting.result()))
 
     def connect(self, machine: Machine) -> ConnectedMachine:
-        """The connected machine with its facts; Unreachable or another KubebootError if that fails."""
+        """Return the connected machine with its facts. Raise Unreachable or another error on failure."""
         connecting = self._connecting.get(machine.name)
         return self._connect(machine) if connecting is None else connecting.result()
 
     def connect_all(self, machines: Iterable[Machine]) -> ConnectResult:
-        """Connect to all of them at once."""
+        """Connect to all given machines in parallel."""
         reached, lost = map_parallel(
             {machine.name: machine for machine in machines}, self.connect, MAX_CONNECTIONS
         )
         return ConnectResult(tuple(reached.values()), lost)
 
     def verified_keys(self) -> dict[str, tuple[str, ...]]:
-        """By machine, the host keys that were verified so far: its own, and those of its jump hosts."""
+        """Return the host keys verified so far for each machine, including those of its jump hosts."""
         hosts = {name: host for name, host in self._hosts.items() if isinstance(host, SshHost)}
         return {name: host.connection.verified_keys for name, host in hosts.items()}
 
@@ -185,7 +185,7 @@ class Connector:
 
 
 def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
-    """The clock was read at some time between `start` and `end`."""
+    """Read the machine's facts. Its clock is read at some time between `start` and `end`."""
     start, facts, end = time.time(), host.facts(), time.time()
     ahead = max(facts.clock - end, 0.0) or min(facts.clock - start, 0.0)
     return ConnectedMachine(machine, host, facts, ahead if facts.clock else 0.0)
@@ -200,7 +200,7 @@ def _close(host: HostTarget) -> None:
 def connect_all(
     machines: Sequence[Machine], emit: Emit, opener: OpenHost = open_host
 ) -> Iterator[ConnectResult]:
-    """Connect to all machines at once; the connections are closed in the end."""
+    """Connect to all machines in parallel, and close the connections on exit."""
     with Connector(emit, opener) as connector:
         yield connector.connect_all(machines)
 
@@ -228,12 +228,12 @@ def map_parallel(
 
 @dataclasses.dataclass(frozen=True)
 class SshDialler:
-    """Opens TCP connections from the machines; `hosts` by their addresses."""
+    """Opens TCP connections from the machines. `hosts` is keyed by address."""
 
     hosts: Mapping[str, HostView]
 
     def dial(self, address: str, port: int, timeout: float) -> socket.socket:
-        """A socket opened by the machine with this address, else by any other; OSError if none can."""
+        """Open a socket from the machine with this address, or else from any other. Raise if none can."""
         last: OSError | errors.Unreachable = OSError(f"no connected machine can reach {address}")
         for own in sorted(self.hosts, key=lambda own: own != address):
             try:

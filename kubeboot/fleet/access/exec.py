@@ -1,4 +1,4 @@
-"""`kubeboot exec`: a command of the user's on many machines at once."""
+"""`kubeboot exec`: runs a user's command on many machines in parallel."""
 
 from __future__ import annotations
 
@@ -89,10 +89,10 @@ def _execute_on(
 
 
 def _hint(argv: tuple[str, ...], status: int) -> str | None:
-    """For a command line in quotes, which ssh would give to a shell."""
+    """Return a hint for a quoted command line, which ssh would have passed to a shell."""
     if status != COMMAND_NOT_FOUND or len(argv) > 1 or len(argv[0].split()) < 2:
         return None
-    return f"no shell reads the command: write `-- sh -c {shlex.quote(argv[0])}`"
+    return f"the command is not run by a shell; use `-- sh -c {shlex.quote(argv[0])}`"
 
 
 def _run(machine: ConnectedMachine, options: ExecOptions, out: BinaryIO, err: BinaryIO) -> int:
@@ -103,4 +103,4 @@ def _run(machine: ConnectedMachine, options: ExecOptions, out: BinaryIO, err: Bi
         out.write(result.out)
         err.write(result.err)
         return result.status
-    raise errors.UsageProblem(f"{machine.name}: commands run over SSH or here only")
+    raise errors.UsageProblem(f"{machine.name}: commands can run only over SSH or on the local machine")

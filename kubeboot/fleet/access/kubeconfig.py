@@ -29,7 +29,7 @@ def merge(options: MergeOptions, opener: login.OpenHost = login.open_host) -> st
 def with_context(
     existing: Mapping[str, Any], config: kubeconfig.Kubeconfig, name: str, path: str
 ) -> dict[str, Any]:
-    """The kubeconfig with one more context; ConfigInvalid if another cluster has its name."""
+    """Return the kubeconfig with an added context. Raise ConfigInvalid if the name is taken."""
     added = render.load(kubeconfig.encode(dataclasses.replace(config, cluster=name, user=f"{name}-admin")))
     added["contexts"][0]["name"] = name
     _require_free_names(existing, added, name, path)
@@ -44,7 +44,7 @@ def with_context(
 
 
 def _require_free_names(existing: Mapping[str, Any], added: Mapping[str, Any], name: str, path: str) -> None:
-    """ConfigInvalid if a cluster, context or user of another cluster would be replaced."""
+    """Raise ConfigInvalid if a cluster, context or user of another cluster would be replaced."""
     field, user = "certificate-authority-data", added["users"][0]["name"]
     clusters = {row["name"]: row.get("cluster") or {} for row in _rows(existing, "clusters", path)}
     authority = added["clusters"][0]["cluster"][field]
@@ -57,21 +57,21 @@ def _require_free_names(existing: Mapping[str, Any], added: Mapping[str, Any], n
     if taken:
         raise errors.ConfigInvalid(
             f"{path} already has another {taken} called {user if 'user' in taken else name}",
-            hint="give this one another name with --context NAME",
+            hint="choose another name for this cluster with --context NAME",
             reason="KB_KUBECONFIG",
         )
 
 
 def _rows(config: Mapping[str, Any], table: str, path: str) -> Sequence[Mapping[str, Any]]:
-    """The rows of `clusters`, `users` or `contexts`; ConfigInvalid if it is not such a list."""
+    """Return the entries of `clusters`, `users` or `contexts`. Raise ConfigInvalid if they are malformed."""
     rows = config.get(table) or []
     if not isinstance(rows, list) or not all(isinstance(row, Mapping) and "name" in row for row in rows):
-        raise _invalid(f"{path} is not a kubeconfig: see its {table}")
+        raise _invalid(f"{path} is not a valid kubeconfig: its `{table}` field is malformed")
     return rows
 
 
 def _read(path: Path) -> Mapping[str, Any]:
-    """The user's kubeconfig; empty if there is none."""
+    """Return the user's kubeconfig, or an empty one if the file does not exist."""
     try:
         document = render.load_untrusted(user_files.read(path, cluster_access.MAX_KUBECONFIG))
     except FileNotFoundError:
@@ -91,12 +91,12 @@ def _decode(data: bytes, path: str) -> kubeconfig.Kubeconfig:
 
 
 def _invalid(message: str) -> errors.ConfigInvalid:
-    hint = "it was not changed; `kubectl config view --kubeconfig FILE` shows what kubectl reads in it"
+    hint = "the file was not changed; `kubectl config view --kubeconfig FILE` shows how kubectl reads it"
     return errors.ConfigInvalid(message, hint=hint, reason="KB_KUBECONFIG")
 
 
 def _write(path: Path, text: str) -> None:
-    """Owner and group keep their access, others lose it: the file has a key to the cluster now."""
+    """Write the file and remove access for other users, because it now contains a key to the cluster."""
     try:
         path.resolve().parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         mode = path.stat().st_mode & 0o770 if path.exists() else 0o600
@@ -105,13 +105,13 @@ def _write(path: Path, text: str) -> None:
     except OSError as error:
         raise errors.KubebootError(
             f"{path} cannot be written: {(error.strerror or str(error)).lower()}",
-            hint="name another file, then the same command again: export KUBECONFIG=FILE",
+            hint="choose another file with `export KUBECONFIG=FILE`, then run the same command again",
             reason="KB_OUTPUT",
         ) from None
 
 
 def _read_admin_conf(options: MergeOptions, opener: login.OpenHost) -> bytes:
-    """From this machine, or from the first control plane that has one."""
+    """Read admin.conf from this machine, or from the first control plane that has it."""
     if options.inventory is None:
         return cluster_access.read_kubeconfig(options.path, None).reveal().encode()
     machines = options.inventory.with_role("control_plane")
@@ -120,7 +120,7 @@ def _read_admin_conf(options: MergeOptions, opener: login.OpenHost) -> bytes:
             if (data := reached.host.read(options.path)) is not None:
                 return data
     raise errors.Unreachable(
-        f"no control plane that answers has {options.path}",
+        f"no reachable control plane has {options.path}",
         hint="`kubeboot plan` shows the state of the machines",
         reason="KB_KUBECONFIG",
     )

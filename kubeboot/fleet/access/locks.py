@@ -14,11 +14,11 @@ from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import ConnectedMachine
 
 MAX_MACHINES = 200
-"""Machines that one run changes, beside the lead: each lock keeps a connection open."""
+"""The most machines that one run changes besides the primary, since each lock keeps a connection open."""
 
 
 class Locks:
-    """The locks of one run. The lead's comes first and stands for the fleet, so two runs never share it.
+    """The locks of one run. The primary control plane is locked first, and its lock covers the whole fleet.
 
     Safe to use from several threads.
     """
@@ -38,14 +38,14 @@ class Locks:
         self._stack.__exit__(kind, error, trace)
 
     def lock_fleet(self) -> None:
-        """Lock the fleet; Occupied if another run has locked it."""
+        """Lock the fleet. Raise Occupied if another run has locked it."""
         with self._mutex:
             self._lock_lead()
 
     def lock(self, machine: ConnectedMachine) -> None:
-        """Lock a machine; Occupied if another run has, KB_FLEET_SIZE if this run has too many.
+        """Lock a machine. Raise Occupied if it is locked, or KB_FLEET_SIZE if this run holds too many locks.
 
-        A machine that answers slowly does not delay the locks of others.
+        A machine that responds slowly does not delay the locking of other machines.
         """
         with self._mutex:
             self._lock_lead()
@@ -86,7 +86,7 @@ class Locks:
 
 @contextlib.contextmanager
 def locked(lead: ConnectedMachine, command: str) -> Iterator[Locks]:
-    """Lock one machine, or the fleet that it leads, from the beginning."""
+    """Lock one machine, or the fleet whose primary control plane it is, immediately."""
     with Locks(lead, command) as locks:
         locks.lock_fleet()
         yield locks
@@ -94,7 +94,7 @@ def locked(lead: ConnectedMachine, command: str) -> Iterator[Locks]:
 
 def _too_many_machines() -> errors.KubebootError:
     return errors.KubebootError(
-        f"one run changes at most {MAX_MACHINES} machines, and this one was not among them",
-        hint="run the same command again: it continues with the rest",
+        f"one run changes at most {MAX_MACHINES} machines, so this machine was skipped",
+        hint="run the same command again to continue with the remaining machines",
         reason="KB_FLEET_SIZE",
     )

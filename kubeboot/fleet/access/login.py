@@ -1,4 +1,4 @@
-"""How to log in to a machine: inventory, ssh_config, host keys, passwords, and questions to the user."""
+"""Logins to machines: inventory settings, ssh_config, host keys, passwords and interactive prompts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class LoginSettings:
     """Settings for the logins to all machines of a run."""
 
     known_hosts: tuple[Path, ...] = ()
-    """Known-hosts files of kubeboot's own; new keys go into the last one."""
+    """kubeboot's own known-hosts files. New keys are written to the last one."""
     passphrase: str | None = dataclasses.field(default=None, repr=False)
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
     timeout_scale: float = 1.0
@@ -45,12 +45,12 @@ class InteractiveOpener(Protocol):
     """Opens machines, and can ask the user when a login fails."""
 
     def ask_about(self, error: errors.KubebootError) -> bool:
-        """Whether the login should be tried again."""
+        """Ask the user about the error, and return whether the login should be retried."""
         ...
 
 
 def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:
-    """The inventory's settings come before the user's ssh_config: ssh takes the first value.
+    """Return the login settings. The inventory overrides ssh_config, because ssh uses the first value.
 
     Files that do not exist here are left out: another workstation may have written the inventory.
     """
@@ -77,7 +77,7 @@ def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:
 
 
 def ssh_config(machine: Machine) -> str:
-    """An ssh_config with which ssh reaches the machine, by its name, as kubeboot does."""
+    """Return an ssh_config with which ssh reaches the machine by name, in the same way as kubeboot."""
     login = _login(machine)
     files = (login.config_file,) if login.config_file else _SSH_CONFIG_FILES
     includes = "".join(f'Include "{Path(file).expanduser()}"\n' for file in files)
@@ -93,7 +93,7 @@ def _if_exists(file: str | None) -> str | None:
 
 
 def open_host(machine: Machine, settings: LoginSettings = DEFAULTS) -> HostTarget:
-    """The machine, not connected yet."""
+    """Return a host object for the machine, which is not connected yet."""
     if machine.access.local:
         return LocalHost(machine.name)
     return SshHost(Connection(_login(machine, settings)))
@@ -115,8 +115,8 @@ def _sudo_password(machine: Machine) -> str | None:
 class LoginPrompter:
     """Opens machines, and asks the user about unknown host keys, locked keys and sudo's password.
 
-    Each question is asked once for all machines, and passwords are kept in memory only. After a question
-    without an answer no other is asked: the machines fail with their own errors. Safe to use from several
+    Each question is asked once for all machines, and passwords are kept in memory only. Once a question
+    goes unanswered, no more are asked, and the machines fail with their own errors. Safe to use from several
     threads.
     """
 
@@ -142,7 +142,7 @@ class LoginPrompter:
         self._lock = threading.Lock()
 
     def __call__(self, machine: Machine) -> HostTarget:
-        """The machine, not connected yet."""
+        """Return a host object for the machine, which is not connected yet."""
         return open_host(machine, self._settings)
 
     def save_host_keys_in(self, known_hosts: Path) -> None:
@@ -155,7 +155,7 @@ class LoginPrompter:
         self._settings = dataclasses.replace(self._settings, told=keys)
 
     def ask_about(self, error: errors.KubebootError) -> bool:
-        """Ask the user about a failed login; whether it should be tried again."""
+        """Ask the user about a failed login, and return whether it should be retried."""
         with self._lock:
             if isinstance(error, UnknownHostKey):
                 return self._trust_host_key(error)
@@ -166,7 +166,7 @@ class LoginPrompter:
             return False
 
     def _trust_host_key(self, error: UnknownHostKey) -> bool:
-        """Several machines behind one jump host fail with its key: the user is asked once."""
+        """Ask about a host key only once, even if several machines fail on the key of one jump host."""
         if error.line in self._trusted:
             return True
         file = self._settings.known_hosts[-1]

@@ -1,4 +1,4 @@
-"""`kubeboot ssh` and `kubeboot cp`: one machine of an inventory, with its own login."""
+"""`kubeboot ssh` and `kubeboot cp`: access to one machine with the inventory's login settings."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.objects.names import shortened
 
 _BROKEN_PIPE = 141
-"""A shell's exit status for a command that SIGPIPE has ended."""
+"""A shell's exit status for a command that was terminated by SIGPIPE."""
 
 
 def find(inventory: Inventory, name: str) -> Machine:
-    """The machine with this name or address, or the only one of this group."""
+    """Return the machine with this name or address, or the only machine in this group."""
     machines = (
         [machine for machine in inventory.machines if machine.name == name]
         or [machine for machine in inventory.machines if name in (machine.address, machine.access.host)]
@@ -28,8 +28,8 @@ def find(inventory: Inventory, name: str) -> Machine:
     )
     if len(machines) != 1:
         raise errors.UsageProblem(
-            f"`{name}` stands for several machines: {shortened([machine.name for machine in machines])}",
-            hint=f"name one of them; `kubeboot exec --limit {name}` runs a command on several",
+            f"`{name}` matches several machines: {shortened([machine.name for machine in machines])}",
+            hint=f"specify one of them, or run a command on all with `kubeboot exec --limit {name}`",
         )
     return machines[0]
 
@@ -65,7 +65,7 @@ def run(
     root: bool,
     has_terminal: bool,
 ) -> int:
-    """Run a command, or else the login shell; its exit status. A single word is a command line for sh."""
+    """Run a command or the login shell and return its exit status. A single word is passed to `sh -c`."""
     argv = ("sh", "-c", *words) if len(words) == 1 else words
     if has_terminal:
         return terminal.run(connection, argv, *streams[:2], root=root)

@@ -1,4 +1,4 @@
-"""`up` where so many machines have other addresses that etcd's members do not find each other."""
+"""Repairs etcd in `up` when so many machines have changed address that its members cannot connect."""
 
 from __future__ import annotations
 
@@ -35,29 +35,29 @@ T = TypeVar("T")
 
 @dataclasses.dataclass(frozen=True)
 class MovedMember:
-    """A machine's member, by its files."""
+    """The etcd member of a machine, as recorded in the machine's files."""
 
     state: ControlPlaneState
     stored: StoredMembers
 
     @property
     def id(self) -> str:
-        """The member's."""
+        """The member's id."""
         return self.stored.id
 
     @property
     def local(self) -> LocalMember:
-        """As its manifest has it."""
+        """The member as its static pod manifest describes it."""
         return self.stored.local
 
     @property
     def machine(self) -> ConnectedMachine:
-        """The machine."""
+        """The machine that runs the member."""
         return self.state.machine
 
     @property
     def link(self) -> str:
-        """Its interface, where it has no default route."""
+        """The member's network interface if the machine has no default route, or else an empty string."""
         facts, address = self.machine.facts, self.state.address
         if facts.default_route(6 if ":" in address else 4)[1]:
             return ""
@@ -67,9 +67,9 @@ class MovedMember:
 
 
 def correct(moved: MovedTogether, runner: TaskRunner) -> None:
-    """Let etcd's members find each other, and record them at their current addresses, with all their data.
+    """Reconnect the etcd members and record their current addresses, keeping all of their data.
 
-    Raises `moved` if there are too few of them, and Occupied for a copy of a machine, before any change.
+    Before any change, raise `moved` if too few members are found, or Occupied if a machine is a clone.
     """
     read, _ = connect.map_parallel({state.machine.name: state for state in moved.states}, _read_member)
     found = [member for member in read.values() if member is not None]
@@ -78,7 +78,7 @@ def correct(moved: MovedTogether, runner: TaskRunner) -> None:
     _require_quorum(moved, found, members)
     _require_originals(found)
     places, lead = {member.id: member.state.address for member in found}, found[0]
-    runner.emit(Notice("info", "etcd's members have other addresses: they find each other first"))
+    runner.emit(Notice("info", "the addresses of the etcd members have changed; reconnecting them first"))
     clients = [state.machine for state in moved.clients]
     with Locks(clients[0] if clients else lead.machine, "up") as locks:
         for error in locks.lock_all((*(member.machine for member in found), *clients)).values():
@@ -96,7 +96,7 @@ def correct(moved: MovedTogether, runner: TaskRunner) -> None:
 
 
 def _read_member(state: ControlPlaneState) -> MovedMember | None:
-    """None on a machine without a member, or with damaged data."""
+    """Return the machine's member, or None if it has none or its data is damaged."""
     stored = read_stored_members(state.machine.host)
     return MovedMember(state, stored) if stored else None
 
@@ -108,14 +108,14 @@ def _require_quorum(moved: MovedTogether, found: Sequence[MovedMember], members:
 
 
 def _require_originals(found: Sequence[MovedMember]) -> None:
-    """Occupied if two of the machines have the same member, or one that still runs elsewhere."""
+    """Raise Occupied if two machines have the same member, or if a member still runs elsewhere."""
     by_id: dict[str, str] = {}
     for member in found:
         name = member.machine.name
         if by_id.setdefault(member.id, name) != name:
             raise errors.Occupied(
-                f"{by_id[member.id]} and {name} have the data of one member of etcd: nothing was changed",
-                hint="one is a copy of the other: `sudo kubeboot reset --force` on the copy",
+                f"{by_id[member.id]} and {name} have the data of the same etcd member; nothing was changed",
+                hint="one machine is a clone of the other; run `sudo kubeboot reset --force` on the clone",
                 reason="KB_ETCD_DATA",
             )
     moved = {m.machine.name: m for m in found if m.local.address != m.state.address}
@@ -123,7 +123,7 @@ def _require_originals(found: Sequence[MovedMember]) -> None:
 
 
 def _require_original(member: MovedMember) -> None:
-    """A dedicated etcd machine has no Node: its etcd shows who it is."""
+    """Check that the machine is not a clone. A dedicated etcd machine is identified by its etcd member."""
     authority, port = ("ca.crt", serving.PORT) if member.local.control_plane else ("etcd/ca.crt", CLIENT_PORT)
     moved_machine.require_original(
         member.machine.host,
@@ -135,13 +135,13 @@ def _require_original(member: MovedMember) -> None:
 
 
 def _connect(lead: MovedMember) -> Etcd:
-    """etcd through this member, which listens at its machine's current address by now."""
+    """Connect to etcd through this member, which now listens on its machine's current address."""
     hosts = (addresses.loopback(lead.state.address),)
     return cluster_access.connect_etcd(lead.state.shared_files, hosts, dialler=lead.machine.host.dial)
 
 
 def _record(runner: TaskRunner, found: Sequence[MovedMember], places: Mapping[str, str]) -> None:
-    """Record all members at their current addresses; those that exchanged them need two rounds."""
+    """Record all members at their current addresses. Members that swapped addresses need two rounds."""
     lead = found[0]
     etcd = _connect(lead)
 
@@ -156,13 +156,14 @@ def _record(runner: TaskRunner, found: Sequence[MovedMember], places: Mapping[st
 
 
 def _require_final(members: Sequence[Member], places: Mapping[str, str]) -> None:
-    """Occupied if a machine has the address of a member that is off. The rules stay until that is removed."""
+    """Raise Occupied if a machine has a stopped member's address. The rules stay until it is removed."""
     for member in members:
         final = addresses.url(places.get(member.id, ""), PEER_PORT)
         other = next((each for each in members if final in each.peer_urls and each.id != member.id), None)
         if member.id in places and final not in member.peer_urls and other is not None:
             raise errors.Occupied(
-                f"{member.label} has the address {places[member.id]}, at which etcd has {other.label}",
+                f"{member.label} has the address {places[member.id]}, which etcd still has on record for "
+                f"{other.label}",
                 hint=f"start {other.label} at its new address, or remove it with `sudo kubeboot node remove "
                 f"{other.label}` on {member.label}; then run the same command again",
                 reason="KB_ETCD_ADDRESS",
@@ -185,13 +186,13 @@ def _correct_clients(
 
 
 def _run(runner: TaskRunner, found: Sequence[MovedMember], plan: Callable[[MovedMember], Plan]) -> None:
-    """Run a plan on each of the machines at once; a failure ends the command."""
+    """Run a plan on all machines in parallel. A failure stops the command."""
     machines = {member.machine.name: member for member in found}
     _do_on_all(machines, lambda each: _run_plan(runner, each.machine, plan(each)))
 
 
 def _do_on_all(machines: Mapping[str, T], act: Callable[[T], None]) -> None:
-    """At once; the first failure is raised when all have ended."""
+    """Call `act` for all machines in parallel, and raise the first failure once all have finished."""
     _, failed = connect.map_parallel(machines, act)
     for error in failed.values():
         raise error

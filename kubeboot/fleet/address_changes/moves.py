@@ -1,4 +1,4 @@
-"""Machines that have got another address: what `up` must know of them before it corrects the cluster."""
+"""The checks that `up` performs on machines whose address has changed before it corrects the cluster."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from kubeboot.pki import addresses
 
 
 def current_addresses(existing: ClusterSpec, found: Discovery) -> Mapping[str, str]:
-    """The current addresses of control planes by their former ones, and by an endpoint that is nobody's."""
+    """Map former control plane addresses, and an endpoint that no Node has, to the current addresses."""
     lead, nodes = found.lead, found.cluster.surroundings.peers if found.cluster else ()
     server = addresses.host_of(existing.control_plane_endpoint or "")
     others = own_node.others(nodes, lead.facts)
@@ -36,9 +36,9 @@ def current_addresses(existing: ClusterSpec, found: Discovery) -> Mapping[str, s
 
 
 def require_possible(task: Task, cluster: Cluster, inventory: Inventory, connector: Connector) -> Cluster:
-    """Occupied if the machine is a copy of one that still runs.
+    """Raise Occupied if the machine is a clone of one that is still running.
 
-    Returns the cluster for its preflight: Nodes that claim its address count only if their machines have it.
+    Return the cluster for preflight. A Node that claims the address counts only if its machine has it.
     """
     authority = cluster.shared_files["ca.crt"]
     moved_machine.require_original(task.machine.host, task.on, task.former_addresses, authority)
@@ -57,12 +57,12 @@ def require_possible(task: Task, cluster: Cluster, inventory: Inventory, connect
 
 
 def require_no_conflict(steps: Iterable[StepFinished]) -> None:
-    """Occupied if etcd cannot have the machine's member at its new address; earlier steps must not run."""
+    """Raise Occupied if the etcd member cannot move to its new address, before any earlier step runs."""
     for step in steps:
         if step.step == joining_member.LEARNER and step.state == "blocked":
             raise errors.Occupied(
                 f"{step.summary}; nothing was changed",
-                hint="`sudo kubeboot etcd status` on a control plane shows where each member is; correct or "
-                "remove the other machine first",
+                hint="run `sudo kubeboot etcd status` on a control plane to see each member's address; "
+                "correct or remove the other machine first",
                 reason=step.reason,
             )

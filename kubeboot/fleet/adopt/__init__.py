@@ -1,1 +1,1 @@
-"""`kubeboot adopt`: a cluster that kubeadm made becomes one of kubeboot."""
+"""`kubeboot adopt`: takes over a cluster that was created by kubeadm."""

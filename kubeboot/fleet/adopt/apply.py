@@ -1,4 +1,4 @@
-"""`kubeboot adopt`: a cluster that kubeadm made becomes one of kubeboot, under running pods."""
+"""The entry point of `kubeboot adopt`, which takes over a kubeadm cluster while its pods keep running."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from kubeboot.kube.records.change_record import started_now
 
 
 def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Take the cluster over, machine by machine; what an earlier run finished changes nothing.
+    """Take over the cluster machine by machine. Work that an earlier run finished is not repeated.
 
     Machines that were left out, or that `kubeadm join` has added since, are adopted by a later run.
-    Raises before any change if something of the cluster could not be kept.
+    Raises before any change if some part of the cluster could not be preserved.
     """
 
     def change(run: FleetRun, locks: Locks) -> None:
@@ -28,7 +28,7 @@ def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open
         record = begin.require_foreign(run)
         found = begin.read_cluster(run, record)
         if record.finished and not found.foreign:
-            emit(Notice("info", "this cluster is adopted already; `kubeboot up` changes it"))
+            emit(Notice("info", "this cluster has already been adopted; use `kubeboot up` to change it"))
             for name in run.results.without_failed(run.selected):
                 run.results.add(HostFinished(name, "ok"))
             return

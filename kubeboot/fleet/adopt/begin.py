@@ -1,4 +1,4 @@
-"""What an adoption begins with: the cluster's settings, as its machines have them, and a task for each."""
+"""The start of an adoption: reads the cluster's settings from its machines and plans a task for each."""
 
 from __future__ import annotations
 
@@ -36,40 +36,40 @@ _NAMED = {
     "etcd-server": ("etcd", "server_cert_sans"),
     "etcd-peer": ("etcd", "peer_cert_sans"),
 }
-"""Certificates that may have further names, with the section and the field for these."""
+"""Certificates that may have additional SANs, with the configuration section and field for those."""
 
 
 @dataclasses.dataclass(frozen=True)
 class FoundCluster:
-    """The machines as an adoption finds them, and what it makes of them."""
+    """The state of the machines before an adoption, and the changes planned for them."""
 
     tasks: Mapping[str, Task]
     """The plan of each machine, as `up` would change it."""
     foreign: frozenset[str] = frozenset()
     """The machines whose kubelet is still kubeadm's."""
     pods: Mapping[str, Mapping[str, PodSettings]] = dataclasses.field(default_factory=dict)
-    """What people have added to static pods: by control plane, the lead first, and by component."""
+    """The custom settings of static pods by control plane (the primary first) and by component."""
     kubelets: Mapping[str, KubeletChange] = dataclasses.field(default_factory=dict)
     """How each kubelet that is still kubeadm's will change."""
     addons: kept_settings.KeptAddons = dataclasses.field(default_factory=kept_settings.KeptAddons)
     warnings: tuple[Finding, ...] = ()
-    """About what was added to the configuration."""
+    """Warnings about the settings that were added to the configuration."""
 
 
 def require_foreign(run: FleetRun) -> Adoption:
-    """The record of the adoption, which may not have begun; ConfigInvalid for a cluster of kubeboot's."""
+    """Return the adoption record, possibly not started. Raise ConfigInvalid for a kubeboot cluster."""
     record = staged_run.require_cluster(run).facts.adoption
     if record is None:
         raise errors.ConfigInvalid(
-            "kubeboot made this cluster itself: there is nothing to adopt",
-            hint="`kubeboot up` with the same inventory changes it",
+            "this cluster was created by kubeboot, so there is nothing to adopt",
+            hint="use `kubeboot up` with the same inventory to change it",
             reason="KB_ADOPTION",
         )
     return record
 
 
 def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
-    """Read all machines. Until the adoption is recorded, the run's configuration gets what they have."""
+    """Read all machines. Until the adoption is recorded, add their settings to the run's configuration."""
     api = staged_run.require_cluster(run).api
     if record.started_at:
         use_recorded_spec(run)
@@ -104,13 +104,13 @@ def _keep_differences(run: FleetRun, found: FoundCluster) -> FoundCluster:
 
 
 def use_recorded_spec(run: FleetRun) -> None:
-    """A list in --config has been merged with what was found; given again, it would replace the result."""
+    """Use the recorded configuration, because a list in --config would replace the merged result."""
     kept = {name: getattr(run.factory.spec, name) for name in staged_run.KEPT}
     staged_run.use_spec(run, staged_run.require_cluster(run).facts.spec.model_copy(update=kept))
 
 
 def _find_foreign(run: FleetRun) -> frozenset[str]:
-    """The machines that are still kubeadm's; the run takes them for machines that keep their runtime."""
+    """Return the machines that are still managed by kubeadm, and mark them as keeping their runtime."""
     found, failed = connect.map_parallel(run.selected, _read_owners)
     run.results.fail(failed)
     version = run.factory.spec.kubernetes_version
@@ -130,7 +130,7 @@ def _find_foreign(run: FleetRun) -> frozenset[str]:
 
 
 def _read_owners(machine: ConnectedMachine) -> tuple[bool, bool]:
-    """Whether the kubelet is somebody else's, and whether containerd is."""
+    """Return whether the kubelet, and whether containerd, was configured by a tool other than kubeboot."""
     view, paths = machine.view(), (kubelet_service.FLAGS, kubelet_service.NODE_CONFIG, containerd.CONFIG)
     flags, drop_in, config = batch_reads.fetch_and_read(view, lambda: read_each(view.read, paths)).values()
     is_own = foreign_cluster.is_own(flags or b"") or drop_in is not None
@@ -138,7 +138,7 @@ def _read_owners(machine: ConnectedMachine) -> tuple[bool, bool]:
 
 
 def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, Mapping[str, PodSettings]]:
-    """Give the run the settings of the lead's static pods, and the names in all servers' certificates."""
+    """Add the primary control plane's static pod settings, and all servers' SANs, to the configuration."""
     lead, spec = staged_run.require_cluster(run).lead.name, run.factory.spec
     planes = {name: task for name, task in tasks.items() if task.is_control_plane}
     rules = requested.rules(run.given_spec)
@@ -162,13 +162,13 @@ def _read_pods(task: Task, rules: Sequence[Rule]) -> Mapping[str, PodSettings]:
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{error}: nothing was changed",
-            hint="put it back as the running pod has it, then run the same command again",
+            hint="restore the manifest to match the running pod, then run the same command again",
             reason="KB_ADOPTION",
         ) from None
 
 
 def _read_names(task: Task, spec: ClusterSpec) -> Mapping[str, frozenset[str]]:
-    """The names in the machine's certificates that kubeboot would not give them by itself."""
+    """Return the SANs in the machine's certificates that kubeboot would not add by default."""
     view, site = task.machine.view(), certificates.site(spec, node_of(task))
     rows = {
         f"{profiles.PKI_DIRECTORY}/{row.file}.crt": row for row in profiles.CERTIFICATES if row.name in _NAMED

@@ -1,4 +1,4 @@
-"""What would be lost, or would stop an adoption half-way: found before the first change, all at once."""
+"""Checks that find, before the first change, everything that an adoption would lose or be stopped by."""
 
 from __future__ import annotations
 
@@ -51,19 +51,19 @@ _NEVER_IGNORED = frozenset(
         cluster_configuration.RANGES,
     }
 )
-"""etcd would start on another directory than that of its data; a machine would be left behind half-way;
-two kubelets would run the same pods; the run could not end; a controller would undo the adoption; the ranges
-cannot work."""
+"""Errors that cannot be ignored. In order: etcd would start in a directory without its data; a control plane
+would be left unadopted; two kubelets would run the same pods; the run could not finish; a controller would
+undo the adoption; the address ranges cannot work."""
 
 
 def require_ready(run: FleetRun, found: FoundCluster) -> None:
-    """Emit all findings; PreflightFailed if something could not be kept."""
+    """Emit all findings. Raise PreflightFailed if something could not be preserved."""
     problems = find_problems(run, found, report.compare(run, found))
     preflight.raise_for_findings(map(_with_machine, problems), run.runner.emit)
 
 
 def _with_machine(finding: Finding) -> Finding:
-    """The errors of all machines are one list."""
+    """Prefix an error with its machine's name, because the errors of all machines are shown in one list."""
     is_listed = finding.level == "error" and finding.host
     return (
         dataclasses.replace(finding, message=f"{finding.host}: {finding.message}") if is_listed else finding
@@ -71,7 +71,7 @@ def _with_machine(finding: Finding) -> Finding:
 
 
 def find_problems(run: FleetRun, found: FoundCluster, comparison: report.Comparison) -> tuple[Finding, ...]:
-    """The findings on the cluster and on its machines; ignored errors are warnings."""
+    """Return the findings for the cluster and its machines. Ignored errors become warnings."""
     api, spec = staged_run.require_cluster(run).api, run.factory.spec
     foreign = {name: task for name, task in found.tasks.items() if name in found.kubelets}
     by_machine, failed = connect.map_parallel(foreign, lambda task: _find_on_machine(task, spec, found))
@@ -127,9 +127,9 @@ def _find_in_settings(spec: ClusterSpec) -> Iterator[Finding]:
     if version is None or not versions.is_supported(version):
         yield Finding(
             "KubernetesVersion",
-            f"the cluster runs {spec.kubernetes_version}, and this kubeboot installs "
+            f"the cluster runs {spec.kubernetes_version}, but this version of kubeboot supports only "
             f"{versions.list_supported()}",
-            "`kubeadm upgrade` brings it there first",
+            "upgrade the cluster to a supported version with `kubeadm upgrade` first",
         )
     problems = (each for each in all_rules.check(spec) if each.path != ("kubernetesVersion",))
     yield from map(cluster_configuration.as_finding, problems)
@@ -141,13 +141,14 @@ def _find_missing(nodes: Iterable[Object], known: set[str]) -> Iterator[Finding]
     if planes:
         yield Finding(
             "ControlPlaneMissing",
-            f"the control planes {shortened(planes)} are not in the inventory, or do not answer",
-            "add them to its group kube_control_plane; for one that is gone: `kubectl delete node NAME`",
+            f"the control planes {shortened(planes)} are not in the inventory, or are unreachable",
+            "add them to the inventory group kube_control_plane; if one no longer exists, run "
+            "`kubectl delete node NAME`",
         )
     if workers := [meta["name"] for meta in missing if meta["name"] not in planes]:
         yield Finding(
             "NodesMissing",
-            f"{shortened(workers)} are in no group of the inventory, and stay as kubeadm has made them",
+            f"these Nodes are not in any inventory group and remain managed by kubeadm: {shortened(workers)}",
             "add them to the inventory to adopt them too, now or later",
             "warning",
         )
@@ -164,14 +165,15 @@ def _find_clones(tasks: Iterable[Task]) -> Iterator[Finding]:
             yield Finding(
                 "DuplicateNode",
                 f"{' and '.join(names)} have the identity of the same Node, {node}",
-                "list each machine once; run `kubeadm reset` on a copy, and join it under a name of its own",
+                "list each machine only once; if one is a clone, run `kubeadm reset` on it and join it under "
+                "a different name",
             )
     for names in by_id.values():
         if len(names) > 1:
             yield Finding(
                 "DuplicateMachineID",
                 f"{shortened(names)} have the same /etc/machine-id",
-                "nothing: kubeboot tells them apart by their kubelets' certificates",
+                "no action is needed; kubeboot identifies the machines by their kubelet certificates",
                 "warning",
             )
 
@@ -179,57 +181,60 @@ def _find_clones(tasks: Iterable[Task]) -> Iterator[Finding]:
 def _find_in_nodes(
     nodes: Iterable[Object], tasks: Mapping[str, Task], spec: ClusterSpec
 ) -> Iterator[Finding]:
-    """A kubelet of another version would restart containers, or is a sign of an unfinished upgrade."""
+    """Check the Nodes. Another kubelet version would restart containers, or shows an unfinished upgrade."""
     named = {str(node["metadata"]["name"]): node for node in nodes}
     found = {name: kubelet_version(node) for name, node in named.items()}
     if behind := [f"{name} ({each})" for name, each in found.items() if each != spec.kubernetes_version]:
         yield Finding(
             "NodeVersions",
             f"not every kubelet has the cluster's version {spec.kubernetes_version}: {shortened(behind)}",
-            "finish the upgrade: `kubeadm upgrade node` there, then the same version of the kubelet",
+            "finish the upgrade: run `kubeadm upgrade node` on these Nodes, then install the same version of "
+            "the kubelet",
         )
     if unready := [name for name, node in named.items() if not waits.is_ready(node)]:
         yield Finding(
             "NodeReady",
-            f"not Ready: {shortened(unready)}",
-            "`kubectl describe node NAME` says why; or leave a worker out of the inventory for now",
+            f"these Nodes are not Ready: {shortened(unready)}",
+            "run `kubectl describe node NAME` to see why, or leave the worker out of the inventory for now",
         )
     for name, node in named.items():
         now, planned = node_addresses(node), node_of(tasks[name]).address
         if now and planned not in now:
             yield Finding(
                 "NodeAddressChanges",
-                f"Node {name} has the address {now[0]}, and gets {planned}",
-                f"nothing, if that is meant; else give the machine `ip={now[0]}` in the inventory",
+                f"the address of Node {name} will change from {now[0]} to {planned}",
+                f"if this is not intended, set `ip={now[0]}` for the machine in the inventory",
                 "warning",
             )
 
 
 def _find_in_etcd(etcd: EtcdView | None, kubernetes_version: str) -> Iterator[Finding]:
-    """Each member restarts, which only a whole etcd can bear."""
+    """Check that all etcd members are healthy, because each of them will be restarted."""
     try:
         problems = [(each, _member_problem(etcd, each)) for each in etcd.members()] if etcd else []
     except errors.KubebootError as error:
-        yield Finding("EtcdHealth", error.message, "see its log: /var/log/pods/kube-system_etcd-*")
+        yield Finding("EtcdHealth", error.message, "see the etcd log in /var/log/pods/kube-system_etcd-*")
         return
     for member, problem in problems:
         if problem:
-            fix = f"repair it; if its machine is gone for good: `etcdctl member remove {member.id}`"
-            yield Finding("EtcdHealth", f"etcd's member {member.label}: {problem}", fix)
+            fix = (
+                f"repair the member; if its machine is permanently lost: `etcdctl member remove {member.id}`"
+            )
+            yield Finding("EtcdHealth", f"etcd member {member.label}: {problem}", fix)
     wanted = etcd_flags.etcd_minor(kubernetes_version)
     running = etcd_version.running_versions(etcd) if etcd else ()
     if others := sorted(each for each in running if etcd_version.minor(each) != etcd_version.minor(wanted)):
         yield Finding(
             "EtcdVersion",
-            f"etcd is {' and '.join(others)}, and kubeboot has {wanted} with {kubernetes_version}: data of "
-            "another minor could not be given back",
-            "`kubeadm upgrade apply` with --etcd-upgrade gives a cluster the etcd of its version",
+            f"the cluster runs etcd {' and '.join(others)}, but kubeboot installs etcd {wanted} with "
+            f"{kubernetes_version}; a change of etcd's minor version could not be rolled back",
+            "run `kubeadm upgrade apply` with --etcd-upgrade to install the etcd that matches the cluster",
         )
 
 
 def _member_problem(etcd: EtcdView, member: Member) -> str | None:
     if member.learner:
-        return "it is a learner, whose `kubeadm join` has not ended"
+        return "it is still a learner, because its `kubeadm join` has not finished"
     return etcd.health_problem(member) or ", ".join(etcd.member_status(member).problems) or None
 
 
@@ -238,28 +243,28 @@ def _find_in_addons(api: ApiView, spec: ClusterSpec, kept: KeptAddons) -> Iterat
         why = (
             network_addons.flannel_difference(api, spec.networking.pod_subnet)
             or kept.flannel
-            or "you have chosen that"
+            or "your configuration says so"
         )
         yield Finding(
             "PodNetwork",
-            f"the pod network stays as it is, and yours: {why}",
-            "nothing: `kubeboot upgrade` leaves it out as well",
+            f"the pod network stays unchanged and will not be managed by kubeboot: {why}",
+            "no action is needed; `kubeboot upgrade` will not update it either",
             "warning",
         )
     if not spec.networking.kube_proxy:
-        why = settings.proxy_difference(api, spec) or kept.proxy or "you have chosen that"
+        why = settings.proxy_difference(api, spec) or kept.proxy or "your configuration says so"
         yield Finding(
             "KubeProxy",
-            f"what forwards Services stays as it is, and yours: {why}",
-            "nothing; after an upgrade, give a kube-proxy of kubeadm the new image",
+            f"the Service proxy stays unchanged and will not be managed by kubeboot: {why}",
+            "no action is needed now; if you run kubeadm's kube-proxy, update its image after each upgrade",
             "warning",
         )
     if not spec.dns.managed:
-        why = cluster_dns.difference(api, spec) or kept.dns or "you have chosen that"
+        why = cluster_dns.difference(api, spec) or kept.dns or "your configuration says so"
         yield Finding(
             "ClusterDNS",
-            f"the cluster DNS stays as it is, and yours: {why}",
-            "nothing: `kubeboot upgrade` leaves it out as well",
+            f"the cluster DNS stays unchanged and will not be managed by kubeboot: {why}",
+            "no action is needed; `kubeboot upgrade` will not update it either",
             "warning",
         )
         return
@@ -267,7 +272,8 @@ def _find_in_addons(api: ApiView, spec: ClusterSpec, kept: KeptAddons) -> Iterat
     if "Corefile" not in files:
         yield Finding(
             "CoreDNS",
-            "the cluster has no ConfigMap kube-system/coredns with a Corefile, and kubeboot installs CoreDNS",
+            "kubeboot would install CoreDNS, but the cluster has no ConfigMap kube-system/coredns with a "
+            "Corefile",
             "keep your own DNS with `dns: {managed: false}` in --config FILE",
         )
 
@@ -276,14 +282,14 @@ def _find_differences(found: FoundCluster, spec: ClusterSpec) -> Iterator[Findin
     for text in adopted_pods.differences(found.pods):
         yield Finding(
             "ControlPlanesDiffer",
-            f"{text}: kubeboot gives all control planes the same settings",
-            "make them equal, or decide with the same setting in --config FILE",
+            f"{text}; kubeboot uses the same settings on all control planes",
+            "make the setting the same on all control planes, or choose its value in --config FILE",
         )
     places = {name: pods["etcd"].data_dir for name, pods in found.pods.items() if "etcd" in pods}
     if len(set(places.values())) > 1:
         yield Finding(
             "EtcdDataDir",
-            f"etcd's data are in different places: {', '.join(f'{at} on {n}' for n, at in places.items())}",
+            f"the etcd data directories differ: {', '.join(f'{at} on {n}' for n, at in places.items())}",
             "on one machine at a time: stop its etcd, move the directory, and correct etcd.yaml",
         )
     keys = next((each.value for each in spec.api_server.extra_args if each.name == _KEYS), None)
@@ -291,8 +297,8 @@ def _find_differences(found: FoundCluster, spec: ClusterSpec) -> Iterator[Findin
     if len(set(digests.values())) > 1:
         yield Finding(
             "EncryptionKeys",
-            f"{keys} differs between {', '.join(digests)}: an API server may not read all Secrets",
-            "give all control planes the same file, with every key that is in use",
+            f"{keys} differs between {', '.join(digests)}, so an API server may fail to read some Secrets",
+            "put the same file on all control planes, containing every key that is in use",
         )
 
 

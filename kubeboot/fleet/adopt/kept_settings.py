@@ -1,4 +1,4 @@
-"""Adds to a cluster's configuration what the comparison of its first plans shows would be lost."""
+"""Adds settings to a cluster's configuration that would be lost according to the first comparison."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _RETIRED = ("container-runtime", "pod-infra-container-image")
 
 @dataclasses.dataclass(frozen=True)
 class KeptAddons:
-    """Why each addon stays its owner's, if the comparison has decided that, and warnings about CoreDNS."""
+    """The reason why each addon stays user-managed, if it does, and warnings about CoreDNS."""
 
     flannel: str = ""
     proxy: str = ""
@@ -55,7 +55,7 @@ class KeptAddons:
 
 
 def keep_addons(run: FleetRun, tasks: Mapping[str, Task]) -> KeptAddons:
-    """An edited flannel or kube-proxy stays its owner's, and edits of CoreDNS's Deployment become a patch."""
+    """Leave an edited flannel or kube-proxy user-managed, and turn CoreDNS Deployment edits into a patch."""
     cluster, spec, rules = (
         staged_run.require_cluster(run),
         run.factory.spec,
@@ -108,8 +108,8 @@ def _find_edits(changes: Iterable[ObjectChange], spec: ClusterSpec, rules: Seque
 def _own_image(image: object) -> Finding:
     return Finding(
         "CoreDNSImage",
-        f"CoreDNS keeps its image {image}, also through upgrades",
-        "nothing; it gets kubeboot's once you remove `image` from the patch for corednsdeployment",
+        f"CoreDNS keeps its current image {image}, even after upgrades",
+        "no action is needed; to use kubeboot's image, remove `image` from the patch for corednsdeployment",
         "warning",
     )
 
@@ -119,7 +119,7 @@ def _with_patches(spec: ClusterSpec, inline: tuple[Patch, ...]) -> ClusterSpec:
 
 
 def keep_file_access(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[Finding, ...]:
-    """A component that mounts files of another user keeps its capabilities; a warning for each."""
+    """Let each component that mounts another user's files keep its capabilities, and return warnings."""
     planes = {name: task for name, task in tasks.items() if task.is_control_plane}
     found, failed = connect.map_parallel(planes, _find_inaccessible)
     run.results.fail(failed)
@@ -132,7 +132,7 @@ def keep_file_access(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[Finding,
         Finding(
             "FileOwners",
             f"{component} keeps the default capabilities of a container, which it needs for {file}",
-            "nothing; once root owns all files that it mounts, you can remove that patch",
+            "no action is needed; once root owns all mounted files, you can remove the patch that keeps them",
             "warning",
             machine,
         )
@@ -148,7 +148,7 @@ def _find_inaccessible(task: Task) -> dict[str, str]:
 
 
 def keep_common_flags(run: FleetRun) -> None:
-    """Flags that all kubelets have become `node.kubeletExtraArgs`, so that new machines get them too."""
+    """Turn flags that all kubelets share into `node.kubeletExtraArgs`, so that new machines get them too."""
     spec = run.factory.spec
     if "kubelet_extra_args" in spec.node.model_fields_set:
         return
@@ -173,9 +173,9 @@ def _with_flags(spec: ClusterSpec, flags: Iterable[Argument]) -> ClusterSpec:
 
 
 def _read_shareable(host: HostView, version: str) -> set[tuple[str, str]]:
-    """Not paths, which a new machine lacks, and not lists, whose items this machine would get twice.
+    """Return the flags that can be shared: no paths, which new machines lack, and no lists, which add up.
 
-    Flags from a file that stops counting are left to the comparison, which names the right file.
+    Flags from a file that will no longer be read are left to the comparison, which reports the right file.
     """
     kubelet = kubelet_unit.read_running(host, version)
     files = batch_reads.fetch_and_read(host, lambda: read_each(host.read, kubelet_service.ENVIRONMENT_FILES))

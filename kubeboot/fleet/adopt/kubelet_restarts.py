@@ -1,4 +1,4 @@
-"""Kubelets start again under running pods, on the way to kubeboot and back, and no Service notices."""
+"""Restarts kubelets during an adoption or its rollback without interrupting pods or Services."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from kubeboot.plans import adoption as plans
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 SHARE = 0.1
-"""Of the workers, whose kubelets start at the same time."""
+"""The fraction of the workers whose kubelets restart at the same time."""
 FIRST_REPORT = 20.0
 """Seconds within which a kubelet reports a pod as not ready, unless its first probe comes before that."""
 
 
 def in_batches(workers: Sequence[Task]) -> list[list[Task]]:
-    """One worker alone, then a tenth of them at a time."""
+    """Split the workers into batches: one worker alone, then a tenth of them at a time."""
     return worker_batches(workers, math.ceil(len(workers) * SHARE))
 
 
@@ -34,7 +34,7 @@ class KubeletRestarts(StagedRun):
 
     @contextlib.contextmanager
     def _keeping_endpoints(self, batch: Sequence[Task]) -> Iterator[None]:
-        """The kubelets of these machines start again within the block.
+        """Keep the endpoints of Services while the block restarts the kubelets of these machines.
 
         After a failure the Services stay as they are until the next run: the pods may not be ready yet.
         """
@@ -50,7 +50,7 @@ class KubeletRestarts(StagedRun):
         self._hold(frozenset())
 
     def _find_stopped(self) -> list[Task]:
-        """The machines whose kubelet an interrupted run has left stopped: no Node of theirs gets Ready."""
+        """Return the machines whose kubelet an interrupted run left stopped, so their Nodes are not Ready."""
         found, _ = connect.map_parallel(self._tasks, lambda task: task.machine.host.unit(KUBELET_UNIT))
         return [self._tasks[name] for name, unit in found.items() if unit.active != "active"]
 
@@ -58,15 +58,15 @@ class KubeletRestarts(StagedRun):
         self._run_on_lead(plans.plan_endpoints(self._lead, services), "keeping the endpoints of Services")
 
     def _wait_for_pods(self, nodes: Collection[str], before: Mapping[str, str]) -> None:
-        """Until the new kubelets have called the pods ready that were ready before."""
+        """Wait until the new kubelets report all pods as ready that were ready before."""
         scale, began = self._run.options.timeout_scale, time.monotonic()
         while waiting := self._unconfirmed(nodes, before, time.monotonic() - began > FIRST_REPORT * scale):
             is_late = time.monotonic() - began > HEALTH_TIMEOUT * scale
             if is_late or self._run.runner.stop.wait(CHECK_INTERVAL):
-                raise RunStopped(f"not ready since their kubelet has started again: {shortened(waiting)}")
+                raise RunStopped(f"pods are not ready since their kubelet restarted: {shortened(waiting)}")
 
     def _unconfirmed(self, nodes: Collection[str], before: Mapping[str, str], reported: bool) -> list[str]:
-        """`reported`: a pod that is still ready since the same time will stay so."""
+        """Return the pods not yet confirmed as ready. If `reported`, an unchanged ready status is final."""
         api = self._cluster.api
         try:
             now = held_endpoints.read_probed_pods(api, nodes)

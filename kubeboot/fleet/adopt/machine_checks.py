@@ -1,4 +1,4 @@
-"""What an adoption could not keep on one machine, and what would stop `up` there afterwards."""
+"""Checks one machine for settings that an adoption could not preserve, or that would stop a later `up`."""
 
 from __future__ import annotations
 
@@ -21,24 +21,24 @@ from kubeboot.preflight.model import Check, Finding, PreflightContext
 from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
 
 _OWN_PODS = ("haproxy", "keepalived")
-"""kubeboot's static pods that kubeadm does not have, but a cluster's owner may."""
+"""kubeboot's static pods that kubeadm does not create, but that a user may have added."""
 _ABOUT_CHANGES = ("Firewall-", "SysctlOverridden-", "IptablesMixed", "Unchecked-")
 """The usual warnings that concern what an adoption changes: ports, packet rules and sysctls."""
 _OF_ONE_MACHINE = frozenset(
     {"clusterDNS", "providerID", "registerWithTaints", "podCIDR", "rotateCertificates"}
 )
-"""Fields that a cluster cannot share, and a machine can keep."""
+"""Fields that cannot be shared by the cluster, but that one machine can keep."""
 _PACKAGES = "/var/lib/dpkg/info/kubelet.list"
 _NOT_HELD = re.compile(r"^Package: kubelet\nStatus: install ok installed$", re.MULTILINE)
 _PINS_IMAGES: Mapping[tuple[int, ...], tuple[int, ...]] = {(1, 6): (1, 6, 22), (1, 7): (1, 7, 3)}
-"""The first patch of these minors of containerd that tells the kubelet of pinned images."""
+"""The first patch release of each containerd minor version that reports pinned images to the kubelet."""
 _NEW_FILES = 1 << 30
 """Bytes of the images and executables that a machine gets."""
-_OTHER_NETWORK = "adopt the cluster with `networking: {podNetwork: none}` in --config FILE, which leaves it"
+_OTHER_NETWORK = "to keep it, adopt the cluster with `networking: {podNetwork: none}` in --config FILE"
 
 
 def find_problems(context: PreflightContext, kubelet: KeptKubelet) -> tuple[Finding, ...]:
-    """The findings on a machine that is still kubeadm's."""
+    """Return the findings for a machine that is still managed by kubeadm."""
     own = checks.run_checks(context, _CHECKS)
     usual = checks.run_checks(context, [each for each in checks.CHECKS if each not in static_pods.CHECKS])
     shown = (
@@ -52,9 +52,9 @@ def find_problems(context: PreflightContext, kubelet: KeptKubelet) -> tuple[Find
 
 
 def _as_adopted(finding: Finding) -> Finding:
-    """The CNI configuration of a running cluster is no leftover, and `adopt` has no --open-firewall."""
+    """Adapt a hint: a running cluster's CNI configuration is in use, and `adopt` has no --open-firewall."""
     if finding.name.startswith("Firewall-"):
-        hint = "accept haproxy's port in your rules too, or set `openFirewall: true` in --config FILE"
+        hint = "allow haproxy's port in your firewall too, or set `openFirewall: true` in --config FILE"
         return dataclasses.replace(finding, hint=hint)
     return (
         dataclasses.replace(finding, hint=_OTHER_NETWORK) if finding.name.startswith("CNIConfig") else finding
@@ -67,19 +67,21 @@ def _kubelet_settings(context: PreflightContext, own: Mapping[str, Any]) -> Iter
         yield Finding(
             "KubeletSetting",
             f"{name} in {kubelet_service.CONFIG} cannot be kept: {refused[name]}",
-            "remove it there, then: systemctl restart kubelet",
+            "remove the setting from that file, then run: systemctl restart kubelet",
         )
     if "cgroupDriver" in refused or _kubelet_flags(context).get("--cgroup-driver") == "cgroupfs":
         yield Finding(
             "CgroupDriver",
-            "the kubelet uses the cgroup driver cgroupfs: one with systemd would end all of its pods",
-            "drain the machine, change both drivers to systemd as Kubernetes' documentation says; then adopt",
+            "the kubelet uses the cgroupfs cgroup driver; switching to systemd would terminate all its pods",
+            "drain the machine, switch the kubelet and the runtime to the systemd driver as described in the "
+            "Kubernetes documentation, then adopt the cluster",
         )
     if kept := sorted(own.keys() - (refused.keys() - _OF_ONE_MACHINE)):
         yield Finding(
             "KubeletDiffers",
-            f"its kubelet has other settings than the cluster: {', '.join(kept)}",
-            f"nothing: they are kept in {kubelet_service.ADOPTED_CONFIG}, but new machines do not get them",
+            f"this machine's kubelet settings differ from the cluster's: {', '.join(kept)}",
+            f"no action is needed; they are kept in {kubelet_service.ADOPTED_CONFIG}, but new machines do "
+            "not get them",
             "warning",
         )
 
@@ -88,14 +90,15 @@ def _kubelet_unit(drop_in: str) -> Iterator[Finding]:
     if names := dict.fromkeys(re.findall(r"^(\w+)=", drop_in, re.MULTILINE)):
         yield Finding(
             "KubeletUnitDiffers",
-            f"the kubelet has its own {', '.join(names)} from files that kubeboot replaces",
-            f"nothing: that is kept in {kubelet_service.ADOPTED_UNIT}, but new machines do not get it",
+            f"the kubelet's unit has custom settings in files that kubeboot replaces: {', '.join(names)}",
+            f"no action is needed; they are kept in {kubelet_service.ADOPTED_UNIT}, but new machines do not "
+            "get them",
             "warning",
         )
 
 
 def _kubelet_flags(context: PreflightContext) -> dict[str, str]:
-    """Those of the running kubelet; a flag that is given twice has its last value."""
+    """Return the running kubelet's flags. A flag that is given twice has its last value."""
     host, types = context.host, component_schema.for_version(context.spec.kubernetes_version).flags["kubelet"]
     pid = host.unit(kubelet_service.UNIT).pid
     words = next((each.cmdline[1:] for each in host.processes() if each.pid == pid), ())
@@ -115,7 +118,7 @@ def runtime(context: PreflightContext) -> Iterator[Finding]:
 
 
 def image_collection(context: PreflightContext) -> Iterator[Finding]:
-    """Images cannot be pinned in an old containerd or an external runtime, so a full disk costs them all."""
+    """Report a nearly full disk if the runtime cannot pin images (an old containerd or an external one)."""
     installed = context.host.installed_versions().get("containerd", "")
     version = tuple(int(part) for part in re.findall(r"\d+", installed)[:3])
     is_external = bool(context.node.cri_socket)
@@ -129,14 +132,14 @@ def image_collection(context: PreflightContext) -> Iterator[Finding]:
     if limit < 100 and space.free - _NEW_FILES < space.size * (100 - limit) / 100:
         yield Finding(
             "ImageCollection",
-            f"the disk of {directory} gets fuller than {limit} %, at which the kubelet deletes "
-            f"unused images, and {runtime} does not protect those of kubeboot",
+            f"the disk of {directory} would become more than {limit} % full, at which point the kubelet "
+            f"deletes unused images, and {runtime} does not protect kubeboot's images",
             f"free some space there{upgrade}",
         )
 
 
 def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
-    """Whether haproxy's ports and its manifest's name are free."""
+    """Check that haproxy's ports and the name of its manifest are free."""
     spec, view = context.spec, context.host
     if not endpoint.runs_haproxy(spec, context.node.role):
         return
@@ -148,37 +151,37 @@ def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
         using = f", and the same port, {taken[0]}" if taken else ""
         yield Finding(
             "StaticPod",
-            f"your static pods ({', '.join(others)}) have the names of kubeboot's{using}",
-            "adopt the cluster with `loadBalancer: {mode: external}` in --config FILE, which leaves them",
+            f"your static pods ({', '.join(others)}) have the same names as kubeboot's{using}",
+            "to keep them, adopt the cluster with `loadBalancer: {mode: external}` in --config FILE",
         )
     elif taken:
         yield Finding(
             "PortInUse",
             f"another program listens on port {' and '.join(map(str, taken))}, which haproxy needs",
-            "choose another one with `loadBalancer: {port: …}` in --config FILE: later it cannot be changed",
+            "choose another port with `loadBalancer: {port: …}` in --config FILE; it cannot be changed later",
         )
 
 
 def haproxy_open_files(context: PreflightContext) -> Iterator[Finding]:
-    """Containers inherit the limit of the owner's containerd, and haproxy does not start with a low one."""
+    """Check containerd's open file limit, which containers inherit. haproxy fails if it is too low."""
     limits = context.text(f"/proc/{context.host.unit(containerd.UNIT).pid}/limits")
     hard, needed = re.search(r"^Max open files +\S+ +(\d+)", limits, re.M), 2 * haproxy.MAX_CONNECTIONS + 100
     if context.node.runs_haproxy and hard and int(hard[1]) < needed:
         yield Finding(
             "OpenFiles",
-            f"containerd and its containers can open {hard[1]} files, and haproxy needs {needed}",
+            f"containerd and its containers can open only {hard[1]} files, but haproxy needs {needed}",
             "raise LimitNOFILE with `systemctl edit containerd`, then: systemctl restart containerd",
         )
 
 
 def address(context: PreflightContext) -> Iterator[Finding]:
-    """A machine of kubeboot has one address: for its Node, its API server and its member of etcd."""
+    """Check that the machine has one address for its Node, its API server and its etcd member."""
     announced = local_member.manifest_flags(context.host.read(API_SERVER)).get("advertise-address")
     if announced and announced != context.node.address:
         yield Finding(
             "AdvertiseAddress",
-            f"its API server has the address {announced}, and its Node would have {context.node.address}",
-            f"give the machine `ip={announced}` in the inventory",
+            f"the API server advertises {announced}, but the Node would get {context.node.address}",
+            f"set `ip={announced}` for the machine in the inventory",
         )
 
 
@@ -186,7 +189,7 @@ def packages(context: PreflightContext) -> Iterator[Finding]:
     if context.host.stat(_PACKAGES) and _NOT_HELD.search(context.text("/var/lib/dpkg/status")):
         yield Finding(
             "KubeletPackage",
-            "the package kubelet is not held: its removal would stop kubeboot's kubelet too",
+            "the kubelet package is not on hold, and removing it would stop kubeboot's kubelet too",
             "apt-mark hold kubelet",
             "warning",
         )

@@ -1,4 +1,4 @@
-"""flannel, kube-proxy and CoreDNS of a cluster that kubeadm made: what becomes kubeboot's, and how."""
+"""Decides whether kubeboot can take over flannel, kube-proxy and CoreDNS, and reads their settings."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _FORWARD = re.compile(r"^\s*forward \. ([^{\n]+?)\s*\{", re.MULTILINE)
 
 
 def flannel_difference(api: ApiView, pod_subnet: str) -> str | None:
-    """Why kubeboot's flannel cannot take the place of the pod network; None if it can."""
+    """Return why kubeboot's flannel cannot replace the pod network, or None if it can."""
     data = (api.get("v1", "ConfigMap", "kube-flannel-cfg", flannel.NAMESPACE) or {}).get("data") or {}
     workload = api.get(*FLANNEL)
     if workload is None or "net-conf.json" not in data:
-        return "it is not upstream's flannel"
+        return "it is not the upstream flannel"
     if not pod_subnet:
         return "ConfigMap kubeadm-config has no podSubnet"
     try:
@@ -36,14 +36,14 @@ def flannel_difference(api: ApiView, pod_subnet: str) -> str | None:
         return "flannel's net-conf.json is not valid"
     changed = merge_patch.between(json.loads(flannel.net_conf(pod_subnet)), found).keys() - {"EnableNFTables"}
     if changed:
-        return f"flannel's net-conf.json has other settings than kubeboot's: {', '.join(sorted(changed))}"
+        return f"flannel's net-conf.json differs from kubeboot's in: {', '.join(sorted(changed))}"
     if elsewhere := next(filter(None, api.list("v1", "Node", keep=_other_network)), None):
         return elsewhere
     return _other_manager(workload)
 
 
 def read_flannel_mode(api: ApiView) -> str:
-    """It stays: only with iptables does flannel accept pods' packets in a FORWARD chain that drops others."""
+    """Return the mode to keep. Only iptables mode accepts pod traffic in a FORWARD chain that drops."""
     config = api.get("v1", "ConfigMap", "kube-flannel-cfg", flannel.NAMESPACE) or {}
     return "nftables" if json.loads(config["data"]["net-conf.json"]).get("EnableNFTables") else "iptables"
 
@@ -57,7 +57,7 @@ def _other_network(node: Object) -> str | None:
 
 
 def proxy_difference(api: ApiView) -> str | None:
-    """Why kubeboot's DaemonSet cannot take the place of kubeadm's; None if it can."""
+    """Return why kubeboot's kube-proxy DaemonSet cannot replace kubeadm's, or None if it can."""
     workload = api.get(*KUBE_PROXY)
     if workload is None:
         return "the cluster has no DaemonSet kube-proxy"
@@ -65,7 +65,7 @@ def proxy_difference(api: ApiView) -> str | None:
 
 
 def _other_manager(workload: Object) -> str | None:
-    """Who would take kubeboot's changes back. The comparison finds the edits of people."""
+    """Describe the tool that would revert kubeboot's changes, if any. The comparison finds manual edits."""
     meta = workload["metadata"]
     managers = (
         (meta.get("labels") or {}).get("app.kubernetes.io/managed-by"),
@@ -75,12 +75,12 @@ def _other_manager(workload: Object) -> str | None:
 
 
 def read_dns_files(api: ApiView) -> Mapping[str, str]:
-    """The files in CoreDNS's ConfigMap, by their names."""
+    """Return the files in the CoreDNS ConfigMap by name."""
     return dict((api.get("v1", "ConfigMap", "coredns", KUBE_SYSTEM) or {}).get("data") or {})
 
 
 def read_dns(api: ApiView, spec: ClusterSpec) -> Dns:
-    """Replicas and the Corefile: as name servers and server blocks after kubeadm's, else as a whole."""
+    """Read the replicas and the Corefile: as upstreams and extra server blocks if possible, else whole."""
     deployment = api.get(*COREDNS) or {}
     plain = Dns(replicas=deployment.get("spec", {}).get("replicas") or 2)
     text = read_dns_files(api).get("Corefile", "")

@@ -35,7 +35,7 @@ class AdoptionPlan:
 
 
 def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> AdoptionPlan:
-    """Examine a cluster that kubeadm made; nothing is changed."""
+    """Examine a kubeadm cluster without changing anything."""
     with staged_run.preview_cluster(begin.ADOPTION, options, emit, opener) as run:
         run.connect_pending()
         record = begin.require_foreign(run)

@@ -1,4 +1,4 @@
-"""`kubeboot adopt --undo`: the stages in which a cluster is given back to kubeadm."""
+"""`kubeboot adopt --undo`: the stages that roll an adopted cluster back to kubeadm."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from kubeboot.plans import adoption as plans
 
 
 def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Give all machines and objects back as they were before the adoption; ConfigInvalid if that is past."""
+    """Restore all machines and objects to their state before the adoption, or raise ConfigInvalid."""
 
     def change(run: FleetRun, locks: Locks) -> None:
         run.connect_pending()
@@ -48,8 +48,8 @@ def _require_way_back(run: FleetRun) -> Adoption:
     facts, record = staged_run.require_cluster(run).facts, begin.require_foreign(run)
     if change := facts.upgrade or facts.rotation or facts.ipv6:
         raise errors.ConfigInvalid(
-            f"the way back to kubeadm has ended with {change.sentence}",
-            hint="`kubeboot upgrade abort` goes back from an upgrade",
+            f"a rollback to kubeadm is no longer possible after {change.sentence}",
+            hint="to roll back an upgrade, use `kubeboot upgrade abort`",
             reason="KB_ADOPTION",
         )
     return dataclasses.replace(record, undone=True, finished=False)
@@ -57,7 +57,7 @@ def _require_way_back(run: FleetRun) -> Adoption:
 
 @dataclasses.dataclass(frozen=True)
 class MachineJournal:
-    """What a machine's journal says of its adoption. Data directories are not undone: pods go on in them."""
+    """The adoption's changes in a machine's journal. Data directories stay, because pods still use them."""
 
     exists: bool = False
     changes: tuple[tuple[str, Undo], ...] = ()
@@ -77,23 +77,23 @@ def _read_journal(task: Task) -> MachineJournal:
 def _require_all_adopted(
     run: FleetRun, tasks: Mapping[str, Task], journals: Mapping[str, MachineJournal], record: Adoption
 ) -> None:
-    """ConfigInvalid unless something was adopted, and every Node can be given back."""
+    """Raise ConfigInvalid unless something was adopted and every Node can be rolled back."""
     if not record.started_at and not any(each.exists for each in journals.values()):
         raise errors.ConfigInvalid(
-            "this cluster is kubeadm's, and was not adopted: there is nothing to undo", reason="KB_ADOPTION"
+            "this kubeadm cluster has not been adopted, so there is nothing to undo", reason="KB_ADOPTION"
         )
     if joined := [name for name, each in journals.items() if not each.was_kubeadms]:
         raise errors.ConfigInvalid(
-            f"kubeboot has joined {shortened(joined)} itself: there is no kubeadm to give them back to",
-            hint="`kubeboot node remove` takes them out of the cluster first",
+            f"machines that were joined by kubeboot cannot be rolled back to kubeadm: {shortened(joined)}",
+            hint="remove them from the cluster with `kubeboot node remove` first",
             reason="KB_ADOPTION",
         )
     known = {node_of(task).name for task in tasks.values()}
     nodes = staged_run.require_cluster(run).api.list("v1", "Node", labels="=".join(LOCAL_LB), keep=_name)
     if missing := [name for name in nodes if name not in known]:
         raise errors.ConfigInvalid(
-            f"{shortened(missing)} were adopted too, and are not in the inventory, or do not answer",
-            hint="the way back needs all of them; for one that is gone: `kubectl delete node NAME`",
+            f"these adopted Nodes are not in the inventory, or are unreachable: {shortened(missing)}",
+            hint="the rollback needs all adopted Nodes; if one no longer exists: `kubectl delete node NAME`",
             reason="KB_ADOPTION",
         )
 
@@ -103,7 +103,7 @@ def _name(node: Object) -> str:
 
 
 class ClusterReturn(KubeletRestarts):
-    """The way back from an adoption. After a failure the remaining machines are reported as skipped."""
+    """The rollback of an adoption. After a failure, the remaining machines are reported as skipped."""
 
     def __init__(
         self,
@@ -112,12 +112,12 @@ class ClusterReturn(KubeletRestarts):
         journals: Mapping[str, MachineJournal],
         record: Adoption,
     ) -> None:
-        super().__init__(run, tasks, "back to kubeadm")
+        super().__init__(run, tasks, "rolling back to kubeadm")
         self._journals, self._record = journals, record
 
     def stages(self) -> tuple[Stage, ...]:
-        """The cluster's objects come first: its pods must not need haproxy when that ends."""
-        machines = "kubelets and control planes as they were, one machine after the other"
+        """Return the stages. Objects come first, so that no pod needs haproxy when it is stopped."""
+        machines = "restoring the kubelets and control planes, one machine at a time"
         return (
             Stage(self.restore_objects),
             Stage(self.restore_machines, notice=machines),
@@ -131,7 +131,7 @@ class ClusterReturn(KubeletRestarts):
             self._run_on_lead(plans.plan_record(lead.on, lead.plan, self._record), "recording")
         former = adopted_objects.read_former(self._cluster.api)
         if former is not None:
-            self._announce("kube-proxy, flannel, CoreDNS and the settings as they were")
+            self._announce("restoring kube-proxy, flannel, CoreDNS and the settings")
             self._run_on_lead(plans.plan_former_objects(lead.on, former), "restoring the cluster's objects")
 
     def restore_machines(self) -> None:
@@ -156,5 +156,5 @@ class ClusterReturn(KubeletRestarts):
         if found.exists:
             with self._keeping_endpoints([task] if plans.has_own_kubelet(found.changes) else []):
                 plan = plans.plan_return(task.on, node_of(task), port, found.changes)
-                self._run_plan(task, plan, "giving it back to kubeadm")
+                self._run_plan(task, plan, "rolling back to kubeadm")
                 self._stop_at_failure()

@@ -1,4 +1,4 @@
-"""The settings of a cluster that kubeadm made, from its ConfigMaps, as a configuration of kubeboot."""
+"""Reads the settings of a kubeadm cluster from its ConfigMaps as a kubeboot configuration."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ _PROXY_KUBECONFIG = "/var/lib/kube-proxy/kubeconfig.conf"
 
 
 def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView) -> ClusterFacts:
-    """The cluster as `kube.cluster.read_facts` gives one of kubeboot.
+    """Return the cluster's facts in the form that `kube.cluster.read_facts` returns for a kubeboot cluster.
 
-    ConfigProblems names the settings that kubeboot does not have.
+    Raises ConfigProblems for settings that kubeboot does not support.
     """
     spec = read_spec(api, control_plane)
     kubelet = render.dump(kubelet_config.kubelet_config(spec))
@@ -41,7 +41,7 @@ def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView) -
 
 
 def read_spec(api: ApiView, control_plane: HostView | None = None) -> ClusterSpec:
-    """The cluster's configuration, but for its static pods: their manifests say what runs."""
+    """Return the cluster's configuration without static pod settings, which come from the manifests."""
     spec = cluster_configuration.read_spec(api, control_plane)
     spec = spec.model_copy(update={"dns": Dns(managed=cluster_dns.difference(api, spec) is None)})
     pod_subnet = spec.networking.pod_subnet if "pod_subnet" in spec.networking.model_fields_set else ""
@@ -77,7 +77,7 @@ def _read_document(api: ApiView, name: str, key: str) -> dict[str, Any]:
 
 
 def read_shared_kubelet(api: ApiView, spec: ClusterSpec) -> dict[str, Any]:
-    """The cluster's KubeletConfiguration, without what kubeboot lets no cluster share.
+    """Return the cluster's KubeletConfiguration without the fields that kubeboot does not allow there.
 
     Such a field is then found as a setting of each machine that has it.
     """
@@ -87,7 +87,7 @@ def read_shared_kubelet(api: ApiView, spec: ClusterSpec) -> dict[str, Any]:
 
 
 def refused_kubelet_fields(fields: Mapping[str, Any], spec: ClusterSpec) -> dict[str, str]:
-    """The fields that kubeboot sets itself and that have another value here, each with the reason."""
+    """Return the fields that kubeboot manages and that have another value here, each with the reason."""
     return {
         name: why
         for name, (why, accepted) in kubelet_and_proxy.managed_kubelet_fields(spec).items()
@@ -96,7 +96,7 @@ def refused_kubelet_fields(fields: Mapping[str, Any], spec: ClusterSpec) -> dict
 
 
 def _without_defaults(spec: ClusterSpec, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The kubelet's fields that kubeboot would not set to the same value anyway, on every machine."""
+    """Return the kubelet fields that kubeboot would not set to the same value on every machine anyway."""
     defaults = kubelet_config.kubelet_config(spec)
     for name in _CONDITIONAL_DEFAULTS:
         defaults.pop(name, None)
@@ -104,7 +104,7 @@ def _without_defaults(spec: ClusterSpec, fields: Mapping[str, Any]) -> Mapping[s
 
 
 def proxy_difference(api: ApiView, spec: ClusterSpec) -> str | None:
-    """Why kube-proxy stays its owner's; None if it becomes kubeboot's."""
+    """Return why kube-proxy stays user-managed, or None if kubeboot takes it over."""
     if difference := network_addons.proxy_difference(api):
         return difference
     found = spec.model_copy(update={"kube_proxy": _read_proxy(api, spec)})
@@ -112,9 +112,9 @@ def proxy_difference(api: ApiView, spec: ClusterSpec) -> str | None:
 
 
 def _read_proxy(api: ApiView, spec: ClusterSpec) -> Mapping[str, Any]:
-    """kube-proxy's settings, with its mode: another one would cut Services off while rules are exchanged.
+    """Return kube-proxy's settings, including its mode, because changing that would interrupt Services.
 
-    As kubeadm's it accepts NodePorts on all addresses in iptables mode.
+    Like kubeadm's kube-proxy, it accepts NodePort connections on all addresses in iptables mode.
     """
     stored = _read_document(api, "kube-proxy", "config.conf")
     found = {name: value for name, value in _without_zeros(stored).items() if name not in _NOT_SETTINGS}
@@ -129,7 +129,7 @@ def _read_proxy(api: ApiView, spec: ClusterSpec) -> Mapping[str, Any]:
 
 
 def _without_zeros(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """kube-proxy's fields without those that mean the default: kubeadm writes all."""
+    """Return kube-proxy's fields without the zero values that kubeadm writes for defaults."""
     inner = {
         name: _without_zeros(value) if isinstance(value, Mapping) else value for name, value in fields.items()
     }

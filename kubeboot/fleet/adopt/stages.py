@@ -1,6 +1,6 @@
-"""The stages in which `adopt` takes a cluster over from kubeadm, one machine after the other.
+"""The stages in which `adopt` takes over a cluster from kubeadm, one machine at a time.
 
-A failure ends the run; the next one continues there, because each stage is compared with what machines have.
+A failure stops the run. The next run resumes there, because each stage checks the state of the machines.
 """
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ class ClusterAdoption(KubeletRestarts):
         return self._cluster.facts.spec
 
     def stages(self) -> tuple[Stage, ...]:
-        """All of them, in their order.
+        """Return all stages in order.
 
-        Workers come before control planes: a restarting API server costs them nothing then, as their haproxy
-        finds another one. Static pods are last: API servers verify kubelets as soon as all have certificates.
+        Workers come before control planes, so that their haproxy can fail over when an API server restarts.
+        Static pods come last, so that API servers can verify kubelets once all of them have certificates.
         """
         planes = tuple(task.name for task in self._control_planes())
         workers = self._names("worker")
@@ -75,28 +75,27 @@ class ClusterAdoption(KubeletRestarts):
         return (
             Stage(self.finish_kubelets),
             Stage(self.prepare_machines, "copy images and executables", (*planes, *workers)),
-            Stage(self.record, "save etcd's data and the objects that will change", lead),
+            Stage(self.record, "back up etcd and the objects that will change", lead),
             Stage(self.grant_rights, "apply RBAC objects, and approve kubelets' certificates", planes),
-            Stage(self.replace_kubelets, "restart the kubelet, under running pods", (*workers, *planes)),
+            Stage(self.replace_kubelets, "restart the kubelet while pods keep running", (*workers, *planes)),
             Stage(self.replace_addons, f"restart {self._addons}, pod by pod" if self._addons else "", lead),
             Stage(self.replace_static_pods, "restart the static pods, one machine at a time", planes),
-            Stage(self.finish, "the cluster's settings", lead),
+            Stage(self.finish, "record the cluster's settings", lead),
         )
 
     def finish_kubelets(self) -> None:
-        """Come to the end with kubelets that an interrupted run has stopped, before any check of health."""
+        """Finish replacing the kubelets that an interrupted run left stopped, before any health check."""
         if stopped := self._find_stopped() if self._was_interrupted else []:
             self._replace_kubelets(stopped)
 
     def prepare_machines(self) -> None:
-        """Give all machines the images and executables."""
-        self._announce("images and executables go to all machines; nothing is restarted")
+        """Copy the images and executables to all machines."""
+        self._announce("copying images and executables to all machines; nothing is restarted")
         sources = self._run.factory.sources
         self._prepare_all(lambda task: self._machines[task.name].prepare(sources.source_for(task.machine)))
 
     def record(self) -> None:
-        """Save etcd's data, and record the adoption: every workstation can continue it, and no other run
-        interferes."""
+        """Back up etcd and record the adoption, so any workstation can resume it and no run interferes."""
         lead, existing = self._tasks[self._lead], self._cluster.facts.adoption
         if existing is None or not existing.started_at:
             self._save_etcd(lead)
@@ -111,14 +110,14 @@ class ClusterAdoption(KubeletRestarts):
         member = dataclasses.replace(member, image=catalog.image("etcd").name)  # kubeadm's may lack etcdutl
         directory = self._spec.etcd.snapshots.directory
         self._run_when_healthy(
-            lead, plan_snapshot(lead.on, member, directory, plans.PHASE), "saving etcd's data"
+            lead, plan_snapshot(lead.on, member, directory, plans.PHASE), "saving an etcd snapshot"
         )
         path = upgrade_snapshot.path(directory, plans.PHASE)
-        self._run.runner.emit(Notice("info", f"etcd's data are saved in {path}", lead.name))
+        self._run.runner.emit(Notice("info", f"saved an etcd snapshot to {path}", lead.name))
 
     def grant_rights(self) -> None:
         """Apply the RBAC objects that adopted machines need, and approve kubelets' certificates."""
-        self._run_on_lead(plans.plan_rights(self._tasks[self._lead].plan), "granting rights")
+        self._run_on_lead(plans.plan_rights(self._tasks[self._lead].plan), "granting permissions")
         for task in self._control_planes():
             self._run_when_healthy(
                 task, self._machines[task.name].approve_kubelets(), "approving certificates"
@@ -126,7 +125,7 @@ class ClusterAdoption(KubeletRestarts):
 
     def replace_kubelets(self) -> None:
         """Replace the kubelets of one worker, of the others, then of each control plane."""
-        self._announce("kubelets, under running pods")
+        self._announce("replacing the kubelets while pods keep running")
         for batch in (*in_batches(self._with_role("worker")), *([task] for task in self._control_planes())):
             self._require_healthy()
             self._replace_kubelets(batch)
@@ -140,7 +139,7 @@ class ClusterAdoption(KubeletRestarts):
 
     @property
     def _was_interrupted(self) -> bool:
-        """Then a machine may have the files of kubeboot's kubelet, and still run kubeadm's."""
+        """Whether a run was interrupted, so a machine may have kubeboot's files but kubeadm's kubelet."""
         existing = self._cluster.facts.adoption
         return existing is not None and existing.is_under_way
 
@@ -151,13 +150,13 @@ class ClusterAdoption(KubeletRestarts):
 
     def replace_addons(self) -> None:
         """Replace kube-proxy, the pod network and DNS."""
-        self._announce(self._addons or "the cluster's objects")
+        self._announce("updating " + (self._addons or "the cluster's objects"))
         self._apply_objects()
 
     def replace_static_pods(self) -> None:
         """Replace API server, controller manager, scheduler and etcd of each control plane."""
         self._verify_kubelets()
-        self._announce("control planes' pods, one machine after the other")
+        self._announce("replacing the control plane pods, one machine at a time")
         for task in sorted(self._control_planes(), key=self._leads_etcd):
             machine = self._machines[task.name]
             self._run_when_healthy(task, machine.replace_pods(), "replacing the API server")
@@ -165,7 +164,7 @@ class ClusterAdoption(KubeletRestarts):
                 self._run_when_healthy(task, machine.replace_etcd(), "replacing etcd")
 
     def _verify_kubelets(self) -> None:
-        """Let API servers accept only kubelets with a certificate of the cluster, if all have one by now."""
+        """Make API servers verify kubelet certificates if all kubelets now have one signed by the cluster."""
         cluster, view = discover.refresh(self._cluster), self._cluster.lead.view()
         nodes, emit = cluster.surroundings.peers, self._run.runner.emit
         before = self._run.factory.spec
@@ -177,7 +176,7 @@ class ClusterAdoption(KubeletRestarts):
             self._use_tasks(staged_run.plan_tasks(self._run, "KB_ADOPTION"))
 
     def finish(self) -> None:
-        """Record the cluster's settings, the inventory, and that the adoption has ended."""
+        """Record the cluster's settings and the inventory, and mark the adoption as finished."""
         self._apply_objects()
         self._report_other_daemon_sets()
         if not all(machine.access.local for machine in self._run.machines):

@@ -1,4 +1,4 @@
-"""Pods that an adoption would end: a kubelet that starts examines each one, and makes room for haproxy."""
+"""Finds pods that an adoption would terminate, since a starting kubelet readmits each pod and haproxy."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ _ENDED = ("Succeeded", "Failed")
 class _Pod:
     name: str
     node: str
-    """Empty for a pod that has ended, or waits for a Node."""
+    """Empty for a pod that has terminated or is not scheduled yet."""
     requests: Amounts
     labels: Mapping[str, str]
-    """Those that its Node must have."""
+    """The labels that the pod's Node must have."""
     terms: Sequence[Mapping[str, Any]]
-    """Of its required node affinity."""
+    """The terms of the pod's required node affinity."""
     ports: frozenset[int]
-    """The TCP ports of its Node that it claims."""
+    """The pod's TCP host ports."""
 
     def fits(self, node: Object) -> bool:
         labels = node["metadata"].get("labels") or {}
@@ -47,9 +47,9 @@ def find_problems(
     added: Mapping[str, Sequence[tuple[str, str]]],
     ports: Set[int] = frozenset(),
 ) -> Iterator[Finding]:
-    """Findings on the pods of these Nodes.
+    """Yield the findings for the pods on these Nodes.
 
-    `added`: the requests of the static pod that a Node gets. `ports`: those of that pod.
+    `added` has the requests of the static pod that each Node gets, and `ports` has that pod's ports.
     """
     pods: dict[str, list[_Pod]] = defaultdict(list)
     for pod in api.list("v1", "Pod", keep=_read_pod):
@@ -62,9 +62,9 @@ def find_problems(
         if misfits := [pod.name for pod in pods[name] if not pod.fits(node)]:
             yield Finding(
                 "PodAffinity",
-                f"Node {name} no longer has the labels that {shortened(misfits)} require: a kubelet that "
-                "starts ends such pods",
-                f"give it the labels again (`kubectl label node {name} KEY=VALUE`), or move the pods first",
+                f"Node {name} no longer has the labels required by {shortened(misfits)}, and the kubelet "
+                "terminates such pods when it restarts",
+                f"restore the labels (`kubectl label node {name} KEY=VALUE`), or move the pods first",
             )
         if name in added and (users := [pod for pod in pods[name] if pod.ports & ports]):
             yield _port_finding(
@@ -73,21 +73,21 @@ def find_problems(
         needed = [pod.requests for pod in pods[name]]
         needed += [_amounts(dict(added[name]), pods=1)] if name in added else []
         if lacking := _lacking(node, needed):
-            beside = ", with haproxy's," if name in added else ""
+            beside = ", together with haproxy," if name in added else ""
             yield Finding(
                 "NodeFull",
-                f"the pods of Node {name}{beside} request more {' and '.join(lacking)} than it has: "
-                "the kubelet would end one of them",
-                f"move a pod away, or lower its requests: `kubectl describe node {name}` lists them",
+                f"the pods on Node {name}{beside} request more {' and '.join(lacking)} than the Node has, so "
+                "the kubelet would terminate one of them",
+                f"move a pod elsewhere, or lower its requests; `kubectl describe node {name}` lists them",
             )
 
 
 def _port_finding(user: str, ports: Set[int]) -> Finding:
-    """Such a port is a NAT rule, so no listener shows it."""
+    """Report a port conflict. Such a port is a NAT rule, so it does not show up as a listener."""
     return Finding(
         "HostPort",
-        f"the host port {' and '.join(map(str, sorted(ports)))}, which haproxy needs, belongs to {user}",
-        "choose another one with `loadBalancer: {port: …}` in --config FILE: later it cannot be changed",
+        f"the host port {' and '.join(map(str, sorted(ports)))}, which haproxy needs, is used by {user}",
+        "choose another port with `loadBalancer: {port: …}` in --config FILE; it cannot be changed later",
     )
 
 
@@ -99,7 +99,7 @@ def _node_ports(service: Object) -> tuple[str, set[int]]:
 
 
 def _host_ports(pod: Object) -> frozenset[int]:
-    """Without those of kubeboot's DaemonSet, whose pod ends before the static pod starts."""
+    """Return the pod's host ports. kubeboot's DaemonSet is ignored, as it stops before the static pod."""
     if (pod["metadata"].get("labels") or {}).get("k8s-app") == haproxy_kubeadm_nodes.NAME:
         return frozenset()
     containers = (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ()))
@@ -131,7 +131,7 @@ def _read_pod(pod: Object) -> _Pod:
 
 
 def _requests(spec: Mapping[str, Any]) -> Amounts:
-    """As the kubelet counts: containers and sidecars run together, other init containers one by one."""
+    """Add up requests like the kubelet: containers and sidecars run together, init containers in turn."""
     initial = spec.get("initContainers") or ()
     sidecars = [each for each in initial if each.get("restartPolicy") == "Always"]
     together = [_requested(each) for each in (*spec["containers"], *sidecars)]
@@ -157,7 +157,7 @@ def _number(quantity: str) -> Decimal:
 
 
 def find_lone_services(api: ApiView, nodes: Iterable[str], version: str) -> Iterator[Finding]:
-    """The Services that are changed for some seconds, because all of their pods are on one of these Nodes."""
+    """Report the Services that are modified briefly because all of their pods are on one of these Nodes."""
     if not held_endpoints.is_needed(version):
         return
     services = held_endpoints.read_services(api)
@@ -165,8 +165,8 @@ def find_lone_services(api: ApiView, nodes: Iterable[str], version: str) -> Iter
     if lone := sorted({each.name for pods in by_node for each in services if each.depends_on(pods)}):
         yield Finding(
             "ServiceOnOneNode",
-            f"a kubelet of {version} that starts calls its pods not ready until it has probed them, and "
-            f"these Services depend on one Node: {', '.join(lone)}",
-            "nothing: they get `publishNotReadyAddresses` for these seconds, and keep their endpoints",
+            f"a restarted {version} kubelet reports its pods as not ready until it has probed them, and "
+            f"these Services depend on a single Node: {', '.join(lone)}",
+            "no action is needed; kubeboot briefly sets `publishNotReadyAddresses` to keep their endpoints",
             "warning",
         )

@@ -72,7 +72,7 @@ def create(options: CreateOptions, emit: Emit, opener: login.OpenHost = login.op
             backup = _require_complete(content)
             age.encrypt(archive.write(content), output, recipients, passphrase)
     for change in backup.changes:
-        emit(Notice("warning", f"{change.progress}; create another backup when it has ended"))
+        emit(Notice("warning", f"{change.progress}; create another backup when it has finished"))
     return backup
 
 
@@ -81,14 +81,14 @@ def _require_complete(content: archive.Archive) -> Backup:
         return contents.examine(content)
     except ValueError as error:
         raise errors.KubebootError(
-            f"a backup from {content.machine} could not be restored: {error}; nothing was written",
-            hint="`sudo kubeboot doctor` on that machine says what is wrong; or use another control plane",
+            f"a backup from {content.machine} would not be restorable: {error}; nothing was written",
+            hint="run `sudo kubeboot doctor` on that machine to find the cause, or use another control plane",
             reason="KB_BACKUP",
         ) from None
 
 
 def _find_source(inventory: Inventory, connector: Connector, emit: Emit) -> _Source:
-    """The first control plane whose etcd has a leader, or else the first whose etcd answers."""
+    """Return the first control plane whose etcd has a leader, or else the first whose etcd responds."""
     without_leader: list[_Source] = []
     failures: list[errors.KubebootError] = []
     for entry in inventory.with_role("control_plane"):
@@ -106,14 +106,14 @@ def _find_source(inventory: Inventory, connector: Connector, emit: Emit) -> _Sou
 
 
 def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
-    """Each member that answers; raises if there is none."""
+    """Yield a source for each etcd member that responds. Raise if none does."""
     require_root(machine)
     foreign_cluster.require_none(machine.view(), machine.name)
     spec = cluster_description.read_description(machine.host)
     if spec is None:
         raise errors.PreflightFailed(
             f"{machine.name} is not a control plane: it has no {cluster_description.PATH}",
-            hint="run this on a control plane, or name the cluster's machines with --inventory",
+            hint="run this on a control plane, or specify the cluster's machines with --inventory",
             reason="KB_NO_CONTROL_PLANE",
         )
     state = machine_state.read_control_plane(machine)
@@ -130,8 +130,8 @@ def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
             yield _Source(machine, spec, node, etcd, server, has_leader=leader != "0")
     if len(problems) == len(servers):
         raise EtcdUnavailable(
-            f"etcd does not answer on {machine.name}: {'; '.join(problems)}",
-            hint="`sudo kubeboot doctor` on that machine says what is wrong",
+            f"etcd does not respond on {machine.name}: {'; '.join(problems)}",
+            hint="run `sudo kubeboot doctor` on that machine to find the cause",
         )
 
 
@@ -145,9 +145,9 @@ def _connect(machine: ConnectedMachine, spec: ClusterSpec, shared: Mapping[str, 
 
 
 def require_root(machine: ConnectedMachine) -> None:
-    """PreflightFailed on the local machine without root. Over SSH, the login has checked sudo."""
+    """Raise PreflightFailed on the local machine without root. Over SSH, the login has checked sudo."""
     if machine.entry.access.local and machine.facts.uid != 0:
         raise errors.PreflightFailed(
             "only root can read and write the keys of a control plane",
-            hint="run the same command with sudo, or name the cluster's machines with --inventory",
+            hint="run the same command with sudo, or specify the cluster's machines with --inventory",
         )

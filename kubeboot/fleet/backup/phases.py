@@ -101,7 +101,7 @@ class RestoredCluster(NewCluster):
             self._require_first_machines()
 
     def join_machines(self) -> None:
-        """Join the new machines, and bring the surviving ones to the backup's settings."""
+        """Join the new machines, and apply the backup's settings to the surviving ones."""
         run, cluster = self._run, self._read_cluster()
         names = {task.on for task in self._tasks.values()}
         self._remove(cluster, (node for node in self.lost_nodes if node.name in names))
@@ -115,7 +115,7 @@ class RestoredCluster(NewCluster):
         )
 
     def remove_lost_nodes(self) -> None:
-        """This comes last, so that no new Node gets a pod range that workers still route elsewhere."""
+        """Remove the lost Nodes last, so that no new Node gets a pod CIDR that is still routed elsewhere."""
         names = {task.on for task in self._tasks.values()}
         self._remove(self._read_cluster(), (node for node in self.lost_nodes if node.name not in names))
 
@@ -147,12 +147,12 @@ class RestoredCluster(NewCluster):
         self._require_first_machines()
 
     def _read_cluster(self) -> Cluster:
-        """The cluster without the lost machines, which its objects name for a while."""
+        """Return the cluster without the lost machines, which its objects still refer to for a while."""
         run, first = self._run, self._control_plane
         health.wait_for_api((first,), run.runner)
         cluster = discover.first_ready_api([machine_state.read_control_plane(first)])
         if cluster is None:
-            raise FirstMachineFailed(f"the API server on {first.name} does not answer")
+            raise FirstMachineFailed(f"the API server on {first.name} does not respond")
         addresses, port = self._factory.api_servers, run.factory.spec.api_server.bind_port
         servers = (server for server in cluster.facts.control_planes if server[0] in addresses)
         facts = dataclasses.replace(

@@ -51,7 +51,7 @@ class RestoreResult:
 
 
 def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> RestoreResult:
-    """All phases of `kubeboot restore`, in order."""
+    """Run all phases of `kubeboot restore` in order."""
     start = time.monotonic()
     request = check_request(options.fleet, emit)
     settings.require_same_placement(options.fleet.inventory, options.backup)
@@ -90,7 +90,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
 def _read_machines(
     request: Request, connector: Connector, backup: Backup
 ) -> tuple[ConnectResult, dict[str, MachineState]]:
-    """Raises the error of a control plane or etcd machine. Other machines fail on their own."""
+    """Read all machines. Raise the error of a control plane or etcd machine; others fail individually."""
     reading = {
         machine.name: connector.connect_and_read(
             machine, lambda reached: survey.read_machine(reached, backup)
@@ -160,8 +160,9 @@ def _begin(
 def _require_running_etcd(run: FleetRun) -> None:
     if run.etcd is not None and run.etcd.invitation is None:
         raise errors.Unreachable(
-            f"{run.etcd.first.name} is a member of an etcd that does not answer; nothing was changed",
-            hint="`sudo kubeboot etcd recover` there keeps its data; after `sudo kubeboot reset --force` "
-            "there, this command restores the backup's data",
+            f"{run.etcd.first.name} is a member of an etcd cluster that does not respond; nothing was "
+            "changed",
+            hint="to keep its data, run `sudo kubeboot etcd recover` there; to restore the backup's "
+            "data instead, run `sudo kubeboot reset --force` there and then this command again",
             reason="KB_ETCD_SILENT",
         )

@@ -19,7 +19,7 @@ from kubeboot.plans import settings, up
 
 
 def require_same_placement(inventory: Inventory, backup: Backup) -> None:
-    """ConfigInvalid if the inventory would move etcd off the control planes."""
+    """Raise ConfigInvalid if the inventory would move etcd off the control planes."""
     if inventory.with_role("etcd") and backup.spec.etcd.external is None:
         raise errors.ConfigInvalid(
             "the inventory has etcd machines, but the backup's cluster runs etcd on its control planes",
@@ -29,13 +29,13 @@ def require_same_placement(inventory: Inventory, backup: Backup) -> None:
 
 
 def locate(machine: ConnectedMachine, backup: Backup) -> NodeSettings:
-    """The name and the address that a new machine will have."""
+    """Return the name and the address that a new machine will have."""
     spec = up.machine_spec(backup.spec, machine.entry)
     return settings.resolve_machine(spec, settings.Machine(machine.facts, machine.role))[1]
 
 
 def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -> ClusterSpec:
-    """ConfigInvalid for a change of a fixed field. `control_planes` are the new addresses, the first's first.
+    """Return the settings, or raise ConfigInvalid. `control_planes` are the new addresses, primary first.
 
     An endpoint that is the address of a lost control plane or load balancer moves to its successor.
     """
@@ -66,7 +66,7 @@ def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -
 
 
 def lost_nodes(former: Iterable[NodeInfo], new: Mapping[str, NodeSettings]) -> tuple[NodeInfo, ...]:
-    """The Nodes that a restore deletes. `new` are the machines that it sets up, by the names of their Nodes.
+    """Return the Nodes that a restore deletes. `new` are the machines that it sets up, by Node name.
 
     A Node stays, with its labels and pods, if a new machine of the same role takes its name. Any other worker
     may still be running, unless a new machine has its address.

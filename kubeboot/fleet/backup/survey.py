@@ -1,4 +1,4 @@
-"""Reads what the machines of a restore are now, and refuses what would destroy or split a cluster."""
+"""Inspects the machines before a restore, and refuses anything that would destroy or split a cluster."""
 
 from __future__ import annotations
 
@@ -33,18 +33,18 @@ class MachineState:
 
     member: membership.Member | None
     is_started: bool
-    """An earlier run of this restore has begun to set it up."""
+    """Whether an earlier run of this restore has started to set up the machine."""
     is_finished: bool
-    """It is the first control plane of this restore, which has ended."""
+    """Whether the machine is the first control plane of this restore, and the restore has finished."""
 
     @property
     def survived(self) -> bool:
-        """Whether it belongs to the cluster without this restore."""
+        """Whether the machine was already a member of the cluster before this restore."""
         return self.member is not None and not self.is_started
 
 
 def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
-    """Occupied if the machine cannot take its role in the restored cluster."""
+    """Read the machine's state. Raise Occupied if it cannot take its role in the restored cluster."""
     require_root(machine)
     view, identifier = machine.view(), backup.sha256.encode()
     started, finished, described = batch_reads.fetch_and_read(view, lambda: _read_records(view))
@@ -57,7 +57,7 @@ def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
         return state
     if machine.role == "control_plane" and (member or described):
         raise errors.Occupied(
-            f"{machine.name} is {member or 'partly set up'}, and a restore needs empty control planes; "
+            f"{machine.name} is {member or 'partly set up'}, but a restore needs empty control planes; "
             "nothing was changed",
             hint="to keep its data, use `kubeboot etcd recover` instead; to discard it, run "
             "`sudo kubeboot reset --force` there, or leave it out of the inventory and switch it off",
@@ -85,7 +85,7 @@ def _read_records(view: HostView) -> tuple[bytes | None, bytes | None, ClusterSp
 def choose_first(
     machines: Iterable[ConnectedMachine], states: Mapping[str, MachineState]
 ) -> ConnectedMachine:
-    """The control plane that gets the data: that of an earlier run, whatever the inventory's order is."""
+    """Return the control plane that gets the data. An earlier run's choice overrides the inventory order."""
     planes = [machine for machine in machines if machine.role == "control_plane"]
     begun = (each for each in planes if states[each.name].is_started and _was_first(each))
     return next(begun, planes[0])
@@ -96,7 +96,7 @@ def _was_first(machine: ConnectedMachine) -> bool:
 
 
 def find_running(host: HostView, backup: Backup, new_addresses: Iterable[str]) -> tuple[str, ...]:
-    """The former control planes whose API servers are still ready, as verified with the backup's CA."""
+    """Return the former control planes whose API servers are still ready, verified with the backup's CA."""
     authority, new = backup.shared_files["ca.crt"], frozenset(new_addresses)
 
     def dial(address: str, port: int, timeout: float) -> socket.socket:
@@ -118,7 +118,7 @@ def find_running(host: HostView, backup: Backup, new_addresses: Iterable[str]) -
 
 
 def is_external_etcd_empty(host: HostView, spec: ClusterSpec, files: Mapping[str, bytes]) -> bool:
-    """Whether an etcd that this restore does not set up answers, and has none of the cluster's objects."""
+    """Return whether an etcd that this restore does not set up responds and has no cluster objects."""
     credentials = etcd_client.ClientCredentials(*(files[name] for name in sealed.EXTERNAL_ETCD_FILES))
     answers = (
         etcd_client.read_stored_data(credentials, server, external_etcd.prefix(spec), host.dial)

@@ -1,4 +1,4 @@
-"""The tasks of `up` for a new cluster, changed so that it becomes the cluster of a backup."""
+"""The tasks of `up` for a new cluster, modified to restore the cluster from a backup."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _FOR_LATER_BACKUPS = frozenset({"FileExisting-age"})
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreTasks(TaskFactory):
-    """Machines are named as in the inventory."""
+    """Creates the tasks of a restore. Machines are identified by their inventory names."""
 
     backup: Backup
     first: str
@@ -88,7 +88,7 @@ class RestoreTasks(TaskFactory):
         return dataclasses.replace(context, new_files={**restored, **context.new_files})
 
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
-        """No finding is a reason to leave a surviving machine without its cluster."""
+        """Run preflight on new machines only, because no finding should keep a survivor from reconnecting."""
         if task.name in self.survivors:
             return ()
         own = (dataclasses.replace(each, host=task.on) for each in self._find_obstacles(task))
@@ -99,21 +99,22 @@ class RestoreTasks(TaskFactory):
         host, data_dir = task.machine.host, self.spec.etcd.data_dir.rstrip("/")
         has_data = any(step.id == restore.DATA for step in task.plan.steps)
         if has_data and (problem := restore_steps.space_problem(host, data_dir, self.backup.size)):
-            yield Finding("RestoreSpace", problem, f"make room, or mount a larger disk at {data_dir}")
+            yield Finding("RestoreSpace", problem, f"free some space, or mount a larger disk at {data_dir}")
         if task.name != self.first:
             return
         if running := survey.find_running(host, self.backup, self.api_servers):
             yield Finding(
                 "FormerControlPlane",
                 f"the cluster still runs on {', '.join(running)}, so a restore would create a second one",
-                "switch those machines off or reset them; `kubeboot up` adds control planes to that cluster",
+                "switch those machines off or reset them; to add control planes to the running cluster "
+                "instead, use `kubeboot up`",
             )
         files = {**self.backup.shared_files, **task.shared_files}
         if not self.restores_data and survey.is_external_etcd_empty(host, self.spec, files):
             yield Finding(
                 "ExternalEtcdEmpty",
                 "the external etcd does not have the cluster's data, and this restore does not set it up",
-                "restore it first, from the snapshot that `kubeboot backup extract FILE etcd.db` writes",
+                "restore etcd first, from the snapshot that `kubeboot backup extract FILE etcd.db` writes",
             )
 
     def _snapshot(self) -> restore.Snapshot:
@@ -133,7 +134,7 @@ class RestoreTasks(TaskFactory):
         return dataclasses.replace(task, plan=plan)
 
     def _files(self, node: NodeSettings) -> dict[str, SavedFile]:
-        """The backup's files for this role, apart from the keys that the plans install themselves."""
+        """Return the backup's files for this role, except the keys that the plans install themselves."""
         named = saved_files.configured(with_local_etcd(self.spec) if node.role == "etcd" else self.spec, node)
         patterns = saved_files.PATTERNS if node.role == "control_plane" else ()
         return {

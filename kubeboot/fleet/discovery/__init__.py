@@ -1,1 +1,1 @@
-"""Finds out what the machines of an inventory and their cluster already have."""
+"""Discovers the current state of an inventory's machines and of their cluster."""

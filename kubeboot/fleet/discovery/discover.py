@@ -1,4 +1,4 @@
-"""Finds out whether the machines of a fleet belong to a cluster, and which Nodes that has."""
+"""Discovers whether the machines of a fleet belong to a cluster, and which Nodes that cluster has."""
 
 from __future__ import annotations
 
@@ -44,17 +44,17 @@ from kubeboot.preflight.model import ClusterToJoin
 from kubeboot.steps.restarts import API_SERVER
 
 _SHORTEST_LIFE = datetime.timedelta(days=1)
-"""Of the certificates with which the cluster's API and etcd are asked."""
+"""The shortest lifetime of the client certificates that are used for the API server and etcd."""
 ReadForeign = Callable[[cluster.ApiWithVersion, bytes, HostView], ClusterFacts]
-"""Reads the cluster of another installer, by its API, the PEM of its authority, and a control plane."""
+"""Reads another installer's cluster, given its API, its CA certificate (PEM) and a control plane."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Cluster:
-    """A cluster with an API server that answers."""
+    """A cluster with an API server that responds."""
 
     lead: ConnectedMachine
-    """The control plane by which the cluster is reached, and whose lock stands for the whole fleet."""
+    """The primary control plane, through which the cluster is reached. Its lock covers the whole fleet."""
     api: Client
     shared_files: Mapping[str, bytes] = dataclasses.field(repr=False)
     """Certificates and keys that control planes share, by name. A new control plane gets them from this
@@ -63,10 +63,10 @@ class Cluster:
     facts: ClusterFacts
     surroundings: ClusterToJoin
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The current address of each control plane that has got another one, by its former address."""
+    """The current address of each control plane whose address has changed, by its former address."""
 
     def access(self, holder: str) -> ClusterAccess:
-        """The lead's API server, and etcd. `holder`: who changes etcd's members, for the lease on that."""
+        """Return access to the primary's API server and etcd. `holder` holds the etcd membership lease."""
         if self.facts.spec.etcd.external is not None:
             return ClusterAccess(self.api)
         hosts = [address for address, _ in self.facts.control_planes]
@@ -78,23 +78,23 @@ class Cluster:
         return ClusterAccess(self.api, etcd)
 
     def second_addresses(self, machine: Facts) -> tuple[str, ...]:
-        """The former address of a control plane that still has it: others may know it by either."""
+        """Return a control plane's former address if it still has it, since others may use either one."""
         own = model.machine_addresses(machine)
         return tuple(old for old, new in self.moved.items() if old in own and new in own)
 
     def with_moved(self, moved: Mapping[str, str]) -> Cluster:
-        """With the current addresses of API servers, which Service `kubernetes` has some seconds later."""
+        """Return the cluster with current API server addresses, which Service `kubernetes` gets later."""
         servers = dict.fromkeys((moved.get(host, host), port) for host, port in self.facts.control_planes)
         facts = dataclasses.replace(self.facts, control_planes=tuple(servers))
         surroundings = dataclasses.replace(self.surroundings, control_planes=tuple(servers))
         return dataclasses.replace(self, facts=facts, surroundings=surroundings, moved=moved)
 
     def node_of(self, machine: Facts) -> cluster.NodeInfo | None:
-        """The machine's Node. An equal machine ID is not enough: the machine may be a clone of that Node."""
+        """Return the machine's Node. An equal machine ID is not enough: the machine may be a clone."""
         return own_node.find(self.surroundings.peers, machine)
 
     def former_addresses(self, machine: Facts) -> tuple[str, ...]:
-        """Where the cluster looks for the machine, although it has got another address since."""
+        """Return the addresses that the cluster has recorded for the machine, but that it no longer has."""
         own, node = model.machine_addresses(machine), self.node_of(machine)
         known = (*(node.addresses if node else ()), *(old for old, new in self.moved.items() if new in own))
         return tuple(address for address in dict.fromkeys(known) if address not in own)
@@ -102,16 +102,16 @@ class Cluster:
 
 @dataclasses.dataclass(frozen=True)
 class Discovery:
-    """`lead`: the control plane by which the cluster is reached; without a cluster, its first one to be."""
+    """The discovered cluster. `lead` is the primary control plane, or the one that will create it."""
 
     cluster: Cluster | None
     lead: ConnectedMachine
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """As in `Cluster`; also known while no API server answers."""
+    """The same as `Cluster.moved`, but also known while no API server responds."""
 
 
 def read_cluster(inventory: Inventory, connected: ConnectResult) -> Discovery:
-    """Read all connected control planes; Unreachable if they belong to a cluster that does not answer."""
+    """Read all connected control planes. Raise Unreachable if their cluster does not respond."""
     names = {machine.name for machine in inventory.with_role("control_plane")}
     planes = {reached.name: reached for reached in connected.machines if reached.name in names}
     states, _ = map_parallel(planes, read_control_plane)
@@ -119,7 +119,7 @@ def read_cluster(inventory: Inventory, connected: ConnectResult) -> Discovery:
 
 
 def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
-    """What this computer signs must be valid on the machines at once, and for some hours."""
+    """Check the clocks: certificates signed here must be valid on the machines now and for some hours."""
     ahead = [-machine.clock_offset for machine in machines]
     early = all(seconds > build.CLOCK_TOLERANCE.total_seconds() for seconds in ahead)
     late = all(seconds < -_SHORTEST_LIFE.total_seconds() / 2 for seconds in ahead)
@@ -127,9 +127,10 @@ def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
         here = build.utc_now()
         there = here - datetime.timedelta(seconds=ahead[0])
         raise errors.PreflightFailed(
-            f"this computer's clock shows {here:%Y-%m-%d %H:%M} UTC, and that of {machines[0].name} "
-            f"{there:%Y-%m-%d %H:%M}: certificates by it would not be valid there; nothing was changed",
-            hint="timedatectl set-ntp true, where the clock is wrong",
+            f"this computer's clock shows {here:%Y-%m-%d %H:%M} UTC, but the clock of {machines[0].name} "
+            f"shows {there:%Y-%m-%d %H:%M}, so certificates signed here would not be valid there; nothing "
+            "was changed",
+            hint="run `timedatectl set-ntp true` on the machine whose clock is wrong",
         )
 
 
@@ -158,7 +159,7 @@ def _evaluate(
 
 
 def _require_answer(states: Iterable[ControlPlaneState]) -> None:
-    """Why the cluster of another installer cannot be read, although it may be adopted."""
+    """Raise the reason why another installer's cluster cannot be read for an adoption."""
     foreign = [state for state in states if state.foreign is not None]
     require_signing_keys(foreign)
     if foreign:
@@ -166,7 +167,7 @@ def _require_answer(states: Iterable[ControlPlaneState]) -> None:
 
 
 def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
-    """ConfigInvalid (KB_CA_KEY_MISSING) if a control plane of another installer lacks a shared file."""
+    """Raise ConfigInvalid (KB_CA_KEY_MISSING) if another installer's control plane lacks a shared file."""
     for state in (state for state in states if state.foreign is not None):
         view = state.machine.view()
         is_external = (
@@ -175,20 +176,20 @@ def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
         missing = [name for name in sealed.shared_files(is_external) if name not in state.shared_files]
         if missing:
             raise errors.ConfigInvalid(
-                f"{state.machine.name} lacks {', '.join(missing)} in {profiles.PKI_DIRECTORY}, with which "
-                "kubeboot signs certificates: nothing was changed",
+                f"{state.machine.name} lacks {', '.join(missing)} in {profiles.PKI_DIRECTORY}, which "
+                "kubeboot needs to sign certificates; nothing was changed",
                 hint=f"{_find_certificates(view, missing)}, then run the same command again",
                 reason="KB_CA_KEY_MISSING",
             )
 
 
 def _find_certificates(view: HostView, missing: Sequence[str]) -> str:
-    """How the missing files get there: kubeadm may have been given another certificatesDir."""
+    """Return a hint for the missing files. kubeadm may have been given another certificatesDir."""
     flags, usual = local_member.manifest_flags(_read_api_server(view)), profiles.PKI_DIRECTORY
     directory = posixpath.dirname(flags.get("service-account-key-file", ""))
     if "sa.pub" not in missing or directory in ("", usual):
-        return "put the files back from where they are kept"
-    return f"they are in {directory}: on each machine that has it, run `ln -sT {directory} {usual}`"
+        return "copy the files back from where you keep them"
+    return f"the files are in {directory}; on each machine that has it, run `ln -sT {directory} {usual}`"
 
 
 def _existing(
@@ -204,7 +205,7 @@ def _existing(
 
 
 def require_own(states: Iterable[ControlPlaneState]) -> None:
-    """Occupied (KB_NOT_KUBEBOOT) if one of the control planes is in a cluster that kubeboot did not make."""
+    """Raise Occupied (KB_NOT_KUBEBOOT) if a control plane is in a cluster that kubeboot did not create."""
     for state in states:
         if state.foreign is not None:
             raise state.foreign.refusal(state.machine.name)
@@ -213,7 +214,7 @@ def require_own(states: Iterable[ControlPlaneState]) -> None:
 def _first_control_plane(
     inventory: Inventory, connected: ConnectResult, states: Iterable[ControlPlaneState]
 ) -> ConnectedMachine:
-    """Where a new cluster is created: never beside one whose API servers only do not answer now."""
+    """Return the machine for a new cluster. Raise if a cluster exists whose API servers are just down."""
     members = [state.machine.name for state in states if state.shared_files]
     members += [reached.name for reached in connected.machines if reached.facts.joined]
     first = inventory.with_role("control_plane")[0].name
@@ -225,35 +226,35 @@ def _first_control_plane(
 
 
 def require_no_cluster(others: Mapping[Machine, str]) -> None:
-    """Refuse a second cluster beside one whose control planes are missing in the inventory's group.
+    """Refuse to create a second cluster if the existing control planes are not in their inventory group.
 
     `others`: machines outside the group, with their roles in a cluster.
     """
     planes = ", ".join(machine.name for machine, role in others.items() if role == "control_plane")
     if planes:
         raise errors.Occupied(
-            f"a cluster has its control plane on {planes}, and none on the machines of the group "
+            f"an existing cluster has its control plane on {planes}, but not on any machine in the group "
             "kube_control_plane; no second cluster is created, and nothing was changed",
-            hint=f"put {planes} back into the group kube_control_plane, beside the new ones, and run the "
-            "same command; once those have joined, it can be moved",
+            hint=f"put {planes} back into the group kube_control_plane, next to the new machines, and run "
+            "the same command; you can take it out again once the new control planes have joined",
             reason="KB_MEMBER",
         )
     nodes = ", ".join(machine.name for machine, role in others.items() if role)
     if nodes:
         raise errors.Unreachable(
-            f"there is a cluster already ({nodes}), and none of its control planes is in the group "
+            f"a cluster already exists ({nodes}), but none of its control planes is in the group "
             "kube_control_plane; no second cluster is created, and nothing was changed",
-            hint="put that cluster's control planes into the group kube_control_plane; if it is gone for "
-            f"good, run `sudo kubeboot reset` on {nodes} first",
+            hint="put that cluster's control planes into the group kube_control_plane; if that cluster no "
+            f"longer exists, run `sudo kubeboot reset` on {nodes} first",
             reason="KB_NO_CONTROL_PLANE",
         )
 
 
 def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
-    """The error for machines of a cluster that does not answer."""
+    """Return the error for machines of a cluster that does not respond."""
     return errors.Unreachable(
-        f"{', '.join(names)} belong to a cluster, and none of its API servers answers",
-        hint="bring a control plane back first; `kubeboot doctor` on it says what is wrong",
+        f"these machines belong to a cluster, but none of its API servers responds: {', '.join(names)}",
+        hint="bring a control plane back first; run `kubeboot doctor` on it to find the cause",
         reason="KB_NO_CONTROL_PLANE",
     )
 
@@ -261,7 +262,7 @@ def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
 def first_ready_api(
     states: list[ControlPlaneState], read_foreign: ReadForeign | None = None
 ) -> Cluster | None:
-    """The cluster, by the first of its API servers that is ready. `read_foreign`: also that of others."""
+    """Read the cluster from its first ready API server. `read_foreign` reads other installers' clusters."""
     serving = [state for state in states if state.has_api_server and (read_foreign or state.foreign is None)]
     dialler = SshDialler(
         {at: state.machine.host for state in serving for at in model.machine_addresses(state.machine.facts)}
@@ -283,7 +284,7 @@ def first_ready_api(
 
 
 def refresh(cluster: Cluster) -> Cluster:
-    """The cluster as it is now, after machines left it."""
+    """Read the cluster again after machines have left it."""
     found = _read_cluster(
         cluster.lead, cluster.api, cluster.shared_files, cluster.dialler, cluster.moved, _read_facts
     )
@@ -308,7 +309,7 @@ def _read_cluster(
 
 
 def _read_facts(api: cluster.ApiWithVersion, authority: bytes) -> ClusterFacts | None:
-    """None if its creation ended before there was a description."""
+    """Return the cluster's facts, or None if its creation stopped before a description was stored."""
     try:
         return cluster.read_facts(api, authority)
     except errors.Unreachable as error:
@@ -320,7 +321,7 @@ def _read_facts(api: cluster.ApiWithVersion, authority: bytes) -> ClusterFacts |
 def _read_any_facts(
     machine: ConnectedMachine, read_foreign: ReadForeign, api: cluster.ApiWithVersion, authority: bytes
 ) -> ClusterFacts | None:
-    """Also those of another installer. Where the ConfigMaps could be anybody's, the manifest decides."""
+    """Return the facts of any installer's cluster. If the ConfigMaps are ambiguous, use the manifest."""
     view = machine.view()
     try:
         facts = _read_facts(api, authority)
@@ -350,10 +351,10 @@ def discover(
     *,
     corrected: bool = False,
 ) -> tuple[ConnectResult, Discovery]:
-    """Connect to control planes and etcd machines, and find their cluster; errors as of `read_cluster`.
+    """Connect to control planes and etcd machines, and find their cluster. Raises like `read_cluster`.
 
     `read_foreign`: the cluster may be one of another installer.
-    Once the cluster is known, control planes that do not answer yet are left out of the first result.
+    Once the cluster is known, control planes that have not responded are left out of the first result.
     `corrected`: etcd has recorded the current addresses of its members.
     """
     planes = inventory.with_role("control_plane")
@@ -376,7 +377,7 @@ def discover(
 
 
 def _other_roles(inventory: Inventory, connector: Connector) -> dict[Machine, str]:
-    """The roles in a cluster of machines that are to be workers or load balancers, if they answer in time.
+    """Return the current cluster roles of the inventory's workers and load balancers that respond in time.
 
     --limit does not matter here: any of them may be a control plane that changed its group.
     """
@@ -394,15 +395,15 @@ def _combined(planes: ConnectResult, etcd: ConnectResult) -> ConnectResult:
 
 
 def _finished(reading: Mapping[str, Future[ControlPlaneState]]) -> list[ControlPlaneState]:
-    """The results that are there by now, in the inventory's order."""
+    """Return the results that are available so far, in inventory order."""
     done = (future for future in reading.values() if future.done())
     return [future.result() for future in done if not isinstance(future.exception(), errors.KubebootError)]
 
 
 def _may_lead(missing: Iterable[Machine], planes: tuple[Machine, ...], existing: Cluster) -> bool:
-    """Whether a missing control plane may be the lead of another workstation, which would lock that one.
+    """Return whether another workstation could use and lock a missing control plane as its primary.
 
-    The lead is the first with an API server. Those that the cluster reports as silent have none.
+    The primary is the first one with an API server. Those that the cluster reports as unavailable have none.
     """
     silent, lead = existing.facts.unavailable, planes.index(existing.lead.entry)
     return any(machine.address not in silent for machine in missing if planes.index(machine) < lead)

@@ -28,7 +28,7 @@ class StoredFleet:
     """What a cluster stores about its fleet."""
 
     inventory: Inventory
-    """With the cluster's settings."""
+    """The inventory, including the cluster's settings."""
     catalogs: Mapping[str, Catalog]
     """Binaries and images of the machines, by architecture."""
     host_keys: Mapping[str, tuple[str, ...]]
@@ -36,7 +36,7 @@ class StoredFleet:
 
 
 def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
-    """Read it from the control plane at [USER@]HOST[:PORT], as root. Unreachable if that is none."""
+    """Read the stored fleet as root from [USER@]HOST[:PORT]. Raise Unreachable if not a control plane."""
     machine = _machine(where)
     with connect.connect_all((machine,), lambda event: None, opener) as connected:
         if connected.failures:
@@ -46,7 +46,7 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
         if host.stat(ADMIN_CONF) is None:
             raise errors.Unreachable(
                 f"{where} is not a control plane: it has no {ADMIN_CONF}",
-                hint="name one of the cluster's control planes",
+                hint="specify one of the cluster's control planes",
                 reason="KB_NO_CONTROL_PLANE",
             )
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
@@ -58,23 +58,23 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
 
 
 def _without_local_files(spec: ClusterSpec) -> ClusterSpec:
-    """The spec, unless it names files: they would be read on this workstation and sent to the machines.
+    """Return the spec, unless it refers to files, which would be read here and sent to the machines.
 
     `up` stores the content of such files, never their names.
     """
     if files := included_files.list_paths(spec):
         names = ", ".join(f"{field}: {path}" for field, path in files.items())
         raise errors.ConfigInvalid(
-            f"the cluster's configuration names files on this workstation; none of them was read: {names}",
-            hint="find out who wrote that into ConfigMap kube-system/kubeboot-config, and remove it;"
-            " name files of your own with --config, together with an --inventory of your own",
+            f"the cluster's configuration refers to files on this workstation, which were not read: {names}",
+            hint="find out who wrote them into ConfigMap kube-system/kubeboot-config, and remove them; "
+            "to use your own files, specify them in --config, together with your own --inventory",
             reason="KB_CLUSTER_FILES",
         )
     return spec
 
 
 def _settings(spec: ClusterSpec, *, has_etcd_machines: bool) -> dict[str, Any]:
-    """The spec as an inventory has it. The URLs of dedicated etcd machines follow from the inventory."""
+    """Return the spec as inventory settings. Dedicated etcd machines' URLs are derived from the inventory."""
     if has_etcd_machines:
         spec = spec.model_copy(update={"etcd": spec.etcd.model_copy(update={"external": None})})
     document = configmaps.cluster_document(spec, spec.control_plane_endpoint or "")
@@ -84,14 +84,16 @@ def _settings(spec: ClusterSpec, *, has_etcd_machines: bool) -> dict[str, Any]:
 def _machine(where: str) -> Machine:
     address = _ADDRESS.match(where)
     if address is None:
-        raise errors.UsageProblem(f"--from {where}", hint="write it like ops@10.0.0.11 or [2001:db8::1]:22")
+        raise errors.UsageProblem(
+            f"--from {where} is not a valid address", hint="use the form ops@10.0.0.11 or [2001:db8::1]:22"
+        )
     port = int(address["port"]) if address["port"] else None
     access = Access(user=address["user"], port=port)
     return Machine(address["host"].strip("[]"), frozenset({"control_plane"}), access)
 
 
 def _machines_of_nodes(api: ApiView, control_plane: Machine) -> tuple[Machine, ...]:
-    """A machine for each Node, with the control plane's login: no `up` has stored an inventory."""
+    """Return a machine for each Node, with the control plane's login, if no inventory was stored."""
     return tuple(
         record.validated(
             Machine(

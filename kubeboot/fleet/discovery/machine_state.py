@@ -1,4 +1,4 @@
-"""What a machine of a fleet has of a control plane, or of a dedicated etcd, by its own files."""
+"""Reads the state of a control plane or dedicated etcd machine from the machine's own files."""
 
 from __future__ import annotations
 
@@ -24,27 +24,27 @@ SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
 
 @dataclasses.dataclass(frozen=True)
 class ControlPlaneState:
-    """What a machine has of a control plane; a dedicated etcd machine has only etcd."""
+    """The control plane components on a machine. A dedicated etcd machine has only etcd."""
 
     machine: ConnectedMachine
     shared_files: Mapping[str, bytes] = dataclasses.field(repr=False)
     """Certificates and keys that control planes share, by name."""
     has_api_server: bool
-    """It runs an API server, and has all shared files."""
+    """Whether the machine runs an API server and has all shared files."""
     is_first: bool
-    """The cluster was created on it, or was to be."""
+    """Whether the cluster was created on this machine, or its creation was started there."""
     port: int = 6443
-    """Of its API server."""
+    """The port of the machine's API server."""
     foreign: ForeignCluster | None = None
-    """The cluster that another installer made it a part of."""
+    """The cluster of another installer to which the machine belongs, if any."""
     announced: str = ""
-    """The address at which its API server announces itself, or its dedicated etcd."""
+    """The address that the machine's API server, or its dedicated etcd member, advertises."""
     translates_etcd: bool = False
-    """An interrupted run has not finished correcting the addresses of etcd's members."""
+    """Whether an interrupted run has not finished correcting the addresses of the etcd members."""
 
     @property
     def address(self) -> str:
-        """The address that it is to have: the inventory's, else the announced one while it has that."""
+        """The wanted address: the inventory's, or else the advertised one if the machine still has it."""
         own = _addresses(self.machine)
         return self.machine.entry.address or (self.announced if self.announced in own else own[0])
 
@@ -55,7 +55,7 @@ class ControlPlaneState:
 
 
 def read_control_plane(reached: ConnectedMachine) -> ControlPlaneState:
-    """Read what the machine has of a control plane."""
+    """Read the control plane state of a machine."""
     view = reached.view()
     return batch_reads.fetch_and_read(view, lambda: _read_control_plane(reached, view))
 
@@ -87,7 +87,7 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
 
 
 def read_etcd_machine(reached: ConnectedMachine) -> ControlPlaneState:
-    """Read what a dedicated etcd machine has."""
+    """Read the state of a dedicated etcd machine."""
     view = reached.view()
     return batch_reads.fetch_and_read(view, lambda: _read_etcd_machine(reached, view))
 
@@ -115,7 +115,7 @@ def read_etcd_machines(connected: ConnectResult) -> list[ControlPlaneState]:
 
 
 def role_in_cluster(reached: ConnectedMachine) -> str:
-    """The machine's role in a cluster; empty if it is in none. Occupied if kubeboot did not make that."""
+    """Return the machine's role in a cluster, or "". Raise Occupied for another installer's cluster."""
     if not reached.facts.joined:
         return ""
     view = reached.view()
@@ -125,7 +125,7 @@ def role_in_cluster(reached: ConnectedMachine) -> str:
 
 
 def address_of(reached: ConnectedMachine) -> str:
-    """The machine's address in the inventory, else its first one."""
+    """Return the machine's address in the inventory, or else its first address."""
     return reached.entry.address or next(iter(_addresses(reached)), "")
 
 
@@ -135,13 +135,13 @@ def _addresses(reached: ConnectedMachine) -> tuple[str, ...]:
 
 @dataclasses.dataclass(frozen=True)
 class StoredMembers:
-    """This machine's member of etcd, by its files. `entry`: the last one of the log in its data."""
+    """The etcd membership as stored on this machine. `entry` is the last log entry in its data."""
 
     local: LocalMember
     id: str
     entry: int
     members: tuple[Member, ...]
-    """All of them, by then."""
+    """All members as of that entry."""
 
     @property
     def others(self) -> frozenset[str]:
@@ -151,7 +151,7 @@ class StoredMembers:
 
 
 def read_stored_members(host: HostView) -> StoredMembers | None:
-    """None on a machine without a member, or with damaged data. etcd need not run."""
+    """Read the membership from disk, even if etcd is down. Return None if there is no usable data."""
     local = local_member.find_member(host)
     member_id = local_member.read_member_id(host, local.data_dir) if local else ""
     file = open_file(host, local.database) if local and member_id else None

@@ -1,6 +1,6 @@
-"""The inventory's group `etcd` in a cluster whose etcd is its owner's, as after an adoption from kubespray.
+"""Handles the inventory group `etcd` for a user-managed etcd, as after an adoption from kubespray.
 
-There the group says where etcd.service runs. kubeboot does not manage these members.
+In such a cluster, the group lists the machines that run etcd.service. kubeboot does not manage these members.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from kubeboot.steps.restarts import API_SERVER
 
 
 def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
-    """Whether the etcd machines of the inventory are such members, by the first control plane that knows."""
+    """Return whether the inventory's etcd machines are user-managed, according to a control plane."""
     planes = inventory.with_role("control_plane") if inventory.with_role("etcd") else ()
     for reading in as_completed([connector.connect_and_read(plane, _uses_owners_etcd) for plane in planes]):
         if not isinstance(reading.exception(), errors.KubebootError) and reading.result() is not None:
@@ -30,7 +30,7 @@ def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
 
 
 def _uses_owners_etcd(machine: ConnectedMachine) -> bool | None:
-    """None without an API server. With kubeboot's etcd machines the certificates have the default paths."""
+    """Return None without an API server. With kubeboot's etcd machines, certificates have default paths."""
     view = machine.view()
     manifest, external = batch_reads.fetch_and_read(
         view, lambda: (view.read(API_SERVER), external_etcd.read_manifest(view))
@@ -52,7 +52,7 @@ def _was_adopted(machine: ConnectedMachine) -> bool:
 
 
 def without_members(inventory: Inventory) -> Inventory:
-    """The inventory without the role etcd, and without the machines that have no other one."""
+    """Return the inventory without the etcd role, and without the machines that have no other role."""
     machines = (
         dataclasses.replace(machine, roles=machine.roles - {"etcd"}) if machine.role == "etcd" else machine
         for machine in inventory.machines

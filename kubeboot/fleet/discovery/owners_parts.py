@@ -1,4 +1,4 @@
-"""The parts of a cluster that stay their owner's, as the plans of an adoption and an upgrade name them."""
+"""Findings about the user-managed parts of a cluster, for the plans of an adoption and an upgrade."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from kubeboot.preflight.model import Finding
 from kubeboot.preflight.other_clusters import STATIC_PODS
 
 MAX_PROXY_SKEW = 3
-"""The minors by which kube-proxy may be older than the API servers, by Kubernetes' version skew policy."""
+"""How many minor versions kube-proxy may be behind the API servers, per the version skew policy."""
 _DNS_CACHES = ("nodelocaldns", "node-local-dns")
 _LOCAL_SERVER = re.compile(r"server: (https://(?:127\.0\.0\.1|localhost|\[::1\]):(\d+))")
 
 
 def find_for_adoption(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
-    """Those for which an adoption has no reason to give: they can never become kubeboot's."""
+    """Report the parts that kubeboot can never take over."""
     if spec.etcd.external is not None:
         yield Finding(
             "ExternalEtcd",
-            f"etcd at {', '.join(spec.etcd.external.endpoints)} stays as it is, and yours: kubeboot neither "
-            "upgrades nor saves it, and does not renew its certificates",
-            "save its data before the adoption, with `etcdctl snapshot save`",
+            f"etcd at {', '.join(spec.etcd.external.endpoints)} stays unchanged and user-managed; kubeboot "
+            "does not upgrade it, back it up or renew its certificates",
+            "back up its data with `etcdctl snapshot save` before the adoption",
             "warning",
         )
     yield from _name_parts(list(_node_services(api)))
@@ -33,7 +33,7 @@ def find_for_adoption(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
 
 
 def find_for_upgrade(api: ApiView, spec: ClusterSpec, source: str, target: str) -> Iterator[Finding]:
-    """What an upgrade leaves out. `target` is the last version on its way."""
+    """Report the parts that an upgrade leaves out. `target` is the final version of the upgrade."""
     managed = {"the pod network": spec.networking.has_flannel, "the cluster DNS": spec.dns.managed}
     yield from _name_parts([*(name for name, is_own in managed.items() if not is_own), *_node_services(api)])
     if not spec.networking.kube_proxy:
@@ -44,7 +44,7 @@ def _name_parts(parts: list[str]) -> Iterator[Finding]:
     if parts:
         yield Finding(
             "UnmanagedParts",
-            f"these parts are yours, and kubeboot does not upgrade them: {', '.join(parts)}",
+            f"kubeboot does not manage or upgrade these components: {', '.join(parts)}",
             "before each upgrade, check that they support the new version of Kubernetes",
             "warning",
         )
@@ -59,7 +59,7 @@ def _node_services(api: ApiView) -> Iterator[str]:
 
 
 def _static_pod_name(pod: Object) -> str:
-    """Empty unless it is a mirror pod."""
+    """Return the static pod's name for a mirror pod, or else an empty string."""
     if "kubernetes.io/config.mirror" not in (pod["metadata"].get("annotations") or {}):
         return ""
     return str(pod["metadata"]["name"]).removesuffix(f"-{pod['spec'].get('nodeName')}")
@@ -74,18 +74,19 @@ def _find_proxy_skew(api: ApiView, source: str, target: str) -> Iterator[Finding
     image = re.match(r"([^@]+):v?1\.(\d+)\.", container["image"])
     repository = image[1] if image else "IMAGE"
     command = f"kubectl -n {KUBE_SYSTEM} set image daemonset/kube-proxy {container['name']}={repository}"
-    stays = f"kube-proxy is yours, and stays at {container['image']}"
+    stays = f"kube-proxy is not managed by kubeboot and stays at {container['image']}"
     if image and wanted.minor - int(image[2]) > MAX_PROXY_SKEW:
-        hint = f"first: {command}:{source}"
+        hint = f"first run: {command}:{source}"
         if not versions.is_other_minor(source, f"v1.{image[2]}.0"):
             hint = f"upgrade to 1.{int(image[2]) + MAX_PROXY_SKEW} first, then: {command}:VERSION"
-        yield Finding("KubeProxyTooOld", f"{stays}: more than {MAX_PROXY_SKEW} minors before {target}", hint)
+        message = f"{stays}, which is more than {MAX_PROXY_SKEW} minor versions older than {target}"
+        yield Finding("KubeProxyTooOld", message, hint)
     elif not image or int(image[2]) < wanted.minor:
         yield Finding("KubeProxy", stays, f"after the upgrade: {command}:{target}", "warning")
 
 
 def find_local_proxy(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
-    """kubespray's kube-proxy reaches the API through a static pod that a new worker does not get."""
+    """Report kubespray's kube-proxy, which reaches the API through a static pod that new workers lack."""
     if spec.networking.kube_proxy:
         return
     data = (api.get("v1", "ConfigMap", "kube-proxy", KUBE_SYSTEM) or {}).get("data") or {}

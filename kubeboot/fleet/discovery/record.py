@@ -33,18 +33,18 @@ CATALOG_PREFIX = "artifacts-"
 
 @dataclasses.dataclass(frozen=True)
 class Record:
-    """What the last `up` stored; empty if there was none."""
+    """The data that the last `up` stored; empty if `up` has never run."""
 
     machines: tuple[Machine, ...] = ()
     node: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     """The section `node` of the configuration."""
     catalogs: Mapping[str, Catalog] = dataclasses.field(default_factory=dict)
-    """By architecture."""
+    """The catalogs by architecture."""
     host_keys: KnownHostsLines = dataclasses.field(default_factory=dict)
 
 
 def read_machines(api: ApiView) -> tuple[Machine, ...]:
-    """The machines of the last `up`."""
+    """Return the machines that the last `up` stored."""
     return read_record(api).machines
 
 
@@ -62,7 +62,7 @@ def read_record(api: ApiView) -> Record:
 
 
 def read_node_options(api: ApiView) -> NodeOptions:
-    """The section `node` of the last `up`, which is for all machines."""
+    """Return the `node` section that the last `up` stored, which applies to all machines."""
     return NodeOptions.model_validate_json(
         json.dumps(dict(read_record(api).node)), by_alias=True, by_name=False
     )
@@ -84,7 +84,7 @@ def record_task(
     verified_keys: KnownHostsLines,
     leaving: tuple[Machine, ...] = (),
 ) -> Task:
-    """The last task of a run: spread CoreDNS over several machines, and store the inventory.
+    """Return the last task of a run, which spreads CoreDNS over machines and stores the inventory.
 
     `verified_keys`: host keys of this run, by machine; those of other machines stay. `leaving`: machines that
     left the inventory and are still to be reset.
@@ -124,20 +124,20 @@ def record_task(
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 
 
-# Whoever can write the Secret must not decide what a workstation executes. So it says only where a machine is
-# and what its role is, and nothing else is read from it.
+# Write access to the Secret must not control what a workstation executes. The Secret therefore specifies only
+# where a machine is and what its role is, and nothing else is read from it.
 
 OPTIONS: Mapping[str, Callable[[str], bool]] = {"proxyjump": model.is_jump, "hostkeyalias": model.is_host}
-"""ssh options that say where a machine is, each with the check of its value."""
+"""The ssh options that specify where a machine is, each with the check for its value."""
 
 
 def encode(machines: Iterable[Machine]) -> str:
-    """Machines as the Secret holds them: without passwords, commands and known-hosts files."""
+    """Encode machines for the Secret, without passwords, commands and known-hosts files."""
     return to_field([_data(machine) for machine in machines])
 
 
 def decode(text: str) -> tuple[Machine, ...]:
-    """The machines that `encode` wrote; ConfigInvalid (KB_FLEET_RECORD) for anything else."""
+    """Decode the output of `encode`. Raise ConfigInvalid (KB_FLEET_RECORD) for anything else."""
     try:
         return tuple(validated(_machine(data)) for data in from_field(text))
     except (ValueError, TypeError, KeyError, AttributeError):
@@ -145,7 +145,7 @@ def decode(text: str) -> tuple[Machine, ...]:
 
 
 def decode_keys(text: str) -> KnownHostsLines:
-    """Host keys by machine; ConfigInvalid (KB_FLEET_RECORD) for anything else."""
+    """Decode the host keys by machine. Raise ConfigInvalid (KB_FLEET_RECORD) if they are invalid."""
     try:
         return {str(name): host_keys.validated(lines) for name, lines in from_field(text).items()}
     except (ValueError, TypeError, AttributeError):
@@ -153,7 +153,7 @@ def decode_keys(text: str) -> KnownHostsLines:
 
 
 def validated(machine: Machine) -> Machine:
-    """A machine that was read from the cluster; ConfigInvalid (KB_FLEET_RECORD) for unsafe values."""
+    """Return a machine that was read from the cluster, or raise ConfigInvalid if it has unsafe values."""
     problems = "; ".join(unsafe_values(machine))
     if problems:
         raise _invalid(f"the cluster's data about machine {machine.name!r} is not safe to use: {problems}")
@@ -170,17 +170,17 @@ def _invalid(message: str) -> errors.ConfigInvalid:
 
 
 def to_field(data: object) -> str:
-    """A Secret's field with this JSON."""
+    """Encode data as JSON for a Secret's field."""
     return base64.b64encode(json.dumps(data, sort_keys=True).encode()).decode()
 
 
 def from_field(text: str) -> Any:  # noqa: ANN401 - JSON
-    """JSON from a Secret's field."""
+    """Decode the JSON in a Secret's field."""
     return json.loads(base64.b64decode(text))
 
 
 def with_common_ssh_options(machine: Machine, inventory: Inventory) -> Machine:
-    """The machine with the ssh options that all machines of the user's inventory have in common."""
+    """Return the machine with the ssh options that all machines of the user's inventory have in common."""
     common = {(other.access.options, other.access.config) for other in inventory.machines}
     if len(common) != 1:
         return machine
@@ -213,14 +213,14 @@ def _data(machine: Machine) -> dict[str, Any]:
 
 
 def _safe_options(options: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
-    """The ssh options that only say where a machine is. Their names are case-insensitive."""
+    """Return the ssh options that only specify where a machine is. Their names are case-insensitive."""
     checks = ((OPTIONS.get(name.lower()), name, value) for name, value in options)
     return tuple((name, value) for is_valid, name, value in checks if is_valid and is_valid(value))
 
 
 def _node_name(name: str | None) -> str | None:
     if name is not None and syntax.check_subdomain(name.lower()):
-        raise ValueError("no Node can have this name")
+        raise ValueError("this is not a valid Node name")
     return name
 
 

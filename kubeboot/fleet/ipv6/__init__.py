@@ -1,1 +1,1 @@
-"""`up` where a running IPv4 cluster gets IPv6."""
+"""The part of `up` that adds IPv6 to a running IPv4 cluster."""

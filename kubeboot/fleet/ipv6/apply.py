@@ -1,4 +1,4 @@
-"""IPv6 is added to a running IPv4 cluster, before `up` does anything else."""
+"""Adds IPv6 to a running IPv4 cluster, before `up` does anything else."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.plans import ipv6 as plans
 
-_FINAL = "IPv6 stays: neither it nor the ranges {pods} and {services} can be removed or changed later"
+_FINAL = "adding IPv6 is permanent: the ranges {pods} and {services} cannot be removed or changed later"
 
 
 def add(run: FleetRun) -> bool:
-    """Add IPv6, stage by stage; what an earlier run finished changes nothing. Whether all machines are done.
+    """Add IPv6 stage by stage, resuming any earlier run. Return whether all machines are done.
 
-    Raises before any change if it could not be finished, or if the user does not want it for good.
+    Raises before any change if the work could not be finished, or if the user does not confirm it.
     """
     record, is_new = begin.find_record(run), not begin.has_begun(run)
     run.connect_pending()
@@ -29,8 +29,8 @@ def add(run: FleetRun) -> bool:
         _warn(run)
         if not run.options.confirm_ipv6():
             raise errors.UsageProblem(
-                "IPv6 cannot be removed from a cluster again: nothing was changed",
-                hint="give --yes to add it, or leave the IPv6 ranges out; `kubeboot plan` shows the stages",
+                "adding IPv6 cannot be undone and was not confirmed; nothing was changed",
+                hint="pass --yes to add IPv6, or remove the IPv6 ranges; `kubeboot plan` shows the stages",
             )
     addition = ClusterIpv6(run, tasks, record)
     with Locks(run.lead, run.purpose.name) as locks:
@@ -38,7 +38,7 @@ def add(run: FleetRun) -> bool:
 
 
 def preview(run: FleetRun) -> dict[str, Task]:
-    """The tasks of all machines for a dry run, after a list of the stages. Raises as `add` does."""
+    """List the stages and return the tasks of all machines for a dry run. Raises like `add`."""
     run.connect_pending()
     tasks = begin.plan_tasks(run, run.factory.spec)
     members = begin.members(tasks)

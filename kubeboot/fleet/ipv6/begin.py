@@ -1,4 +1,4 @@
-"""Whether `up` has to add IPv6 to a cluster, and the plans of its machines with both IP families."""
+"""Decides whether `up` must add IPv6 to a cluster, and plans its machines with both IP families."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kubeboot.plans import etcd_plans
 
 
 def is_wanted(run: FleetRun) -> bool:
-    """Whether the cluster has IPv4 alone and the configuration both, or an earlier run has not ended."""
+    """Return whether the configuration adds IPv6 to an IPv4 cluster, or an earlier run is unfinished."""
     if run.cluster is None:
         return False
     wanted, current = run.options.spec.networking, run.cluster.facts.spec.networking
@@ -23,13 +23,13 @@ def is_wanted(run: FleetRun) -> bool:
 
 
 def has_begun(run: FleetRun) -> bool:
-    """Whether an earlier run has begun with it, and not ended."""
+    """Return whether an earlier run started to add IPv6 and did not finish."""
     record = run.cluster.facts.ipv6 if run.cluster else None
     return record is not None and not record.finished
 
 
 def find_record(run: FleetRun) -> Ipv6Addition:
-    """That of the run that has begun, or a new one."""
+    """Return the record of the unfinished run, or a new record."""
     known = staged_run.require_cluster(run).facts.ipv6
     networking = run.options.spec.networking
     if known is not None and not known.finished:
@@ -38,14 +38,14 @@ def find_record(run: FleetRun) -> Ipv6Addition:
 
 
 def plan_tasks(run: FleetRun, spec: ClusterSpec) -> dict[str, Task]:
-    """The plan with which each machine gets this configuration."""
+    """Return the task that applies this configuration to each machine."""
     staged_run.use_spec(run, spec)
     cluster = staged_run.require_cluster(run)
     return run.plan_machines(cluster, run.plan_etcd_machines(cluster))
 
 
 def members(tasks: Mapping[str, Task]) -> dict[str, Task]:
-    """Those that belong to the cluster already; new machines join when these have IPv6."""
+    """Return the tasks of existing members. New machines join once these have IPv6."""
     return {
         name: dataclasses.replace(task, plan=etcd_plans.of_member(task.plan))
         for name, task in tasks.items()
@@ -54,8 +54,10 @@ def members(tasks: Mapping[str, Task]) -> dict[str, Task]:
 
 
 def with_ranges(run: FleetRun) -> ClusterSpec:
-    """The cluster's configuration with both IP families. All other changes come later: a stage that fails has
-    one cause."""
+    """Return the cluster's configuration with both IP families and no other change.
+
+    Other changes are applied later, so that a failed stage has only one possible cause.
+    """
     wanted, spec = run.options.spec, staged_run.require_cluster(run).facts.spec
     ranges = {
         "pod_subnet": wanted.networking.pod_subnet,

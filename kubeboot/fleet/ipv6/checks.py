@@ -1,4 +1,4 @@
-"""What would stop the addition of IPv6 half-way: found before the first change, all at once."""
+"""Checks that find, before the first change, everything that would stop the addition of IPv6."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _SECONDS = 3.0
 
 
 def require_ready(run: FleetRun, tasks: Mapping[str, Task]) -> None:
-    """Emit all findings; PreflightFailed if there is an error."""
+    """Emit all findings. Raise PreflightFailed if there is an error."""
     found = tuple(checks.with_level(each, run.factory.ignored) for each in _find_problems(run, tasks))
     preflight.raise_for_findings(found, run.runner.emit, emit_errors=False)
 
@@ -36,7 +36,7 @@ def _find_problems(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Finding
         yield from problems
     for name, error in failed.items():
         yield Finding("Unchecked", error.message, error.hint or "start the machine", host=name)
-    if not run.factory.spec.open_firewall:  # else this run may open the way
+    if not run.factory.spec.open_firewall:  # otherwise this run may open the ports itself
         for name, text in find_unreachable(run, tasks).items():
             yield Finding("IPv6Unreachable", text, OPEN, host=name)
 
@@ -46,35 +46,35 @@ def _find_in_cluster(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Findi
     if not cluster.facts.spec.networking.has_flannel:
         yield Finding(
             "PodNetwork",
-            "the pod network is not kubeboot's flannel, and kubeboot cannot give it a second IP family",
-            "leave the IPv6 ranges out; only a new cluster can have both with another pod network",
+            "the pod network is not kubeboot's flannel, so kubeboot cannot add a second IP family to it",
+            "remove the IPv6 ranges; with another pod network, only a new cluster can be dual-stack",
         )
     nodes = cluster.api.list("v1", "Node", keep=without_images)
     known = {node_of(task).name for task in tasks.values() if run.results.is_good(task.name)}
     if missing := [name for node in nodes if (name := str(node["metadata"]["name"])) not in known]:
         yield Finding(
             "NodesMissing",
-            f"all Nodes get IPv6 together, and {shortened(missing)} cannot be changed now: not reachable, "
-            "not in the inventory, or left out by --limit",
+            f"all Nodes must get IPv6 together, but {shortened(missing)} cannot be changed now "
+            "(unreachable, not in the inventory, or excluded by --limit)",
             "start these machines and put them into the inventory, or remove them from the cluster first",
         )
     if held := [str(node["metadata"]["name"]) for node in nodes if node["metadata"].get("finalizers")]:
         yield Finding(
             "NodeFinalizers",
-            f"the objects of {shortened(held)} have finalizers, and must be replaced at once",
-            "stop the controller that sets them, and remove them: kubectl edit node NAME",
+            f"Node objects must be replaced without delay, but these have finalizers: {shortened(held)}",
+            "stop the controller that sets the finalizers, and remove them with `kubectl edit node NAME`",
         )
     ranges = node_ranges.PodRanges.of(cluster.facts.spec)
     if len(nodes) > ranges.count:
         yield Finding(
             "CIDRFull",
-            f"{ranges.cluster[1]} has ranges for {ranges.count} Nodes, and the cluster has {len(nodes)}",
-            "choose a larger IPv6 range for pods: it cannot be changed later",
+            f"{ranges.cluster[1]} has pod CIDRs for {ranges.count} Nodes, but the cluster has {len(nodes)}",
+            "choose a larger IPv6 range for pods; it cannot be changed later",
         )
 
 
 def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
-    """Whether it has a second address, by which it reaches the lead."""
+    """Check that the machine has a second address, from which it reaches the primary control plane."""
     cluster, node = staged_run.require_cluster(run), node_of(task)
     machine = task.machine
     context = PreflightContext(
@@ -84,7 +84,7 @@ def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
 
 
 def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]:
-    """Machines that do not reach the lead's API server over IPv6, and why."""
+    """Return the machines that cannot reach the primary's API server over IPv6, with the reasons."""
     lead = staged_run.require_cluster(run).lead.name
     address = node_of(tasks[lead]).ipv6_address if lead in tasks else ""
     if not address:
@@ -95,7 +95,7 @@ def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]
         try:
             task.machine.host.dial(address, port, _SECONDS).close()
         except OSError as error:
-            return f"{task.name} does not reach {lead} at {addresses.join(address, port)}: {error}"
+            return f"{task.name} cannot reach {lead} at {addresses.join(address, port)}: {error}"
         return ""
 
     nodes = {name: task for name, task in tasks.items() if task.machine.role in ("control_plane", "worker")}

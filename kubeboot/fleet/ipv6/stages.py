@@ -1,6 +1,6 @@
 """The stages in which a running IPv4 cluster gets IPv6, and their order.
 
-A failure ends the run; the next `up` continues there, because each stage is compared with what there is.
+A failure stops the run. The next `up` resumes there, because each stage checks the current state.
 """
 
 from __future__ import annotations
@@ -23,36 +23,34 @@ from kubeboot.plans import ipv6 as plans
 
 
 class ClusterIpv6(StagedRun):
-    """IPv6 for all machines of a cluster. After a failure the remaining machines are reported as skipped."""
+    """Adds IPv6 to all machines. After a failure, the remaining machines are reported as skipped."""
 
     def __init__(self, run: FleetRun, tasks: Mapping[str, Task], record: Ipv6Addition) -> None:
         super().__init__(run, tasks, "adding IPv6")
         self._record = record
 
     def stages(self) -> tuple[Stage, ...]:
-        """All of them, in their order.
+        """Return all stages in order.
 
-        The controller manager must know both ranges before a Node has them, and flannel ends on a Node that
-        has only one. Nobody joins meanwhile: the record forbids it.
+        The controller manager must know both ranges before a Node has them, and flannel exits on a Node that
+        has only one. The record prevents machines from joining meanwhile.
         """
         planes, nodes = self._names("control_plane"), self._names("control_plane", "worker")
         others = self._names("etcd", "load_balancer", "worker")
         lead = (self._lead,)
         stages = (
-            Stage(self.record, "record that IPv6 is being added; no machine joins until the end", lead),
-            Stage(self.change_control_planes, "control planes with both addresses, one by one", planes),
-            Stage(self.change_others, "kubelets with both addresses, under running pods", others),
-            Stage(
-                self.add_ranges, "an IPv6 range for the pods of each Node, whose object is replaced", nodes
-            ),
-            Stage(self.change_network, "flannel, kube-proxy, and the cluster's settings", lead),
-            Stage(self.learn_ranges, "routes to all ranges", nodes),
-            Stage(self.finish, "record the end", lead),
+            Stage(self.record, "record that IPv6 is being added, which blocks joins until it is done", lead),
+            Stage(self.change_control_planes, "add IPv6 to the control planes, one at a time", planes),
+            Stage(self.change_others, "add IPv6 to the other machines while pods keep running", others),
+            Stage(self.add_ranges, "replace each Node object with one that also has an IPv6 pod CIDR", nodes),
+            Stage(self.change_network, "update flannel, kube-proxy and the cluster's settings", lead),
+            Stage(self.learn_ranges, "set up routes to all pod CIDRs", nodes),
+            Stage(self.finish, "record that IPv6 has been added", lead),
         )
         return tuple(dataclasses.replace(stage, notice=stage.title) for stage in stages)
 
     def record(self) -> None:
-        """Record it, so that every workstation can continue it and no other run interferes."""
+        """Record the change, so that any workstation can resume it and no other run interferes."""
         self._run_on_lead(plans.plan_record(self._lead, self._record), "recording")
 
     def change_control_planes(self) -> None:
@@ -77,22 +75,22 @@ class ClusterIpv6(StagedRun):
             self._run_on_lead(plan, "adding ranges")
 
     def range_plans(self, host: str) -> tuple[Plan, ...]:
-        """A plan for the range of each Node. `host`: the lead's name in them."""
+        """Return a plan for each Node's pod CIDR. `host` is the primary control plane's name in them."""
         ranges = node_ranges.PodRanges.of(self._cluster.facts.spec)
         return tuple(plans.plan_range(host, node_of(task).name, ranges) for task in self._nodes())
 
     def change_network(self) -> None:
-        """Let flannel and kube-proxy use both, when every Node has both."""
+        """Make flannel and kube-proxy use both IP families, once every Node has both."""
         nodes = self._cluster.api.list("v1", "Node", keep=without_images)
         without = [node for node in nodes if not node_ranges.has_both(node) or len(node_addresses(node)) < 2]
         if without:
             names = shortened(str(node["metadata"]["name"]) for node in without)
-            raise RunStopped(f"{names} joined meanwhile without IPv6: put them into the inventory")
+            raise RunStopped(f"{names} joined without IPv6 in the meantime; add them to the inventory")
         lead = self._tasks[self._lead]
         self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
 
     def learn_ranges(self) -> None:
-        """Start flannel again where it has started before others had IPv6."""
+        """Restart flannel where it started before the other Nodes had IPv6."""
         self._run_all(
             self._nodes(),
             "learning ranges",
@@ -103,7 +101,7 @@ class ClusterIpv6(StagedRun):
         return self._with_role("control_plane", "worker")
 
     def finish(self) -> None:
-        """Record the end."""
+        """Record that the change has finished."""
         self._run_on_lead(plans.plan_record(self._lead, self._record.ended()), "recording")
-        message = "new pods have addresses of both IP families; restart others when it suits you"
+        message = "new pods get both IPv4 and IPv6 addresses; restart existing pods when convenient"
         self._run.runner.emit(Notice("info", message))

@@ -1,1 +1,1 @@
-"""`kubeboot os upgrade` and `os reboot`: operating systems are maintained while the cluster works."""
+"""`kubeboot os upgrade` and `os reboot`: operating system maintenance while the cluster keeps running."""

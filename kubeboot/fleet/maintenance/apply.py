@@ -35,7 +35,7 @@ class MaintenancePlan:
 def preview(
     options: MaintenanceOptions, emit: Emit, opener: login.OpenHost = login.open_host
 ) -> MaintenancePlan:
-    """The plan alone."""
+    """Return the plan without carrying it out."""
     with staged_run.preview_cluster(options.purpose, options.fleet, emit, opener) as run:
         return _plan(run, options)[1]
 

@@ -12,12 +12,12 @@ from kubeboot.fleet.runs.purpose import Purpose
 
 @dataclasses.dataclass(frozen=True)
 class MaintenanceOptions(UpgradeOptions):
-    """Those of an upgrade, and what happens on each machine."""
+    """The options of an upgrade, plus the actions to take on each machine."""
 
     updates_packages: bool = True
     reboot: Literal["if-needed", "always", "never"] = "if-needed"
     reboot_seconds: float = 600.0
-    """For a machine to answer again, before --timeout-scale."""
+    """How long to wait for a rebooted machine to respond, before --timeout-scale is applied."""
 
     @property
     def purpose(self) -> Purpose:

@@ -24,19 +24,19 @@ _JOBS_HINT = "`systemctl list-jobs` and `systemd-inhibit --list` on the machine 
 
 
 def disconnect(host: HostTarget) -> None:
-    """The next command connects again, and takes the machine's lock again."""
+    """Close the connection. The next command reconnects and takes the machine's lock again."""
     if isinstance(host, SshHost):
         host.close()
 
 
 def _find_absence(machine: Machine, opener: OpenHost, *, must_boot: bool) -> errors.KubebootError | None:
-    """Why the machine is not back. `must_boot`: one that still has the request for a reboot is not."""
+    """Return why the machine is not back yet. With `must_boot`, a pending reboot request counts too."""
     host = opener(machine)
     try:
         if host.is_shutting_down():
             return errors.TimedOut("it is still shutting down", hint=_JOBS_HINT)
         if must_boot and host.stat(REBOOT_REQUEST):
-            return errors.TimedOut("it still runs, and has not begun to shut down", hint=_JOBS_HINT)
+            return errors.TimedOut("it is still running and has not started to shut down", hint=_JOBS_HINT)
     except errors.KubebootError as error:
         return error
     finally:
@@ -45,14 +45,14 @@ def _find_absence(machine: Machine, opener: OpenHost, *, must_boot: bool) -> err
 
 
 def _is_temporary(absence: errors.KubebootError | None) -> bool:
-    """A login that is refused may need an answer of the user instead of more time."""
+    """Return whether waiting can help. A refused login may need input from the user instead."""
     return absence is not None and absence.reason in (errors.Unreachable.reason, errors.TimedOut.reason)
 
 
 def wait_for_return(
     machine: Machine, opener: OpenHost, seconds: float, stop: threading.Event, *, must_boot: bool = True
 ) -> None:
-    """TimedOut (KB_REBOOT), with the last cause, if the machine does not answer in time."""
+    """Wait for the machine. Raise TimedOut (KB_REBOOT) with the last cause if it is not back in time."""
     start = time.monotonic()
     while not stop.wait(INTERVAL):
         absence = _find_absence(machine, opener, must_boot=must_boot)
@@ -61,18 +61,18 @@ def wait_for_return(
         if (waited := time.monotonic() - start) > seconds:
             is_silent = absence.reason == errors.Unreachable.reason
             hint = (
-                "look at its console, or give it more time with --reboot-timeout"
-                if is_silent
-                else absence.hint
+                "check its console, or allow more time with --reboot-timeout" if is_silent else absence.hint
             )
             raise errors.TimedOut(
                 f"{machine.name} has not come back from its reboot after {waited:.0f} s:"
                 f" {absence.message.removeprefix(f'{machine.name}: ')}",
-                hint=f"{hint or 'look at its console'}; then run the same command again",
+                hint=f"{hint or 'check its console'}; then run the same command again",
                 reason=REASON,
                 host=machine.name,
             )
-    raise errors.Interrupted(f"stopped while waiting for {machine.name}", hint="the same command continues")
+    raise errors.Interrupted(
+        f"stopped while waiting for {machine.name}", hint="run the same command again to resume"
+    )
 
 
 def wait_for_interrupted(options: MaintenanceOptions, emit: Emit, opener: OpenHost) -> None:
@@ -83,7 +83,7 @@ def wait_for_interrupted(options: MaintenanceOptions, emit: Emit, opener: OpenHo
 
     def wait(machine: Machine, seconds: float) -> None:
         seconds *= options.fleet.timeout_scale
-        emit(Notice("info", f"it may be rebooting: waiting up to {seconds:.0f} s for it", machine.name))
+        emit(Notice("info", f"the machine may be rebooting; waiting up to {seconds:.0f} s", machine.name))
         wait_for_return(machine, opener, seconds, threading.Event(), must_boot=False)
 
     if not away:
@@ -92,7 +92,7 @@ def wait_for_interrupted(options: MaintenanceOptions, emit: Emit, opener: OpenHo
         with staged_run.preview_cluster(options.purpose, options.fleet, lambda event: None, opener) as run:
             rebooting = survey.read_record(run).current
     except errors.Unreachable:
-        # The record cannot be read while the only control plane reboots. If it stays away, the run says so.
+        # The record is unreadable while the only control plane reboots. If it stays down, the run reports it.
         if len(away) == 1:
             with contextlib.suppress(errors.TimedOut):
                 wait(away[0], min(options.reboot_seconds, health.API_START))

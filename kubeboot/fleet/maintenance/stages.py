@@ -20,7 +20,7 @@ from kubeboot.plans import maintenance as plans
 
 
 class ClusterMaintenance(StagedRun):
-    """One run of `os upgrade` or `os reboot`. A machine that fails keeps its cordon, and ends the run."""
+    """One run of `os upgrade` or `os reboot`. A machine that fails stays cordoned and stops the run."""
 
     def __init__(
         self, run: FleetRun, needs: Mapping[str, Needs], record: Maintenance, options: MaintenanceOptions
@@ -29,7 +29,7 @@ class ClusterMaintenance(StagedRun):
         self._needs, self._record, self._options = needs, record, options
 
     def stages(self) -> tuple[Stage, ...]:
-        """In their order; none if no machine needs anything, and no earlier run is unfinished."""
+        """Return the stages in order, or none if there is no work and no unfinished earlier run."""
         interrupted = [each.task for each in self._needs.values() if each.is_interrupted]
         workers = self._waiting("worker")
         size = self._options.batch_size(len(self._run.options.inventory.with_role("worker")))
@@ -50,7 +50,7 @@ class ClusterMaintenance(StagedRun):
         return (Stage(self.begin), *work, Stage(self.finish)) if work or not self._record.finished else ()
 
     def begin(self) -> None:
-        """Request the unconditional reboots before the record says so: a later run then repeats none."""
+        """Request the unconditional reboots before recording them, so that a later run repeats none."""
         record, stored = self._record, survey.read_record(self._run)
         if (stored.machines, stored.current) != (record.machines, record.current):
             raise RunStopped("another run has changed machines since the plan was made")
@@ -72,7 +72,7 @@ class ClusterMaintenance(StagedRun):
         )
 
     def finish(self) -> None:
-        """The record stays unfinished for machines of an interrupted run that --limit has left out."""
+        """Update the record. It stays unfinished for interrupted machines that --limit has left out."""
         self._save(self._record.only({*self._record.machines} - self._tasks.keys()))
 
     def _save(self, record: Maintenance) -> None:
@@ -91,13 +91,13 @@ class ClusterMaintenance(StagedRun):
             self._change_together(tasks[start : start + size])
 
     def _change_in_turn(self, tasks: Sequence[Task]) -> None:
-        """etcd may elect another leader meanwhile, so the next machine is chosen each time."""
+        """Change one machine at a time, choosing the next each time, since etcd may elect a new leader."""
         left = {task.name: task for task in tasks}
         while left:
             self._change_together([left.pop(min(left.values(), key=self._is_leader).name)])
 
     def _change_together(self, batch: Sequence[Task]) -> None:
-        """An interrupted machine need not be healthy itself: finishing it is the repair."""
+        """Change a batch. An interrupted machine need not be healthy, because finishing it repairs it."""
         self._require_healthy(except_for={task.on for task in batch if self._needs[task.name].is_interrupted})
         needs = {task.name: self._needs[task.name] for task in batch}
         self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
@@ -113,7 +113,7 @@ class ClusterMaintenance(StagedRun):
                 return
 
     def _list_work(self, needs: Needs) -> Iterator[tuple[str, Plan]]:
-        """Each plan is chosen after the previous one: only the updates show whether a reboot is due."""
+        """Yield the plans one by one, because only the updates show whether a reboot is needed."""
         machine, node, spec = needs.task.machine, node_of(needs.task), self._cluster.facts.spec
         run, options, updates = self._run, self._options, needs.updates.names
         drain = [("draining", plans.plan_drain(node, options.drain_seconds))] if needs.drains else []

@@ -1,4 +1,4 @@
-"""What each machine needs, and what would keep the run from doing it. Nothing is changed."""
+"""Finds out what maintenance each machine needs and what would prevent it, without changing anything."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from kubeboot.preflight.upgrade_context import UpgradeContext
 
 @dataclasses.dataclass(frozen=True)
 class Needs:
-    """What one machine needs."""
+    """The maintenance that one machine needs."""
 
     task: Task
     manager: PackageManager | None
@@ -45,7 +45,7 @@ class Needs:
     updates: PackageUpdates
     reboot_reasons: tuple[str, ...]
     reboots: bool
-    """It reboots even if its updates do not require that."""
+    """Whether the machine reboots even if its updates do not require it."""
     drains: bool
     is_interrupted: bool
 
@@ -55,7 +55,7 @@ class Needs:
 
 
 def read_record(run: FleetRun) -> Maintenance:
-    """The unfinished maintenance of the inventory's machines, or else a new one."""
+    """Return the record of the unfinished maintenance of the inventory's machines, or a new one."""
     stored = Maintenance.read(require_cluster(run).api) or Maintenance()
     record = stored.only({machine.name for machine in run.options.inventory.machines})
     return (
@@ -66,12 +66,12 @@ def read_record(run: FleetRun) -> Maintenance:
 
 
 def proxy_of(run: FleetRun) -> dict[str, str]:
-    """The variables for the package manager."""
+    """Return the proxy variables for the package manager."""
     return dict(derived.proxy_variables(run.factory.spec))
 
 
 def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) -> dict[str, Needs]:
-    """Of the selected machines, in the inventory's order. One that cannot be read has failed."""
+    """Return the needs of the selected machines in inventory order. Unreadable machines fail."""
     has_other_nodes = len(require_cluster(run).surroundings.peers) > 1
 
     def read(machine: ConnectedMachine) -> Needs:
@@ -100,7 +100,7 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
 
 
 def _task(run: FleetRun, machine: ConnectedMachine) -> Task:
-    """Unlike the tasks of `up` it installs nothing, so it needs neither a bundle nor a download."""
+    """Return a task that installs nothing, so it needs neither a bundle nor a download."""
     cluster, node = require_cluster(run), _find_node(run, machine)
     api = cluster.api
     if node.role == "control_plane":
@@ -111,7 +111,7 @@ def _task(run: FleetRun, machine: ConnectedMachine) -> Task:
 
 
 def _find_node(run: FleetRun, machine: ConnectedMachine) -> NodeSettings:
-    """ConfigInvalid unless the machine has the role in the cluster that the inventory says."""
+    """Return the machine's settings. Raise ConfigInvalid if its role differs from the inventory's."""
     node, address = require_cluster(run).node_of(machine.facts), machine_state.address_of(machine)
     if node and machine.role == ("control_plane" if node.control_plane else "worker"):
         return NodeSettings(node.name, next(iter(node.addresses), address), machine.role)
@@ -121,7 +121,7 @@ def _find_node(run: FleetRun, machine: ConnectedMachine) -> NodeSettings:
     if member and member.role == machine.role == "load_balancer":
         return NodeSettings(machine.name, address, machine.role)
     raise errors.ConfigInvalid(
-        f"{machine.name} does not belong to the cluster in the role that the inventory gives it",
+        f"{machine.name} is not a member of the cluster with the role that the inventory specifies",
         hint="run `kubeboot up` first, or leave the machine out with --limit",
         reason="KB_MEMBER",
     )
@@ -150,7 +150,7 @@ def _list_updates(
 
 
 class _DrainContext(UpgradeContext):
-    """Nodes are drained although their version stays."""
+    """A check context in which Nodes are drained although their version does not change."""
 
     @functools.cached_property
     def drained(self) -> frozenset[str]:
@@ -160,7 +160,7 @@ class _DrainContext(UpgradeContext):
 def find_problems(
     run: FleetRun, options: MaintenanceOptions, needs: Mapping[str, Needs]
 ) -> tuple[Finding, ...]:
-    """The findings; ignored errors are warnings. Pods that an interrupted run has evicted use up budgets."""
+    """Return the findings. Ignored errors become warnings, as do budgets that an interrupted run used up."""
     api, work = require_cluster(run).api, [each for each in needs.values() if each.has_work]
     drained = frozenset(each.task.on for each in work if each.drains)
     context = _DrainContext(api, "", "", None, machines=drained, drain_seconds=options.drain_seconds)
@@ -171,7 +171,7 @@ def find_problems(
         Finding(
             "Repository",
             f"updates may be missing: {each.updates.problem}",
-            "correct the repository",
+            "fix the package repository",
             "warning",
             host=name,
         )
@@ -195,10 +195,10 @@ def _find_outages(run: FleetRun, tasks: list[Task]) -> Iterator[Finding]:
             what = "the API and all pods are" if len(nodes) == 1 and task.is_control_plane else "the API is"
             yield Finding(
                 "ApiOutage", f"{what} unavailable while {task.name} reboots",
-                "three members of etcd and several control planes avoid that", "warning",
+                "three etcd members and several control planes would avoid this", "warning",
             )  # fmt: skip
         if task.machine.entry.access.local:
             yield Finding(
-                "OwnMachine", f"{task.name} is this computer: its reboot ends this command",
+                "OwnMachine", f"{task.name} is this computer, so its reboot will terminate this command",
                 "run the same command again afterwards", "warning",
             )  # fmt: skip

@@ -1,1 +1,1 @@
-"""`kubeboot certs rotate-ca`: a cluster gets another authority or key."""
+"""`kubeboot certs rotate-ca`: rotates one of the cluster's CAs or keys."""

@@ -1,4 +1,4 @@
-"""`kubeboot certs rotate-ca`: a cluster gets another authority or key, stage by stage."""
+"""The entry point of `kubeboot certs rotate-ca`, which rotates a CA or key stage by stage."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _KINDS = {rotation_steps.CA: AuthorityRotation, rotation_steps.ETCD: EtcdRotatio
 
 
 def rotate(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """All stages up to `until`, in order, or the way back; what an earlier run finished changes nothing."""
+    """Run all stages up to `until`, or the rollback. Work that an earlier run finished is not repeated."""
 
     def change(run: FleetRun, locks: Locks) -> None:
         begin.connect(run, options.subject)

@@ -1,4 +1,4 @@
-"""The stages of Kubernetes' own authority, which concerns every machine."""
+"""The stages that rotate the Kubernetes CA, which affects every machine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kubeboot.plans import rotation_ca as plans
 
 
 class AuthorityRotation(ClusterRotation):
-    """A change of `ca`. It concerns every machine, so none may be left out."""
+    """A rotation of `ca`. It affects every machine, so none may be left out."""
 
     def _forward_stages(self, until: str) -> Iterator[Stage]:
         yield Stage(self._require_renewed_elsewhere)
@@ -43,7 +43,7 @@ class AuthorityRotation(ClusterRotation):
             self._await(partial(checks.kubelet_problem, dial, address, self._pairs, use))
 
     def _renew(self, use: Use) -> None:
-        """Renew the credentials of all machines. From here their clients know the signer alone."""
+        """Renew the credentials of all machines. After this, their clients trust only the signing CA."""
         self._adopt(use.signer)
         spec, stage = self._run.factory.spec, "renewing credentials"
 
@@ -55,19 +55,17 @@ class AuthorityRotation(ClusterRotation):
         for batch in worker_batches(self._others()):
             self._run_all(batch, stage, plan)
         if use.signer == self._pairs.new:
-            self._run_on_lead(
-                plans.plan_restarts(self._lead, use.signer, spec), "restarting the cluster's own pods"
-            )
+            self._run_on_lead(plans.plan_restarts(self._lead, use.signer, spec), "restarting the system pods")
             self._report_other_daemon_sets()
 
     def _known(self, use: Use) -> build.KeyPair | None:
-        """The authority that pods may know alone: the other one, and in the end the old one."""
+        """Return the CA that may be the only one some pods trust: the other CA, and finally the old one."""
         if use.accepted:
             return use.accepted[0]
         return self._pairs.old if use.signer == self._pairs.new else None
 
     def _adopt(self, signer: build.KeyPair) -> None:
-        """Plan all machines as in a cluster with this authority, and connect with a certificate by it."""
+        """Plan all machines for a cluster with this CA, and connect with a certificate signed by it."""
         cluster = self._cluster
         files = {**cluster.shared_files, "ca.crt": signer.certificate, "ca.key": signer.key}
         api = cluster_access.connect_with_ca_key(
@@ -82,9 +80,9 @@ class AuthorityRotation(ClusterRotation):
         return self._with_role("load_balancer", "worker")
 
     def _require_renewed_elsewhere(self) -> None:
-        """A machine that is left out would not be let in any more."""
+        """Stop if a Node is not part of this run, because it would be locked out of the cluster."""
         if others := self._unreached_nodes():
             raise RunStopped(
-                f"{', '.join(others)} are not machines of this run, and would be left out"
-                ": name all machines with -i or --from, and remove those that do not answer"
+                f"these Nodes are not part of this run and would be locked out: {', '.join(others)}; "
+                "specify all machines with -i or --from, and remove those that are unreachable"
             )

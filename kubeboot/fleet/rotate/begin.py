@@ -1,4 +1,4 @@
-"""Whether an authority or a key can be changed now, and the old and the new one."""
+"""Checks whether a CA or key can be rotated now, and finds or creates the old and the new key pair."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from kubeboot.preflight import external_etcd
 
 
 def connect(run: FleetRun, subject: str, *, dry_run: bool = False) -> None:
-    """Connect to the machines that this change concerns. They keep their version."""
+    """Connect to the machines that this rotation affects. They keep their Kubernetes version."""
     if subject in (rotation_steps.SA, rotation_steps.CA):
         run.connect_pending()
     version = require_cluster(run).facts.spec.kubernetes_version
@@ -26,9 +26,9 @@ def connect(run: FleetRun, subject: str, *, dry_run: bool = False) -> None:
 
 
 def begin(run: FleetRun, options: RotateOptions) -> tuple[Rotation, Pairs | None]:
-    """The record of this change, or of the one that it continues, and both pairs.
+    """Return the record of the new or resumed rotation, and both key pairs.
 
-    There are none if only their copies have to be removed.
+    The pairs are None if the only remaining work is to remove their copies.
     """
     record, pairs = _record_and_pairs(run, options)
     if record.subject == rotation_steps.CA and pairs and not (record.undone or record.has_begun("sign")):
@@ -43,8 +43,8 @@ def _record_and_pairs(run: FleetRun, options: RotateOptions) -> tuple[Rotation, 
     if current is None or current.finished:
         if options.undo:
             raise errors.ConfigInvalid(
-                f"no change of {options.subject} is under way, so there is nothing to undo",
-                hint=f"`kubeboot certs rotate-ca {options.subject}` changes it once more",
+                f"no rotation of {options.subject} is in progress, so there is nothing to undo",
+                hint=f"to start a new rotation, run `kubeboot certs rotate-ca {options.subject}`",
                 reason="KB_ROTATION",
             )
         if options.subject == rotation_steps.ENCRYPTION:
@@ -52,8 +52,8 @@ def _record_and_pairs(run: FleetRun, options: RotateOptions) -> tuple[Rotation, 
             _require_readable_etcd(run, cluster, key)
         if options.subject == rotation_steps.ETCD and cluster.facts.spec.etcd.external is not None:
             raise errors.ConfigInvalid(
-                "the authority of an etcd on machines of its own cannot be changed by kubeboot",
-                hint="make new certificates by hand, and restart one member after the other",
+                "kubeboot cannot rotate the CA of an etcd that is external or runs on dedicated machines",
+                hint="create new certificates manually, and restart the members one at a time",
                 reason="KB_ROTATION",
             )
         return _new(cluster, options.subject)
@@ -90,44 +90,44 @@ def _find_pairs(run: FleetRun, record: Rotation) -> Pairs | None:
 def _require_way_back(current: Rotation) -> None:
     if current.has_begun("distrust"):
         raise errors.Occupied(
-            f"{current.sentence}, cannot be undone any more: servers refuse the old one already",
-            hint=f"`{current.resume_command}` finishes it; after that another change is possible",
+            f"{current.sentence}, can no longer be rolled back: servers already reject the old CA or key",
+            hint=f"finish it with `{current.resume_command}`; after that you can start another rotation",
             reason="KB_ROTATION",
         )
 
 
 def _require_all_control_planes(run: FleetRun, cluster: Cluster) -> None:
-    """One that is left out would refuse what the others sign."""
+    """Require all control planes, because one that is left out would reject what the others sign."""
     planes = [machine for machine in run.discovered.machines if machine.role == "control_plane"]
     nodes = [node for machine in planes if (node := cluster.node_of(machine.facts))]
     reached = {address for node in nodes for address in node.addresses}
     missing = {address for address, _ in cluster.facts.control_planes} | cluster.facts.unavailable
     if missing - reached:
         raise errors.Unreachable(
-            f"the control planes at {', '.join(sorted(missing - reached))} are not among this run's"
-            " machines, or do not answer: nothing was changed",
-            hint="name all machines with -i or --from, and bring back or remove those that do not answer",
+            f"the control planes at {', '.join(sorted(missing - reached))} are not part of this run, or "
+            "are unreachable; nothing was changed",
+            hint="specify all machines with -i or --from, and bring back or remove the unreachable ones",
             reason="KB_ROTATION",
         )
 
 
 def _require_readable_etcd(run: FleetRun, cluster: Cluster, key: build.KeyPair) -> None:
-    """The last stage is safe only if etcd shows that no Secret has the old key."""
+    """Require access to etcd, since the last stage must verify that no Secret uses the old key."""
     try:
         access = run.etcd.access if run.etcd else cluster.access(cluster.lead.name)
         access.etcd.members()
     except errors.KubebootError as error:
         raise errors.ConfigInvalid(
-            f"kubeboot cannot see in etcd with which key Secrets are encrypted: {error.message}",
-            hint="with an etcd that kubeboot does not run, change the key by hand",
+            f"kubeboot cannot read etcd to check which key encrypts the Secrets: {error.message}",
+            hint="if etcd is not managed by kubeboot, rotate the key manually",
             reason="KB_ROTATION",
         ) from None
     prefix, resources = external_etcd.prefix(cluster.facts.spec), rotation_steps.encrypted_resources(key)
     hidden = secret_encryption.find_hidden_object(cluster.api, access.etcd, prefix, resources)
     if hidden is not None:
         raise errors.ConfigInvalid(
-            f"etcd does not show {hidden}, which the API has, so kubeboot cannot see which key encrypts it: "
-            "nothing was changed",
+            f"the API has an object that was not found in etcd at {hidden}, so kubeboot cannot check which "
+            "key encrypts it; nothing was changed",
             hint=secret_encryption.HIDDEN_HINT,
             reason="KB_ROTATION",
         )

@@ -1,4 +1,4 @@
-"""What servers themselves show of the authorities and keys that they accept."""
+"""Tests which CAs and keys the running servers accept."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ from kubeboot.steps import waits
 
 _REFUSED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 TRUST_MAP = "extension-apiserver-authentication"
-"""The ConfigMap from which aggregated API servers read whom they trust."""
+"""The ConfigMap from which aggregated API servers read the CAs that they trust."""
 CLIENT_CA, _PROXY_CA = "client-ca-file", "requestheader-client-ca-file"
 
 
 def api_servers(cluster: Cluster) -> tuple[str, ...]:
-    """The URLs of all API servers."""
+    """Return the URLs of all API servers."""
     return tuple(addresses.url(address, port) for address, port in cluster.facts.control_planes)
 
 
 def server_problem(cluster: Cluster, server: str, subject: str, pairs: Pairs, use: Use) -> str | None:
-    """Why an API server does not accept exactly what `use` says; None if it does."""
+    """Return why an API server does not accept exactly the pairs in `use`, or None if it does."""
     try:
         if subject == rotation_steps.FRONT_PROXY:
             return _front_proxy_problem(cluster, server, pairs, use, insecure=False)
@@ -46,7 +46,7 @@ def server_problem(cluster: Cluster, server: str, subject: str, pairs: Pairs, us
         with _connected(cluster, server) as api:
             if subject == rotation_steps.SA:
                 return _key_problem(api, use)
-            api.list("v1", "Secret", KUBE_SYSTEM)  # it cannot, if it lacks a key
+            api.list("v1", "Secret", KUBE_SYSTEM)  # fails if the server lacks a key
     except errors.KubebootError as error:
         return error.message
     return None
@@ -54,7 +54,7 @@ def server_problem(cluster: Cluster, server: str, subject: str, pairs: Pairs, us
 
 @contextlib.contextmanager
 def _connected(cluster: Cluster, server: str) -> Iterator[Client]:
-    """An administrator's client of one API server."""
+    """Yield an administrator's client for one API server."""
     api = cluster_access.connect_with_ca_key(cluster.shared_files, server, dialler=cluster.dialler.dial)
     try:
         yield api
@@ -63,17 +63,17 @@ def _connected(cluster: Cluster, server: str) -> Iterator[Client]:
 
 
 def _key_problem(api: Client, use: Use) -> str | None:
-    """It verifies tokens with the keys of this stage, and signs with the first of them."""
+    """Check that the server verifies tokens with this stage's keys, and signs with the first of them."""
     wanted = {rotation_steps.key_id(pair.certificate) for pair in (use.signer, *use.accepted)}
     if api.service_account_key_ids() != wanted:
-        return f"{api.server} verifies tokens with other keys"
+        return f"{api.server} does not verify tokens with the expected keys"
     request = rbac.token_request("default", KUBE_SYSTEM, seconds=600)
     token = str(api.create(request)["status"]["token"]).encode()
     is_signer = service_account_tokens.key_of(token) == rotation_steps.key_id(use.signer.certificate)
-    return None if is_signer else f"{api.server} signs tokens with another key"
+    return None if is_signer else f"{api.server} does not sign tokens with the expected key"
 
 
-# The front proxy's authority: a server is asked as the API server asks an aggregated one.
+# The front proxy CA: requests are sent in the way that the API server sends them to an aggregated server.
 
 
 def _front_proxy_problem(
@@ -83,14 +83,14 @@ def _front_proxy_problem(
 
 
 def _problem(server: str, pairs: Pairs, use: Use, ask: Callable[[build.KeyPair], int]) -> str | None:
-    """`ask` gives the status of a request with a certificate by one of the authorities."""
+    """Test both CAs. `ask` returns the status of a request with a certificate signed by the given CA."""
     accepted = (use.signer, *use.accepted)
     for pair in (pairs.old, pairs.new):
         status = ask(pair)
         if pair in accepted and status != HTTPStatus.OK:
-            return f"{server} does not accept the {_which(pairs, pair)} authority ({status})"
+            return f"{server} does not accept the {_which(pairs, pair)} CA ({status})"
         if pair not in accepted and status not in _REFUSED:
-            return f"{server} still accepts the {_which(pairs, pair)} authority ({status})"
+            return f"{server} still accepts the {_which(pairs, pair)} CA ({status})"
     return None
 
 
@@ -99,7 +99,7 @@ def _which(pairs: Pairs, pair: build.KeyPair) -> str:
 
 
 def _ask_as_proxy(cluster: Cluster, server: str, signer: build.KeyPair, *, insecure: bool) -> int:
-    """The status of a request in the name of a user without rights, with a certificate by this authority."""
+    """Return the status of a request for an unprivileged user, with a certificate signed by this CA."""
     profile = profiles.Profile("front-proxy-client", usages=profiles.CLIENT)
     user = (("X-Remote-User", "kubeboot-check"), ("X-Remote-Group", "system:authenticated"))
     endpoint = Endpoint(server, cluster.shared_files["ca.crt"], insecure=insecure, headers=user)
@@ -113,7 +113,7 @@ def _status(
     dialler: http.Dialler,
     path: str = "/apis",
 ) -> int:
-    """The status of a request with a new certificate by this authority."""
+    """Return the status of a request with a new certificate signed by this CA."""
     key = build.new_key()
     certificate = build.certificate(profile, key.public_key(), signer, days=1, at=build.utc_now())
     endpoint = dataclasses.replace(
@@ -126,11 +126,11 @@ def _status(
         session.close()
 
 
-# Kubernetes' authority: a server is asked in the name of an administrator.
+# The Kubernetes CA: requests are sent as an administrator.
 
 
 def kubelet_problem(dialler: http.Dialler, address: str, pairs: Pairs, use: Use) -> str | None:
-    """Why a kubelet does not accept exactly what `use` says; None if it does."""
+    """Return why a kubelet does not accept exactly the CAs in `use`, or None if it does."""
     try:
         return _client_problem(addresses.url(address, serving.PORT), b"", dialler, pairs, use, "/healthz")
     except errors.KubebootError as error:
@@ -148,7 +148,7 @@ def _client_problem(
 
 
 def member_problem(cluster: Cluster, address: str, pairs: Pairs, use: Use) -> str | None:
-    """Why a member of etcd does not accept exactly what `use` says; None if it does."""
+    """Return why an etcd member does not accept exactly the CAs in `use`, or None if it does."""
     server, both = addresses.url(address, etcd_api.CLIENT_PORT), pairs.old.certificate + pairs.new.certificate
 
     def ask(signer: build.KeyPair) -> int:
@@ -157,7 +157,7 @@ def member_problem(cluster: Cluster, address: str, pairs: Pairs, use: Use) -> st
         client = etcd_client.Client(credentials, (server,), dialler=cluster.dialler.dial)
         try:
             client.status(server)
-        except ApiUnavailable:  # a refused certificate ends the connection
+        except ApiUnavailable:  # etcd closes the connection when it rejects a certificate
             return HTTPStatus.UNAUTHORIZED
         finally:
             client.close()
@@ -170,7 +170,7 @@ def member_problem(cluster: Cluster, address: str, pairs: Pairs, use: Use) -> st
 
 
 def aggregated_services(api: ApiView) -> tuple[Object, ...]:
-    """The APIs that other servers serve, as far as they are available."""
+    """Return the available APIServices that aggregated API servers provide."""
     found = api.list("apiregistration.k8s.io/v1", "APIService")
     return tuple(
         each
@@ -180,7 +180,7 @@ def aggregated_services(api: ApiView) -> tuple[Object, ...]:
 
 
 def aggregated_problem(cluster: Cluster, pairs: Pairs, use: Use) -> str | None:
-    """Why an aggregated API server does not accept exactly what `use` says; None if all of them do."""
+    """Return why an aggregated API server does not accept exactly the CAs in `use`, or None if all do."""
     try:
         for server in _aggregated_servers(cluster.api):
             if problem := _front_proxy_problem(cluster, server, pairs, use, insecure=True):
@@ -204,11 +204,11 @@ def _aggregated_servers(api: ApiView) -> Iterator[str]:
 
 
 def published_problem(api: ApiView, use: Use) -> str | None:
-    """Why aggregated API servers would not learn of a signer; None if they do."""
+    """Return why a CA is not published to aggregated API servers, or None if all of them are."""
     published = api.get("v1", "ConfigMap", TRUST_MAP, KUBE_SYSTEM) or {}
     text = str((published.get("data") or {}).get(_PROXY_CA, "")).encode()
     wanted = {pem.certificates(pair.certificate)[0] for pair in (use.signer, *use.accepted)}
-    return None if wanted <= set(_certificates(text)) else f"ConfigMap {TRUST_MAP} lacks the new authority"
+    return None if wanted <= set(_certificates(text)) else f"ConfigMap {TRUST_MAP} lacks the new CA"
 
 
 def _certificates(data: bytes) -> tuple[Any, ...]:
@@ -219,7 +219,7 @@ def _certificates(data: bytes) -> tuple[Any, ...]:
 
 
 def publish_only(use: Use, key: str = _PROXY_CA) -> Object:
-    """A patch for that ConfigMap. API servers add to it, and remove nothing before it has expired."""
+    """Return a patch for TRUST_MAP. API servers only add to it, and remove a CA only once it expires."""
     bundle = "".join(pair.certificate.decode() for pair in (use.signer, *use.accepted))
     return {"data": {key: bundle}}
 

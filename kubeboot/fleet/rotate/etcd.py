@@ -1,4 +1,4 @@
-"""The stages of the authority of etcd's members and their clients."""
+"""The stages that rotate the CA of the etcd members and their clients."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kubeboot.plans import rotation_etcd as plans
 
 
 class EtcdRotation(ClusterRotation):
-    """A change of `etcd-ca`, where etcd runs on control planes: one member restarts after the other."""
+    """A rotation of `etcd-ca` for an etcd on the control planes. The members restart one at a time."""
 
     def _use(self, use: Use, stage: str) -> None:
         self._know_both(use.signer)
@@ -35,10 +35,10 @@ class EtcdRotation(ClusterRotation):
             self._await(partial(checks.member_problem, self._cluster, address, self._pairs, use))
 
     def _renew(self, use: Use) -> None:
-        """All certificates are on control planes, and new with the files of the stage."""
+        """Do nothing. All certificates are on control planes, and are renewed with the stage's files."""
 
     def _know_both(self, signer: build.KeyPair) -> None:
-        """Ask members with a certificate that all of them accept, whichever authority theirs are by."""
+        """Connect with a certificate that all members accept, and trust members signed by either CA."""
         both = b"".join(pair.certificate for pair in (signer, self._pairs.old, self._pairs.new))
         cluster = self._cluster
         files = {**cluster.shared_files, "etcd/ca.crt": both, "etcd/ca.key": signer.key}

@@ -14,7 +14,7 @@ from kubeboot.fleet.runs import purpose, staged_run
 from kubeboot.kube.records.rotation_record import Rotation
 
 _RESTART = 45.0
-"""Seconds for an API server to end and to be ready again, with the check of the cluster before it."""
+"""Seconds for an API server to restart and become ready, including the preceding health check."""
 _FILES = 10.0
 _TOKENS = 15.0
 """Seconds until all pods of a machine have new tokens."""
@@ -24,7 +24,7 @@ _CREDENTIALS = 30.0
 
 @dataclasses.dataclass(frozen=True)
 class StagePlan:
-    """A stage. `restarts`: what ends and starts again, on one machine after the other."""
+    """A planned stage. `restarts` lists the components that restart, on one machine at a time."""
 
     stage: str
     title: str
@@ -34,7 +34,7 @@ class StagePlan:
 
 @dataclasses.dataclass(frozen=True)
 class RotationPlan:
-    """What `certs rotate-ca` would do. `notes`: what a person has to see to."""
+    """The plan of `certs rotate-ca`. `notes` lists the tasks that are left to the user."""
 
     subject: str
     description: str
@@ -44,7 +44,7 @@ class RotationPlan:
 
 
 def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> RotationPlan:
-    """The stages that are left; the same errors as without --dry-run, and no change."""
+    """Return the remaining stages without changing anything. Raises the same errors as a real run."""
     with staged_run.preview_cluster(purpose.ROTATION, options.fleet, emit, opener) as run:
         begin.connect(run, options.subject, dry_run=True)
         record, _ = begin.begin(run, options)
@@ -58,7 +58,7 @@ def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open
 def describe(
     record: Rotation, planes: tuple[str, ...], others: int, *, has_aggregated: bool = False
 ) -> RotationPlan:
-    """The stages that are left of a change, for these control planes and so many other machines."""
+    """Describe the remaining stages of a rotation for these control planes and `others` other machines."""
     restart = _RESTARTS[record.subject]
     files = _FILES * len(planes)
     seconds = _RESTART * len(planes) if restart else files
@@ -68,17 +68,17 @@ def describe(
             "kube-apiserver, kube-controller-manager, kubelet",
             _TOKENS * (len(planes) + min(others, 2)) + _REREAD,
         ),
-        rotation_steps.ENCRYPTION: ("all Secrets are encrypted again", restart, 10.0),
+        rotation_steps.ENCRYPTION: ("all Secrets are re-encrypted", restart, 10.0),
         rotation_steps.FRONT_PROXY: ("the API servers get new certificates", "", _REREAD * has_aggregated),
         rotation_steps.CA: (
             "all machines get new credentials",
-            "kubelet, kube-controller-manager, kube-scheduler, haproxy; pods of the system and of addons",
+            "kubelet, kube-controller-manager, kube-scheduler, haproxy; system and addon pods",
             _CREDENTIALS * (len(planes) + min(others, 2)),
         ),
-        rotation_steps.ETCD: ("etcd's members and their clients get new certificates", "", 0.0),
+        rotation_steps.ETCD: ("the etcd members and their clients get new certificates", "", 0.0),
     }[record.subject]
     signing = (seconds if restarts else files) + renewing
-    used = "the old one is used again" if record.undone else "the new one is used"
+    used = "the old key is used again" if record.undone else "the new key is used"
     titles = {"sign": f"{used}, and {renewal}"}
     costs = {
         "create": ("", 10.0),
@@ -102,17 +102,17 @@ _RESTARTS = {
 }
 _NOTES = {
     rotation_steps.SA: (
-        "tokens that were copied out of the cluster (from Secrets, or by `kubectl create token`) are refused"
-        " after the last stage: stop before it with --until sign, and replace them",
+        "tokens that were copied out of the cluster (from Secrets, or by `kubectl create token`) are"
+        " rejected after the last stage; stop before that stage with --until sign, and replace them",
     ),
-    rotation_steps.ENCRYPTION: ("snapshots from before need the old key, which stays on the control planes",),
+    rotation_steps.ENCRYPTION: ("earlier snapshots need the old key, which stays on the control planes",),
     rotation_steps.FRONT_PROXY: (),
     rotation_steps.ETCD: (),
     rotation_steps.CA: (
-        "kubeconfigs and client certificates that people have are refused after the last stage: stop before"
-        " it with --until sign, and hand out new ones",
-        "join commands from before do not work afterwards: print new ones",
-        "restart your own pods that use the API within a few months, and before a control plane joins: most"
-        " programs read the cluster's CA only when they start",
+        "users' kubeconfigs and client certificates are rejected after the last stage; stop before that"
+        " stage with --until sign, and hand out new ones",
+        "earlier join commands stop working after the rotation; print new ones",
+        "restart your own pods that use the API within a few months, and before a control plane joins,"
+        " because most programs read the cluster's CA only when they start",
     ),
 }

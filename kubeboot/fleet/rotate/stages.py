@@ -1,4 +1,4 @@
-"""The stages in which an authority or a key is changed, and their order."""
+"""The stages that rotate a CA or key, and their order."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from kubeboot.pki import build
 from kubeboot.plans import rotation as plans
 
 REREAD = 75.0
-"""Seconds after which every client has read a file again: client-go and the API server look each minute."""
+"""Seconds until every client has reread a file. client-go and the API server check once a minute."""
 PATIENCE = 150.0
-"""Seconds for a server to show what it accepts."""
+"""Seconds to wait for a server to accept the expected CAs or keys."""
 
 
 class ClusterRotation(StagedRun):
-    """A change, or its way back. What an earlier run has finished is left as it is."""
+    """A rotation or its rollback. Work that an earlier run finished is not repeated."""
 
     def __init__(
         self, run: FleetRun, tasks: Mapping[str, Task], record: Rotation, pairs: Pairs | None
@@ -39,7 +39,7 @@ class ClusterRotation(StagedRun):
         self._record, self._given = record, pairs
 
     def stages(self, until: str) -> tuple[Stage, ...]:
-        """The stages that are left, up to the one with this name; in a rollback all that are left."""
+        """Return the remaining stages up to `until`, or all remaining stages of a rollback."""
         left = self._rollback_stages() if self._record.undone else self._forward_stages(until)
         if self._run.factory.spec.etcd.snapshots.recipients:
             left = (each for stage in left for each in (stage, Stage(self._copy_keys)))
@@ -72,39 +72,39 @@ class ClusterRotation(StagedRun):
         self._begin("create")
 
     def trust(self) -> None:
-        """Let every server accept both."""
+        """Make every server accept both key pairs."""
         self._begin("trust")
-        self._use(self._pairs.use(new=False, both=True), "accepting both")
+        self._use(self._pairs.use(new=False, both=True), "trusting both keys")
 
     def sign(self) -> None:
-        """Let the new one sign, and renew what the old one has signed."""
+        """Sign with the new key, and renew everything that the old key signed."""
         self._begin("sign")
         use = self._pairs.use(new=True, both=True)
-        self._use(use, "signing with the new one")
+        self._use(use, "signing with the new key")
         if not self._record.signed_at:
             self._write(dataclasses.replace(self._record, signed_at=_now().isoformat(timespec="seconds")))
         self._renew(use)
 
     def distrust(self) -> None:
-        """Let no server accept the old one. From here there is no way back."""
+        """Make every server reject the old key. After this, a rollback is no longer possible."""
         use = self._pairs.use(new=True, both=False)
         if self._record.subject == rotation_steps.ENCRYPTION:
             self._encrypt_again(use)  # a snapshot may have been restored since the stage before
         self._begin("distrust")
-        self._use(use, "refusing the old one")
+        self._use(use, "distrusting the old key")
 
     def sign_with_old(self) -> None:
-        """Let the old one sign again, and renew what the new one has signed."""
+        """Sign with the old key again, and renew everything that the new key signed."""
         use = self._pairs.use(new=False, both=True)
-        self._use(use, "signing with the old one")
+        self._use(use, "signing with the old key")
         self._renew(use)
 
     def distrust_new(self) -> None:
-        """Let no server accept the new one."""
-        self._use(self._pairs.use(new=False, both=False), "refusing the new one")
+        """Make every server reject the new key."""
+        self._use(self._pairs.use(new=False, both=False), "distrusting the new key")
 
     def finish(self) -> None:
-        """Remove the copies of both pairs, and record the end."""
+        """Remove the copies of both pairs, and record that the rotation has finished."""
         self._begin("clean")
         kept = ""
         if self._record.subject == rotation_steps.ENCRYPTION and not self._record.undone:
@@ -113,18 +113,18 @@ class ClusterRotation(StagedRun):
         self._run_all(self._control_planes(), "finishing", lambda task: plans.plan_end(node_of(task), kept))
         self._write(dataclasses.replace(self._record, finished=True))
         if kept:
-            self._tell(f"snapshots from before need the old key, which stays in {kept}")
+            self._tell(f"earlier snapshots need the old key, which is kept in {kept}")
 
     # What a stage does.
 
     @property
     def _pairs(self) -> Pairs:
         if self._given is None:
-            raise ValueError("a change that only has to be cleaned up has no pairs")
+            raise ValueError("a rotation that only has to be cleaned up has no key pairs")
         return self._given
 
     def _use(self, use: Use, stage: str) -> None:
-        """Install the files on one control plane after the other; each must show that it works with them."""
+        """Install the files on one control plane at a time, and verify that each works with them."""
         subject, spec = self._record.subject, self._run.factory.spec
         for task in self._control_planes():
             plan = plans.plan_use(task.plan, node_of(task), spec, subject, use)
@@ -134,13 +134,13 @@ class ClusterRotation(StagedRun):
             self._tell_aggregated_servers(use)
 
     def _await_servers(self, use: Use) -> None:
-        """Every API server must show that it accepts what it should."""
+        """Wait until every API server accepts exactly the expected CAs or keys."""
         subject = self._record.subject
         for server in checks.api_servers(self._cluster):
             self._await(partial(checks.server_problem, self._cluster, server, subject, self._pairs, use))
 
     def _renew(self, use: Use) -> None:
-        """Renew what the other one has signed or encrypted."""
+        """Renew everything that the other key signed or encrypted."""
         subject = self._record.subject
         if subject == rotation_steps.ENCRYPTION:
             self._encrypt_again(use)
@@ -157,14 +157,14 @@ class ClusterRotation(StagedRun):
 
     def _encrypt_again(self, use: Use) -> None:
         plan = plans.plan_secrets(self._lead, self._run.factory.spec, use.signer)
-        self._run_on_lead(plan, "encrypting Secrets again")
+        self._run_on_lead(plan, "re-encrypting Secrets")
 
     def _renew_tokens(self, signer: build.KeyPair) -> None:
         key_id, spec = rotation_steps.key_id(signer.certificate), self._run.factory.spec
         names = [full_name(secret) for secret in tokens.old_secrets(self._cluster.api, key_id)]
         self._run_on_lead(plans.plan_secret_tokens(self._lead, key_id), "renewing tokens in Secrets")
         if names:
-            text = "the tokens in these Secrets are new; replace copies outside of the cluster"
+            text = "the tokens in these Secrets were reissued; replace any copies outside the cluster"
             self._run.runner.emit(Notice("warning", f"{text}: {', '.join(names)}"))
         machines = [task for task in self._tasks.values() if task.machine.role != "etcd"]
         workers = [task for task in machines if not task.is_control_plane]
@@ -178,7 +178,7 @@ class ClusterRotation(StagedRun):
         self._pause("pods read their new tokens within a minute")
 
     def _require_renewed_elsewhere(self) -> None:
-        """Pods on Nodes that this run does not reach get new tokens in their own time."""
+        """Stop until the pods on Nodes outside this run have renewed their tokens automatically."""
         if self._record.subject != rotation_steps.SA:
             return
         others = self._unreached_nodes()
@@ -186,18 +186,18 @@ class ClusterRotation(StagedRun):
         over = datetime.datetime.fromisoformat(self._record.signed_at) + datetime.timedelta(seconds=seconds)
         if seconds and _now() < over:
             raise RunStopped(
-                f"pods on {', '.join(others)}, which this run does not reach, have new tokens after"
-                f" {over:%Y-%m-%d %H:%M} UTC: run the same command again then"
+                f"pods on {', '.join(others)}, which this run does not reach, will have new tokens after"
+                f" {over:%Y-%m-%d %H:%M} UTC; run the same command again then"
             )
 
     def _unreached_nodes(self) -> list[str]:
-        """The Nodes that are no machines of this run."""
+        """Return the Nodes that are not machines of this run."""
         reached = {node_of(task).name for task in self._tasks.values()}
         names = set(self._cluster.api.list("v1", "Node", keep=lambda node: str(node["metadata"]["name"])))
         return sorted(names - reached)
 
     def _tell_aggregated_servers(self, use: Use) -> None:
-        """Aggregated API servers accept the same as the API servers do."""
+        """Make the aggregated API servers accept the same CAs as the API servers."""
         api = self._cluster.api
         self._await(lambda: checks.published_problem(api, use))
         if not use.accepted:
@@ -215,7 +215,7 @@ class ClusterRotation(StagedRun):
         self._run_on_lead(plans.plan_record(self._lead, record), "recording")
 
     def _await(self, problem: Problem) -> None:
-        """Wait until there is no problem; RunStopped if it stays."""
+        """Wait until there is no problem. Raise RunStopped if it persists."""
         end = time.monotonic() + PATIENCE * self._run.options.timeout_scale
         while (found := problem()) is not None:
             if self._run.runner.stop.wait(1.0):
@@ -224,7 +224,7 @@ class ClusterRotation(StagedRun):
                 raise RunStopped(found)
 
     def _pause(self, why: str) -> None:
-        self._tell(f"{why}: waiting {REREAD:.0f} s")
+        self._tell(f"{why}; waiting {REREAD:.0f} s")
         if self._run.runner.stop.wait(REREAD):
             raise RunStopped("the run was interrupted")
 
@@ -233,19 +233,19 @@ class ClusterRotation(StagedRun):
 
 
 _FORWARD: Mapping[StageName, str] = {
-    "create": "every control plane gets the new one; nothing uses it yet",
-    "trust": "every server accepts both",
-    "sign": "the new one signs, and what the old one signed is renewed",
-    "distrust": "no server accepts the old one any more",
+    "create": "every control plane gets the new key; nothing uses it yet",
+    "trust": "every server accepts both the old and the new key",
+    "sign": "the new key signs, and everything that the old key signed is renewed",
+    "distrust": "servers no longer accept the old key",
 }
 _ROLLBACK: Mapping[StageName, str] = {
-    "sign": "the old one signs again",
-    "trust": "no server accepts the new one any more",
+    "sign": "the old key signs again",
+    "trust": "servers no longer accept the new key",
 }
 
 
 def stages_left(record: Rotation) -> Mapping[StageName, str]:
-    """Name and title of each stage that is left. A rollback takes back the stages that have begun."""
+    """Return the name and title of each remaining stage. A rollback reverts the stages that have begun."""
     if record.undone:
         begun = () if record.has_begun("clean") else filter(record.has_begun, _ROLLBACK)
         return {name: _ROLLBACK[name] for name in begun}

@@ -1,1 +1,1 @@
-"""What all fleet commands share: the run, its stages, tasks, health checks and results."""
+"""Code that all fleet commands share: the run, its stages, tasks, health checks and results."""

@@ -1,4 +1,4 @@
-"""The order in which workers change."""
+"""The order in which workers are changed."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 def worker_batches(workers: Sequence[T], size: int | None = None) -> list[list[T]]:
-    """One worker alone, so that a bad change breaks only that one; then `size` at a time, by default all."""
+    """Split workers into one canary and then batches of `size`, by default one batch with all the rest."""
     if not workers:
         return []
     step = size or len(workers)

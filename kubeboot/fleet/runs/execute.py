@@ -29,26 +29,26 @@ from kubeboot.host.batch_reads import BatchedView
 from kubeboot.kube.clients.cached import CachedApi, CachedEtcd, ReadCache
 
 ATTEMPTS = 3
-"""Runs of one task, if the connection is lost each time."""
+"""How often a task is tried if the connection keeps getting lost."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Preview:
-    """What a task would do, step by step."""
+    """The result of a task's dry run, step by step."""
 
     task: Task
     steps: tuple[StepFinished, ...]
     refusal: errors.PreflightFailed | None = None
-    """Why the task may not run."""
+    """The reason why the task may not run."""
 
     @property
     def clean(self) -> bool:
-        """Nothing would change."""
+        """Whether nothing would change."""
         return all(step.state == "ok" for step in self.steps)
 
     @property
     def imports_images(self) -> bool:
-        """An image would be imported or replaced."""
+        """Whether an image would be imported or replaced."""
         return any(step.step.startswith("images/") and step.state == "drift" for step in self.steps)
 
 

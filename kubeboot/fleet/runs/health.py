@@ -1,4 +1,4 @@
-"""The health of a cluster: its API servers, etcd's members, and the Nodes of its control planes."""
+"""Health checks for a cluster's API servers, etcd members and control plane Nodes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ NOBODY: Mapping[str, str] = MappingProxyType({})
 
 @dataclasses.dataclass(frozen=True)
 class _Problem:
-    """`machine`: the name of the etcd member or Node that has it, if it is a single one's."""
+    """A health problem. `machine` is the affected etcd member or Node, if there is one."""
 
     message: str
     machine: str = ""
@@ -51,8 +51,8 @@ def wait_until_healthy(
 ) -> str | None:
     """Wait for the API server, etcd and all control plane Nodes; returns the problem if they stay unhealthy.
 
-    `unreachable`: machines that do not answer, each with a remedy; a problem of theirs ends the wait at once.
-    `moved`: those that get healthy only when the others know their new address.
+    `unreachable` maps unreachable machines to a remedy; a problem on one of them ends the wait at once.
+    `moved` lists the machines that become healthy only when the others know their new address.
     """
     end = time.monotonic() + HEALTH_TIMEOUT * run.options.timeout_scale
     while problems := tuple(each for each in _problems(run, cluster) if each.machine not in moved):
@@ -82,7 +82,7 @@ def _problems(run: FleetRun, cluster: Cluster) -> Iterator[_Problem]:
 
 
 def report_missing_network(run: FleetRun) -> None:
-    """Say what is left to do where Nodes wait for a pod network of the user's own."""
+    """Tell the user to install a pod network if Nodes are waiting for a user-managed one."""
     if run.cluster is None or run.factory.spec.networking.has_flannel:
         return
     if any(run.cluster.api.list("v1", "Node", keep=waits.lacks_network)):
@@ -90,7 +90,7 @@ def report_missing_network(run: FleetRun) -> None:
 
 
 def find_etcd(run: FleetRun, cluster: Cluster) -> Etcd | None:
-    """etcd wherever it runs; None if it is not kubeboot's."""
+    """Return a client for etcd wherever it runs, or None if kubeboot does not manage it."""
     if run.etcd is not None:
         return run.etcd.access.etcd
     return cluster.access(cluster.lead.name).etcd if cluster.facts.spec.etcd.external is None else None
@@ -99,7 +99,7 @@ def find_etcd(run: FleetRun, cluster: Cluster) -> Etcd | None:
 # API servers that an interrupted run left stopped.
 
 API_START = 120.0
-"""Seconds that one may need to start, before --timeout-scale."""
+"""Seconds that an API server may need to start, before --timeout-scale is applied."""
 
 
 def resume_api_servers(
@@ -109,9 +109,9 @@ def resume_api_servers(
     command: str,
     read_foreign: ReadForeign | None = None,
 ) -> None:
-    """Start API servers that an interrupted run left stopped: a cluster may have no other one.
+    """Start the API servers that an interrupted run left stopped, since a cluster may have no other.
 
-    The only one of a cluster is waited for in any case: its machine, or a run that was killed, may have
+    If a cluster has only one API server, always wait for it, because a reboot or a killed run may have
     started it a moment ago.
     """
     planes = request.options.inventory.with_role("control_plane")
@@ -120,7 +120,7 @@ def resume_api_servers(
     answers, _ = connect.map_parallel(reading, Future.result)
     stopped = [found.machine for found in answers.values() if found.is_stopped]
     for machine in stopped:
-        runner.emit(Notice("info", "the API server that another run stopped starts again", machine.name))
+        runner.emit(Notice("info", "starting the API server that an earlier run stopped", machine.name))
         plan = pause.plan_resumption(machine.name, command)
         run_plan(plan, machine.host, NoApi(), runner.emit)
     awaited = stopped or [found.machine for found in answers.values() if found.exists and len(planes) == 1]
@@ -131,7 +131,7 @@ def resume_api_servers(
 def wait_for_api(
     planes: Sequence[ConnectedMachine], runner: TaskRunner, read_foreign: ReadForeign | None = None
 ) -> None:
-    """Wait until one of these API servers answers, or for API_START."""
+    """Wait until one of these API servers responds, for at most API_START seconds."""
     if not _answers(planes, read_foreign):
         seconds = API_START * runner.timeout_scale
         runner.emit(Notice("info", f"waiting up to {seconds:.0f} s for the API server", planes[0].name))
@@ -149,7 +149,7 @@ def _answers(planes: Iterable[ConnectedMachine], read_foreign: ReadForeign | Non
 
 @dataclasses.dataclass(frozen=True)
 class _ApiServer:
-    """`is_stopped`: its manifest waits beside the journal. `exists`: the kubelet has the manifest."""
+    """An API server. `is_stopped`: its manifest was moved aside. `exists`: the manifest is in place."""
 
     machine: ConnectedMachine
     is_stopped: bool

@@ -1,4 +1,4 @@
-"""Why a run connects to a cluster: all that shared code has to know about its caller."""
+"""The purpose of a run, which is all that the shared code needs to know about the calling command."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ class Purpose:
     """The command that a run carries out."""
 
     command: str
-    """Its row in `kube.unfinished_changes.ALLOWED_DURING`."""
+    """The command's key in `kube.unfinished_changes.ALLOWED_DURING`."""
     name: str
-    """What events and locks call the run."""
+    """The name of the run in events and locks."""
     changes_settings: bool = False
     """Whether the machines get the requested settings. Otherwise they keep those of the cluster."""
     changes_version: bool = False
     read_foreign: ReadForeign | None = None
-    """Reads a cluster that another installer made. Without it such a cluster is refused."""
+    """Reads a cluster that another installer created. If this is None, such a cluster is refused."""
 
 
 UP = Purpose("up", "up", changes_settings=True)

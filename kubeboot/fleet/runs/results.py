@@ -18,14 +18,14 @@ TRY_AGAIN = "fix what failed, then run the same command again"
 
 
 def run_started(command: str, options: FleetOptions, machines: Iterable[Machine]) -> RunStarted:
-    """The first event of a run. The number of steps is not known yet."""
+    """Return the first event of a run. The number of steps is not known yet."""
     names = tuple(machine.name for machine in machines)
     title = f"{options.spec.cluster_name}: {options.inventory.source}"
     return RunStarted(command, title, 0, names, fleet=True)
 
 
 def run_finished(result: FleetResult, *, interrupted: bool = False) -> RunFinished:
-    """The last event of a run. It counts machines instead of steps."""
+    """Return the last event of a run. It counts machines instead of steps."""
     count = [host.state for host in result.hosts].count
     failed = count("failed") + count("unreachable")
     changed = count("changed") + count("drift")
@@ -33,7 +33,7 @@ def run_finished(result: FleetResult, *, interrupted: bool = False) -> RunFinish
 
 
 class MachineResults:
-    """The outcomes by machine. Those of several tasks add up. Safe to use from several threads."""
+    """The outcome of each machine, summed over its tasks. Safe to use from several threads."""
 
     def __init__(self, emit: Emit) -> None:
         self._emit = emit
@@ -67,28 +67,28 @@ class MachineResults:
                 self.add(HostFinished(name, "skipped", message=why, hint=TRY_AGAIN))
 
     def is_good(self, name: str) -> bool:
-        """Whether nothing has failed on the machine so far."""
+        """Return whether nothing has failed on the machine so far."""
         with self._lock:
             result = self._results.get(name)
         return result is None or result.state in GOOD
 
     def is_unreachable(self, name: str) -> bool:
-        """Whether the machine could not be reached."""
+        """Return whether the machine could not be reached."""
         with self._lock:
             return name in self._results and self._results[name].state == "unreachable"
 
     def failure_reason(self, name: str) -> str | None:
-        """The reason id of the machine's failure, or its state; None if nothing has failed."""
+        """Return the reason id or the state of the machine's failure, or None if nothing has failed."""
         with self._lock:
             result = self._results.get(name)
         return None if result is None or result.state in GOOD else result.reason or result.state
 
     def without_failed(self, items: Mapping[str, T]) -> dict[str, T]:
-        """The items of machines on which nothing has failed."""
+        """Return the items of the machines on which nothing has failed."""
         return {name: item for name, item in items.items() if self.is_good(name)}
 
     def in_order(self, names: Iterable[str]) -> tuple[HostFinished, ...]:
-        """The outcomes of these machines, in their order."""
+        """Return the outcomes of these machines in the given order."""
         with self._lock:
             return tuple(self._results[name] for name in names if name in self._results)
 
@@ -106,7 +106,7 @@ def _sum(before: HostFinished, last: HostFinished) -> HostFinished:
 def failure(
     name: str, error: errors.KubebootError, ok: int = 0, changed: int = 0, seconds: float = 0.0
 ) -> HostFinished:
-    """The outcome of a machine with an error: `unreachable` if it never answered, else `failed`."""
+    """Return the outcome for an error: `unreachable` if the machine never responded, or else `failed`."""
     never_answered = isinstance(error, errors.Unreachable) and not (ok or changed)
     state: HostState = "unreachable" if never_answered else "failed"
     return HostFinished(name, state, ok, changed, seconds, error.message, error.hint, error.reason)

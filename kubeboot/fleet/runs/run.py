@@ -1,4 +1,4 @@
-"""One run of `up` or `plan`: how it begins, and what its phases share."""
+"""One run of `up` or `plan`: its setup, and the state and operations that its phases share."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ Stage = Callable[[Task], str]
 
 @dataclasses.dataclass(frozen=True)
 class Request:
-    """What the user asks for, checked before the first connection.
+    """The user's request, validated before the first connection.
 
     `given`: the options as they were given. `options`: the same, completed by the roles in the inventory.
     `machines`: those selected by --limit, and all control planes and etcd machines.
@@ -58,7 +58,7 @@ class Request:
 
 
 def check_request(given: FleetOptions, emit: Emit) -> Request:
-    """The request; ConfigInvalid if the inventory, a bundle or a playbook cannot be used."""
+    """Return the request. Raise ConfigInvalid if the inventory, a bundle or a playbook cannot be used."""
     sources.require_paths(given.spec.artifacts)
     spec, inventory = topology.with_inventory_roles(given.spec, given.inventory), given.inventory
     selected = {machine.name for machine in inventory.select(given.limit)}
@@ -78,7 +78,7 @@ def discover_cluster(
 ) -> FleetRun:
     """Connect to control planes and etcd machines, and read from them which cluster exists.
 
-    `dry_run`: no artifact server is contacted. `corrected`: as of `discover.discover`.
+    With `dry_run`, no artifact server is contacted. `corrected` is passed to `discover.discover`.
     """
     request = _decide_etcd_roles(request, connector, runner.emit)
     options = request.options
@@ -116,21 +116,21 @@ def discover_cluster(
 
 
 def _decide_etcd_roles(request: Request, connector: Connector, emit: Emit) -> Request:
-    """Only the control planes know whether the inventory's group etcd is for kubeboot."""
+    """Find out from the control planes whether kubeboot manages the inventory's etcd group."""
     inventory = request.given.inventory
     if not owners_etcd.is_in_inventory(inventory, connector):
         topology.require_etcd_roles(request.given.spec, inventory)
         return request
     names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
-    emit(Notice("info", f"etcd on {names} is yours: kubeboot leaves it as it is"))
+    emit(Notice("info", f"etcd on {names} is not managed by kubeboot and is left unchanged"))
     given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
     return check_request(given, emit)
 
 
 def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ipv6: bool) -> ClusterSpec:
-    """The request over the existing cluster's settings; ConfigInvalid for a change of a fixed field.
+    """Merge the request into the cluster's settings. Raise ConfigInvalid if an immutable field changes.
 
-    `adds_ipv6`: IPv6 ranges beside those of IPv4 are no such change.
+    With `adds_ipv6`, IPv6 ranges may be added next to the IPv4 ranges.
     """
     options, cluster, host = request.options, found.cluster, found.lead.host
     is_inferred = not request.given.spec.control_plane_endpoint
@@ -160,14 +160,14 @@ def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ip
 
 
 def _primary_address(found: Discovery) -> str:
-    """The primary control plane's address in the inventory, else that of its Node."""
+    """Return the primary control plane's address in the inventory, or else the address of its Node."""
     lead = found.lead
     node = found.cluster.node_of(lead.facts) if found.cluster else None
     return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))
 
 
 def _with_ipv6(existing: ClusterSpec, requested: ClusterSpec, cluster: Cluster) -> ClusterSpec:
-    """The cluster's spec with the IPv6 ranges that this run adds, or an earlier one has begun to add."""
+    """Return the cluster's spec with the IPv6 ranges that this run or an unfinished earlier run adds."""
     record = cluster.facts.ipv6
     if record is None or record.finished:
         return existing_cluster.with_added_ipv6(existing, requested)
@@ -176,7 +176,7 @@ def _with_ipv6(existing: ClusterSpec, requested: ClusterSpec, cluster: Cluster) 
 
 
 def _signs_kubelets(options: FleetOptions, cluster: Cluster | None) -> bool:
-    """Not while --limit leaves the control planes of an older cluster as they are."""
+    """Return whether kubelet CSRs get approved, which --limit can prevent in an older cluster."""
     selected = {machine.name for machine in options.inventory.select(options.limit)}
     return (
         cluster is None
@@ -195,7 +195,7 @@ def _decide_verification(spec: ClusterSpec, cluster: Cluster, runner: TaskRunner
 
 @dataclasses.dataclass
 class FleetRun:
-    """What the phases of a run share, and how they work on several machines at once."""
+    """The state that the phases of a run share, and the operations on several machines in parallel."""
 
     options: FleetOptions
     machines: tuple[Machine, ...]
@@ -203,26 +203,26 @@ class FleetRun:
     runner: TaskRunner
     connector: Connector
     discovered: ConnectResult
-    """Control planes and etcd machines, as far as they answered in time."""
+    """The control planes and etcd machines that responded in time."""
     cluster: Cluster | None
-    """The cluster as it was discovered; None: it is still to be created."""
+    """The cluster as it was discovered, or None if it has yet to be created."""
     lead: ConnectedMachine
-    """The control plane by which the cluster is reached, or on which it is created."""
+    """The primary control plane, through which the cluster is reached or on which it is created."""
     etcd: EtcdMachines | None = None
     """Dedicated etcd machines."""
     removal_results: tuple[HostFinished, ...] = ()
     """The outcome of each machine that left the inventory."""
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The current address of each control plane that has got another one, by its former address."""
+    """The current address of each control plane whose address has changed, by its former address."""
     purpose: Purpose = UP
     given_spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
-    """Only what the user has set. `options.spec` has the cluster's settings too."""
+    """Only the settings that the user specified. `options.spec` includes the cluster's settings too."""
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)
         self.arrivals = NewMachines()
         self._installations: dict[str, tuple[Step, Cluster | None]] = {}
-        """By machine, the step for what preflight has found missing, and the cluster of that check."""
+        """The step that installs each machine's missing packages, and the cluster used for that check."""
         self.results.fail(self.discovered.failures)
         selected = self.options.inventory.select(self.options.limit)
         names = {machine.name for machine in selected}
@@ -233,7 +233,7 @@ class FleetRun:
         """Selected machines still to be connected: workers, load balancers and slow control planes."""
 
     def discover_etcd(self) -> None:
-        """Read which dedicated etcd machines are members. An existing cluster does without their answer."""
+        """Read which dedicated etcd machines are members. An existing cluster tolerates no response."""
         try:
             self.etcd = etcd.discover(self.options.inventory, self.discovered)
         except errors.Unreachable as error:
@@ -243,14 +243,14 @@ class FleetRun:
             self.results.fail(dict.fromkeys(silent, error))
 
     def connect_pending(self) -> None:
-        """Connect to the remaining selected machines. Those that do not answer have failed."""
+        """Connect to the remaining selected machines, and mark the unreachable ones as failed."""
         reached = self.connector.connect_all(self.pending)
         self.results.fail(reached.failures)
         self.selected |= {machine.name: machine for machine in reached.machines}
         self.pending = ()
 
     def final_results(self) -> tuple[HostFinished, ...]:
-        """The outcome of each machine, in the inventory's order; those that left it come last."""
+        """Return the outcome of each machine in inventory order, followed by the removed machines."""
         return (*self.results.in_order(machine.name for machine in self.machines), *self.removal_results)
 
     def drop_failed(self) -> None:
@@ -261,19 +261,19 @@ class FleetRun:
     def plan_tasks(
         self, machines: Mapping[str, ConnectedMachine], make: Callable[[ConnectedMachine], Task]
     ) -> dict[str, Task]:
-        """A task for each machine; a machine that cannot be planned for has failed."""
+        """Return a task for each machine, and mark the machines that cannot be planned as failed."""
         tasks, failed = connect.map_parallel(machines, make)
         self.results.fail(failed)
         return tasks
 
     def join_task(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
-        """A machine's task in an existing cluster."""
+        """Return a machine's task in an existing cluster."""
         if machine.role == "etcd" and self.etcd is not None:
             return self.factory.set_up_etcd(machine, self.etcd)
         return self.factory.join(machine, cluster)
 
     def plan_etcd_machines(self, cluster: Cluster) -> dict[str, Task]:
-        """A task for each dedicated etcd machine."""
+        """Return a task for each dedicated etcd machine."""
         machines = self.results.without_failed(self.selected)
         etcd = {name: machine for name, machine in machines.items() if machine.role == "etcd"}
         return self.plan_tasks(etcd, lambda machine: self.join_task(machine, cluster))
@@ -281,7 +281,7 @@ class FleetRun:
     def plan_machines(
         self, cluster: Cluster, members: Mapping[str, Task], removed: tuple[Machine, ...] = ()
     ) -> dict[str, Task]:
-        """A task for each machine. `members`: those of etcd's, whose future members all others must know."""
+        """Return a task for each machine. `members` are the tasks of the dedicated etcd machines."""
         if self.etcd is not None:
             joining = [task.node.address for task in members.values() if task.node and not task.is_member]
             leaving = [machine.name for machine in removed]
@@ -298,9 +298,9 @@ class FleetRun:
         self.results.fail(failed)
 
     def check_machine(self, task: Task, cluster: Cluster | None) -> None:
-        """Run preflight on one machine; PreflightFailed for its errors.
+        """Run preflight on one machine, and raise PreflightFailed for its errors.
 
-        With --install-packages, what a package corrects is no error: `install_packages` must follow.
+        With --install-packages, a missing package is not an error, and `install_packages` must follow.
         """
         findings = self._find_problems(task, cluster)
         if self.options.install_packages and task.node is not None:
@@ -328,13 +328,13 @@ class FleetRun:
         preflight.raise_for_findings(findings, runner.emit, emit_errors=True, installed=True)
 
     def install_all_packages(self, tasks: Mapping[str, Task]) -> None:
-        """The same on all of these machines at once, but for those that have failed."""
+        """Call `install_packages` on all of these machines in parallel, except those that have failed."""
         pending = {name: task for name, task in tasks.items() if name in self._installations}
         _, failed = connect.map_parallel(self.results.without_failed(pending), self.install_packages)
         self.results.fail(failed)
 
     def with_missing_packages(self, task: Task) -> Task:
-        """With --install-packages, the task with a first step that installs what the machine lacks."""
+        """With --install-packages, return the task with a first step that installs missing packages."""
         if not self.options.install_packages or task.node is None:
             return task
         context = self.factory.preflight_context(task, task.node, self.cluster)
@@ -361,7 +361,7 @@ class FleetRun:
     def find_changes(
         self, members: Mapping[str, Task], answers: ReadCache, cluster: Cluster
     ) -> dict[str, Task]:
-        """Tasks that would change something; the other machines are finished."""
+        """Return the tasks that would change something, and mark the other machines as finished."""
         changes, failed = connect.map_parallel(
             members, lambda task: self.find_change(task, answers, cluster), MAX_CONNECTIONS
         )
@@ -369,7 +369,7 @@ class FleetRun:
         return {name: task for name, task in changes.items() if task is not None}
 
     def find_change(self, task: Task, answers: ReadCache, cluster: Cluster) -> Task | None:
-        """The task if it would change something; else the machine is finished."""
+        """Return the task if it would change something, or else mark the machine as finished."""
         preview = self.examine(task, answers, cluster)
         if preview.refusal is not None:
             raise preview.refusal
@@ -379,10 +379,10 @@ class FleetRun:
         return None
 
     def examine(self, task: Task, answers: ReadCache, cluster: Cluster | None) -> execute.Preview:
-        """What the task would change, and whether preflight allows that.
+        """Return what the task would change, and whether preflight allows it.
 
-        Raises for a copy of a Node's machine, and for an address that another machine has: the plan for such
-        a machine would be wrong.
+        Raises if the machine is a clone of a Node's machine, or if another machine has its address, because
+        the plan would then be wrong.
         """
         self.runner.emit(HostStage(task.name, "checking"))
         self._check_identity(task, cluster)
@@ -419,14 +419,14 @@ class FleetRun:
         self.results.add(self.runner.run(task, stage), last=last)
 
     def join_all(self, tasks: Mapping[str, Task]) -> None:
-        """Join all machines at once; workers that need a load balancer join after those."""
+        """Join all machines in parallel. Workers that need a load balancer join after the others."""
         needs_balancer = not endpoint.runs_haproxy(self.factory.spec, "worker")
         workers = {n: t for n, t in tasks.items() if needs_balancer and t.machine.role == "worker"}
         self.run_tasks({n: t for n, t in tasks.items() if n not in workers}, lambda task: "joining")
         self.run_tasks(workers, lambda task: "joining")
 
     def preview_inventory(self, cluster: Cluster) -> execute.Preview:
-        """What would change in the inventory that the cluster stores."""
+        """Return what would change in the inventory that the cluster stores."""
         with ReadCache() as answers:
             return execute.preview(self._record_task(cluster), answers)
 
@@ -454,7 +454,7 @@ class NewMachines:
         self._tasks: dict[str, Task] = {}
 
     def add(self, task: Task) -> tuple[Task, ...]:
-        """Add a machine, unless it is known; returns those before it."""
+        """Add a machine unless it is known, and return the machines that were added before it."""
         with self._lock:
             self._tasks.setdefault(task.name, task)
             return tuple(itertools.takewhile(lambda other: other.name != task.name, self._tasks.values()))

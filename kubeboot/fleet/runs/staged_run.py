@@ -1,7 +1,7 @@
 """A run that changes a cluster stage by stage: an upgrade, a rotation, an adoption or the addition of IPv6.
 
-Before a stage everything of the one before it has been seen to work. A failure ends the run; the next one
-continues there, because each stage is compared with what the machines have.
+Each stage starts only after the previous one has been verified. A failure stops the run. The next run resumes
+there, because each stage checks the state of the machines.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def preview_cluster(
     emit: Emit,
     opener: login.OpenHost,
 ) -> Iterator[FleetRun]:
-    """The same run, of which nothing is changed."""
+    """Yield the same run as `change_cluster`, for a preview that changes nothing."""
     request = _check_options(options, emit)
     with Connector(emit, opener) as connector:
         runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
@@ -78,7 +78,7 @@ def preview_cluster(
 
 
 def _check_options(options: FleetOptions, emit: Emit) -> Request:
-    """The request; a version in the configuration does not count, because the command names one."""
+    """Return the request. A version in the configuration is ignored, because the command specifies one."""
     spec = existing_cluster.without_version(options.spec)
     return check_request(dataclasses.replace(options, spec=spec), emit)
 
@@ -100,13 +100,13 @@ def _discover(
 
 
 def require_cluster(run: FleetRun) -> Cluster:
-    """The run's cluster; Unreachable (KB_NO_CONTROL_PLANE) if there is none yet, or it does not answer."""
+    """Return the run's cluster. Raise Unreachable if it does not exist yet or does not respond."""
     if run.cluster is None and run.lead.facts.joined:
         raise existing_cluster_error([run.lead.name])
     if run.cluster is None:
         raise errors.Unreachable(
             f"there is no cluster on the control planes of {run.options.inventory.source}",
-            hint="`kubeboot up` or `kubeboot init` creates one, of any supported version",
+            hint="create one with `kubeboot up` or `kubeboot init`, in any supported version",
             reason="KB_NO_CONTROL_PLANE",
         )
     return run.cluster
@@ -121,8 +121,8 @@ def use_version(
 ) -> None:
     """Make the run's tasks install this version. `stored`: its catalogs, if the cluster has them.
 
-    Nothing else in the configuration changes: a stage that fails then has one cause. The checks before an
-    upgrade name what the version refuses (`preflight.component_flags`).
+    Nothing else in the configuration changes, so a failed stage has only one possible cause. The checks
+    before an upgrade report the settings that the version rejects (`preflight.component_flags`).
     """
     cluster = require_cluster(run)
     kept = {name: getattr(run.options.spec, name) for name in KEPT}
@@ -139,7 +139,7 @@ def use_version(
 
 
 def use_spec(run: FleetRun, spec: ClusterSpec) -> None:
-    """Make the run's tasks give machines this configuration, as if the cluster had it."""
+    """Make the run's tasks apply this configuration, as if the cluster already had it."""
     cluster = require_cluster(run)
     run.factory = dataclasses.replace(run.factory, spec=spec)
     run.cluster = dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, spec=spec))
@@ -147,33 +147,33 @@ def use_spec(run: FleetRun, spec: ClusterSpec) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Stage:
-    """A stage, and what a preview says of it: nothing if it has no machines."""
+    """A stage and its description. A preview omits a stage that has no machines."""
 
     run: Callable[[], None]
     title: str = ""
     machines: tuple[str, ...] = ()
     notice: str = ""
-    """What the run announces when the stage begins."""
+    """The notice that the run prints when the stage begins."""
 
 
 class RunStopped(Exception):
-    """A machine failed, or the cluster is not healthy: no further one is changed."""
+    """A machine failed, or the cluster is unhealthy, so no more machines are changed."""
 
 
 class StagedRun:
-    """The driver of such a run, and what its stages share.
+    """The base class that runs stages, with the operations that they share.
 
-    `tasks`: the whole plan of each machine, of which each stage runs a part. `label` begins its notices.
+    `tasks` has each machine's whole plan, of which each stage runs a part. `label` prefixes the notices.
     """
 
     def __init__(self, run: FleetRun, tasks: Mapping[str, Task], label: str) -> None:
         self._run, self._cluster, self._tasks, self._label = run, require_cluster(run), tasks, label
 
     def run(self, stages: Iterable[Stage], locks: Locks) -> bool:
-        """Lock all machines and run the stages in order; whether all of them have succeeded.
+        """Lock all machines, run the stages in order, and return whether all of them succeeded.
 
-        After a failure the remaining machines are reported as skipped. Occupied if another run changes the
-        same cluster.
+        After a failure, the remaining machines are reported as skipped. Raises Occupied if another run is
+        changing the same cluster.
         """
         try:
             self._run.results.fail(locks.lock_all(task.machine for task in self._tasks.values()))
@@ -193,14 +193,14 @@ class StagedRun:
             self._run.results.add(HostFinished(name, "ok"))
 
     def warn_of_edits(self) -> None:
-        """Name what somebody has changed by hand in manifests that this run writes anew."""
+        """Warn about manual manifest edits that this run will overwrite."""
         edited_manifests.warn(self._run, self._tasks.values())
 
     def _announce(self, text: str) -> None:
         self._run.runner.emit(Notice("info", f"{self._label}: {text}"))
 
     def _run_when_healthy(self, task: Task, plan: Plan, stage: str) -> None:
-        """Run a part of a machine's plan, if the cluster is healthy; RunStopped if it fails."""
+        """Run a part of a machine's plan once the cluster is healthy. Raise RunStopped if it fails."""
         self._require_healthy()
         self._run_plan(task, plan, stage)
         self._stop_at_failure()
@@ -212,16 +212,16 @@ class StagedRun:
     def _run_all(
         self, tasks: Iterable[Task], stage: str, make: Callable[[Task], Plan], *, last: bool = False
     ) -> None:
-        """Run a part of the plans of many machines at once; RunStopped if one fails."""
+        """Run a part of the plans of many machines in parallel. Raise RunStopped if one fails."""
         todo = {task.name: dataclasses.replace(task, plan=make(task)) for task in tasks}
         self._run.run_tasks(todo, lambda task: stage, last=None if last else ())
         self._stop_at_failure()
 
     def _prepare_all(self, make: Callable[[Task], Plan]) -> None:
-        """Give all machines the images and executables, beside those that are in use.
+        """Copy the images and executables to all machines, next to those that are in use.
 
-        Control planes and etcd's machines take turns: a busy disk makes a member of etcd slow, and a majority
-        of them must not be.
+        Control planes and dedicated etcd machines take turns, because a busy disk slows an etcd member down,
+        and that must not happen to a majority at once.
         """
         in_turn = self._with_role("control_plane", "etcd")
         others = [task for task in self._tasks.values() if task not in in_turn]
@@ -229,7 +229,7 @@ class StagedRun:
             self._run_all(batch, "preparing", make)
 
     def _run_on_lead(self, plan: Plan, stage: str) -> None:
-        """Run steps of the cluster; RunStopped if they fail."""
+        """Run cluster-wide steps on the primary control plane. Raise RunStopped if they fail."""
         lead = self._cluster.lead
         task = Task(lead, lead.name, plan, self._cluster.api, self._access())
         result = self._run.runner.run(task, stage)
@@ -238,9 +238,9 @@ class StagedRun:
         self._stop_at_failure()
 
     def _report_other_daemon_sets(self) -> None:
-        """Name those of others whose pods are not all replaced: the run does not wait for them."""
+        """Warn about unfinished rollouts of user-managed DaemonSets, which the run does not wait for."""
         if text := upgrade_steps.describe_other_daemon_sets(self._cluster.api):
-            message = f"not kubeboot's, so the run does not wait for them: {text}"
+            message = f"the run does not wait for these DaemonSets, which kubeboot does not manage: {text}"
             self._run.runner.emit(Notice("warning", message))
 
     @property
@@ -248,29 +248,29 @@ class StagedRun:
         return self._cluster.lead.name
 
     def _access(self) -> ClusterAccess:
-        """The lead's API server, and etcd wherever it runs."""
+        """Return access to the primary control plane's API server, and to etcd wherever it runs."""
         if self._run.etcd is not None:
             return ClusterAccess(self._cluster.api, self._run.etcd.access.etcd)
         return self._cluster.access(self._lead)
 
     def _control_planes(self) -> tuple[Task, ...]:
-        """The lead's comes first, as in `up`."""
+        """Return the tasks of the control planes with the primary first, as in `up`."""
         planes = [task for task in self._tasks.values() if task.is_control_plane]
         return tuple(sorted(planes, key=lambda task: task.name != self._lead))
 
     def _with_role(self, *roles: Role) -> list[Task]:
-        """The machines with one of these roles, in the order of their tasks."""
+        """Return the tasks of the machines with one of these roles, in their original order."""
         return [task for task in self._tasks.values() if task.machine.role in roles]
 
     def _names(self, *roles: Role) -> tuple[str, ...]:
-        """The machines with these roles, one role after the other."""
+        """Return the names of the machines with these roles, grouped by role."""
         return tuple(task.name for role in roles for task in self._with_role(role))
 
     def _etcd(self) -> Etcd | None:
         return health.find_etcd(self._run, self._cluster)
 
     def _leads_etcd(self, task: Task) -> bool:
-        """Whether its member leads; an unreadable one does not."""
+        """Return whether the machine's etcd member is the leader, or False if it cannot be read."""
         etcd, identity = self._etcd(), MachineIdentity(node_of(task).name)
         try:
             member = identity.find_member(etcd.members()) if etcd else None
@@ -288,26 +288,26 @@ class StagedRun:
     def _stop_at_failure(self) -> None:
         failed = [name for name in self._tasks if not self._run.results.is_good(name)]
         if failed:
-            raise RunStopped(f"{', '.join(failed)} failed before")
+            raise RunStopped(f"the run stopped because {', '.join(failed)} failed")
         if self._run.runner.stop.is_set():
             raise RunStopped("the run was interrupted")
 
 
 def node_of(task: Task) -> NodeSettings:
-    """The settings of a task's machine."""
+    """Return the settings of a task's machine."""
     if task.node is None:
         raise ValueError(f"{task.name} has no settings")
     return task.node
 
 
 def plan_tasks(run: FleetRun, reason: str) -> dict[str, Task]:
-    """The whole plan of each machine, of which each stage runs a part; ConfigInvalid for a new machine."""
+    """Return each machine's whole plan, for stages to run in parts. Raise ConfigInvalid for a new one."""
     cluster = require_cluster(run)
     tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster))
     newcomers = [task.name for task in tasks.values() if not task.is_member]
     if newcomers:
         raise errors.ConfigInvalid(
-            f"{', '.join(newcomers)} do not belong to the cluster yet: nothing was changed",
+            f"these machines are not in the cluster yet: {', '.join(newcomers)}; nothing was changed",
             hint="run `kubeboot up` first, or take them out of the inventory",
             reason=reason,
         )

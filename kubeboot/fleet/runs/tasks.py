@@ -1,4 +1,4 @@
-"""What is to be done on one machine of a fleet: a plan, and the servers that its steps use."""
+"""The task for one machine of a fleet: a plan, and the servers that its steps use."""
 
 from __future__ import annotations
 
@@ -46,23 +46,23 @@ class Task:
     """The machine's name in the plan."""
     plan: Plan
     api: Api
-    """For the machine's steps: a control plane uses its own API server."""
+    """The API for the machine's steps. A control plane uses its own API server."""
     access: ClusterAccess = dataclasses.field(default_factory=ClusterAccess)
-    """For the cluster's steps."""
+    """The API server and etcd for cluster-wide steps."""
     node: NodeSettings | None = None
     """None if the machine is only reset, or only works on others."""
     is_member: bool = False
-    """The machine has joined in this role already."""
+    """Whether the machine has already joined in this role."""
     former_addresses: tuple[str, ...] = ()
-    """Where the cluster looks for a member that has got another address since."""
+    """The addresses that the cluster has recorded for a member whose address has since changed."""
     shared_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
     """Certificates and keys that control planes share, by name."""
     etcd_is_later: bool = False
-    """An external etcd need not answer yet."""
+    """Whether an external etcd is not expected to respond yet."""
     etcd_peers: tuple[tuple[str, int], ...] = ()
     """The etcd members that a new one must reach."""
     lacks_images: bool = False
-    """The member's plan imports an image."""
+    """Whether the member's plan imports an image."""
 
     @property
     def name(self) -> str:
@@ -71,7 +71,7 @@ class Task:
 
     @property
     def is_control_plane(self) -> bool:
-        """The machine is a control plane, or becomes one."""
+        """Whether the machine is a control plane or will become one."""
         return self.node is not None and self.node.role == "control_plane"
 
 
@@ -86,9 +86,9 @@ class TaskFactory:
     """Preflight findings that are only warnings."""
     skip: frozenset[str] = frozenset()
     upgrading: bool = False
-    """The machines get another Kubernetes version."""
+    """Whether the machines get another Kubernetes version."""
     signs_kubelets: bool = True
-    """Control planes approve kubelets' serving certificates, or will after this run."""
+    """Whether control planes approve kubelet serving certificates, or will after this run."""
     timeout_scale: float = 1.0
     is_new_cluster: bool = False
 
@@ -165,7 +165,7 @@ class TaskFactory:
         before: tuple[str, ...] = BEFORE,
         after: tuple[str, ...] = AFTER,
     ) -> Plan:
-        """The plan with the bundle and the user's playbooks, and without skipped phases."""
+        """Return the plan with the bundle and the user's playbooks, and without skipped phases."""
         bundle = self.sources.bundle_to_send(machine.facts.arch)
         plan = plan if bundle is None else artifacts.with_bundle_first(plan, node.name, bundle)
         return self.hooks.add_to(plan, machine, node.name, before, after).without(self.skip)
@@ -177,7 +177,7 @@ class TaskFactory:
         joining: Iterable[str] = (),
         removed: Iterable[str] = (),
     ) -> TaskFactory:
-        """The same with the client URLs of all future etcd members; parameters as in EtcdMachines."""
+        """Return a factory with the client URLs of all future etcd members. See EtcdMachines."""
         return dataclasses.replace(
             self, spec=etcd.with_member_urls(self.spec, existing_spec, joining, removed)
         )
@@ -198,7 +198,7 @@ class TaskFactory:
         return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
 
     def _tolerate_peer(self, finding: Finding) -> Finding:
-        """A finding about another machine of the fleet is a warning, because this run may repair it.
+        """Downgrade a finding about another machine to a warning, because this run may repair it.
 
         The health check before each control plane and etcd machine stops the run if it does not.
         """
@@ -207,7 +207,7 @@ class TaskFactory:
         return dataclasses.replace(finding, level="warning") if is_peer else finding
 
     def preflight_context(self, task: Task, node: NodeSettings, cluster: Cluster | None) -> PreflightContext:
-        """The input of a machine's preflight checks."""
+        """Return the input of a machine's preflight checks."""
         machine = task.machine
         surroundings = _surroundings(machine, cluster)
         if node.role == "etcd":
@@ -242,7 +242,7 @@ class TaskFactory:
         *,
         is_running: bool = False,
     ) -> tuple[ClusterSpec, NodeSettings]:
-        """The machine's spec and settings. An existing Node keeps its name and address.
+        """Return the machine's spec and settings. An existing Node keeps its name and address.
 
         `peer`: an address that the machine must reach; by default that of a control plane.
         """
@@ -269,7 +269,7 @@ class TaskFactory:
 
 
 def _read_node(machine: ConnectedMachine, cluster: Cluster | None) -> settings.ExistingNode | None:
-    """The Node that the machine is; without a cluster, by the machine's files."""
+    """Return the machine's existing Node, based on the machine's files if there is no cluster."""
     view = machine.view()
     if cluster is None:
         return existing_settings.read_node(view, membership.find(view))
@@ -288,8 +288,7 @@ def _read_node(machine: ConnectedMachine, cluster: Cluster | None) -> settings.E
 
 
 def _own_member(machine: ConnectedMachine) -> ClusterAccess | None:
-    """Access to etcd on a machine that is its member already: the creation of its cluster was interrupted, or
-    the machine has moved."""
+    """Return access to a machine's existing etcd member, after an interrupted run or an address change."""
     member = local_member.find_member(machine.host)
     shared = cluster_access.read_shared_files(machine.host) if member else {}
     if member is None or not {"etcd/ca.crt", "etcd/ca.key"} <= shared.keys():
@@ -299,7 +298,7 @@ def _own_member(machine: ConnectedMachine) -> ClusterAccess | None:
 
 
 def _surroundings(machine: ConnectedMachine, cluster: Cluster | None) -> ClusterToJoin | None:
-    """The cluster as the machine sees it: its clock is compared with the cluster's, not this computer's."""
+    """Return the cluster as the machine sees it, with the clock skew between the machine and the cluster."""
     surroundings = cluster.surroundings if cluster else None
     if surroundings is None or surroundings.clock_skew is None:
         return surroundings
@@ -307,7 +306,7 @@ def _surroundings(machine: ConnectedMachine, cluster: Cluster | None) -> Cluster
 
 
 def _is_member(machine: ConnectedMachine, cluster: Cluster, role: Role) -> bool:
-    """Whether the machine has joined in this role; Occupied if it has another, and must be reset first."""
+    """Return whether the machine has joined in this role. Raise Occupied if it has another role."""
     node = cluster.node_of(machine.facts)
     if node is not None and (role == "control_plane" or (role == "worker" and not node.control_plane)):
         return True

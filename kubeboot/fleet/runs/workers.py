@@ -1,6 +1,6 @@
 """Machines that are connected once the cluster is known: workers, load balancers, slow control planes.
 
-Each goes its own way, so that a dead or slow one delays no other. New machines come first.
+Each is handled independently, so that a dead or slow one delays no other. New machines come first.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 @dataclasses.dataclass(frozen=True)
 class WorkerResults:
-    """What is left to do once all have been connected."""
+    """The work that remains once all machines have been connected."""
 
     changes: Mapping[str, Task]
     """Existing nodes that differ from the description."""
@@ -43,9 +43,9 @@ class WorkerResults:
 
 
 def preparation_task(run: FleetRun, machine: ConnectedMachine) -> Task:
-    """The preparation of a machine while no API server answers; Unreachable if it belongs to another cluster.
+    """Return a machine's preparation while no API server responds. Raise if it is in another cluster.
 
-    A worker of the lead's own cluster gets to know the API server's new address when that answers.
+    A worker of the primary's cluster learns the API server's new address once that server responds.
     """
     if machine.facts.joined:
         foreign_cluster.require_none(machine.view(), machine.name)
@@ -57,7 +57,7 @@ def preparation_task(run: FleetRun, machine: ConnectedMachine) -> Task:
 
 
 def prepare(run: FleetRun, locks: Locks) -> dict[str, ConnectedMachine]:
-    """Prepare machines for a cluster that is being created; returns those that answered."""
+    """Prepare machines for a cluster that is being created, and return those that responded."""
 
     def prepare_one(machine: ConnectedMachine) -> ConnectedMachine:
         task = preparation_task(run, machine)
@@ -73,7 +73,7 @@ def prepare(run: FleetRun, locks: Locks) -> dict[str, ConnectedMachine]:
 def join(
     run: FleetRun, cluster: Cluster, locks: Locks, answers: ReadCache, turns: NewcomersFirst
 ) -> WorkerResults:
-    """Join new machines as soon as they answer, and compare existing ones with the description."""
+    """Join new machines as soon as they respond, and compare existing ones with the configuration."""
     workers_need_balancer = not endpoint.runs_haproxy(run.factory.spec, "worker")
     new: set[str] = set()
 
@@ -120,22 +120,22 @@ def _map_machines(
 # The order: new machines first, existing ones while new Nodes become Ready.
 
 NODE_READY = "node/ready"
-"""From this step on a joining machine only waits, and leaves the processors to others."""
+"""From this step on, a joining machine only waits, which leaves the CPUs to other machines."""
 NEWEST = 2
 """Machines to connect before the cluster is known. More would delay its control planes."""
 GRACE = 2.0
-"""Seconds within which a new machine must answer, or the others start."""
+"""Seconds within which a new machine must respond, or the others start."""
 MAX_WAIT = 30.0
 """Seconds after which the others start in any case: a longer step is a download, or hangs."""
 
 
 def probably_new(machines: Sequence[Machine]) -> tuple[Machine, ...]:
-    """Machines that are probably new: people add to the end of a list."""
+    """Return the machines that are probably new, since users add them at the end of a list."""
     return tuple(machine for machine in machines if machine.role not in connect.DISCOVERY_ROLES)[-NEWEST:]
 
 
 def new_machines(cluster: Cluster, machines: Iterable[Machine]) -> tuple[Machine, ...]:
-    """Machines without a Node of their name or address. This decides the order only.
+    """Return the machines that have no Node with their name or address. This only decides the order.
 
     Load balancers never have a Node.
     """
@@ -146,7 +146,7 @@ def new_machines(cluster: Cluster, machines: Iterable[Machine]) -> tuple[Machine
 
 
 def first_to_connect(cluster: Cluster | None, machines: tuple[Machine, ...]) -> tuple[Machine, ...]:
-    """Machines to connect as early as possible: new ones, or all if none is new."""
+    """Return the machines to connect to as early as possible: the new ones, or all if none is new."""
     return (new_machines(cluster, machines) if cluster else ()) or machines
 
 
@@ -159,7 +159,7 @@ class NewcomersFirst:
         self._changed = threading.Condition()
 
     def is_first(self, name: str) -> bool:
-        """Whether the machine is new."""
+        """Return whether the machine is new."""
         return name in self._first
 
     @contextlib.contextmanager
@@ -173,7 +173,7 @@ class NewcomersFirst:
             self._release(name)
 
     def note_connected(self, name: str) -> None:
-        """Note that a machine answers."""
+        """Record that a machine has responded."""
         with self._changed:
             if name in self._connecting:
                 self._connecting.discard(name)

@@ -1,7 +1,7 @@
 """`kubeboot up`: brings all machines to their described state, from one workstation.
 
-Each machine has its own engine run. In one graph for all of them a dead machine would hold a thread that
-another one needs, and a machine's plan for joining depends on what the cluster is by then.
+Each machine has its own engine run. In a single graph, a dead machine would block a thread that another one
+needs, and a machine's join plan depends on the state of the cluster at that time.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from kubeboot.fleet.up.update import ClusterUpdate
 
 
 def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """All phases of `kubeboot up`, in order.
+    """Run all phases of `kubeboot up` in order.
 
     A machine that fails takes no part in later phases; the result has the outcome of each. Raises if nothing
-    can be done at all: no control plane answers, or another run has locked the fleet.
+    can be done at all: no control plane responds, or another run has locked the fleet.
     """
     start = time.monotonic()
     request = check_request(options, emit)
@@ -82,7 +82,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
 
 
 def _after_addition(earlier: FleetRun, run: FleetRun) -> FleetRun:
-    """The run that brings all machines to their described state, now that the cluster has IPv6."""
+    """Return the run that applies the remaining configuration, now that the cluster has IPv6."""
     run.discover_etcd()
     for result in earlier.final_results():
         run.results.add(result, last=False)

@@ -65,7 +65,7 @@ class NewCluster:
                 raise FirstMachineFailed(f"the cluster cannot be created: {machine.name} failed")
 
     def lock_machines(self) -> None:
-        """Lock them against other runs; Occupied if another one holds the first control plane."""
+        """Lock the machines. Raise Occupied if another run has locked the first control plane."""
         self._run.results.fail(
             self._locks.lock_all(self._run.results.without_failed(self._machines).values())
         )
@@ -78,7 +78,7 @@ class NewCluster:
 
     @contextlib.contextmanager
     def preparing_workers(self) -> Iterator[None]:
-        """Meanwhile connect to the other machines, and install what needs no cluster."""
+        """While the block runs, connect to the other machines and install what needs no cluster."""
         with ThreadPoolExecutor(1) as background:
             prepared = background.submit(workers.prepare, self._run, self._locks)
             yield
@@ -100,7 +100,7 @@ class NewCluster:
             return
         etcd = fleet_etcd.discover(run.options.inventory, run.discovered)
         if etcd is None or etcd.invitation is None:
-            raise FirstMachineFailed(f"etcd does not answer on {self._first.name}")
+            raise FirstMachineFailed(f"etcd does not respond on {self._first.name}")
         members = {name: machine for name, machine in run.selected.items() if machine.role == "etcd"}
         others = {
             name: m for name, m in run.results.without_failed(members).items() if name != etcd.first.name
@@ -112,7 +112,7 @@ class NewCluster:
         run.etcd = fleet_etcd.discover(run.options.inventory, run.discovered) or etcd
 
     def create_control_plane(self) -> None:
-        """Create the first control plane, where dedicated etcd machines had to come before it."""
+        """Create the first control plane, if dedicated etcd machines had to be set up before it."""
         run, etcd = self._run, self._run.etcd
         if etcd is None:
             return
@@ -144,7 +144,7 @@ class NewCluster:
             self._run.save_inventory(self._run.cluster)
 
     def _first_task(self, machine: ConnectedMachine) -> Task:
-        """What a machine does before there is a cluster; an etcd that answers can be joined already."""
+        """Return a machine's task before the cluster exists. A running etcd can already be joined."""
         factory, etcd = self._run.factory, self._run.etcd
         is_first = machine.name == self._first.name
         if etcd is None:
@@ -157,7 +157,7 @@ class NewCluster:
         )
 
     def _etcd_addresses(self) -> list[str]:
-        """Where etcd will run: preflight must not expect it on the control planes."""
+        """Return the addresses where etcd will run, so preflight does not expect it on control planes."""
         return [
             m.entry.address or next(iter(model.machine_addresses(m.facts)), m.name)
             for m in self._run.discovered.machines

@@ -1,4 +1,4 @@
-"""Static pods' manifests that somebody has edited by hand, on machines where a run writes them anew."""
+"""Finds manual edits in the static pod manifests that a run will overwrite."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from kubeboot.host.api import HostView
 
 
 def find(task: Task, view: HostView) -> tuple[Edits, ...]:
-    """Those of one machine."""
+    """Return the manual manifest edits on one machine."""
     pods = (step.pod for step in task.plan.steps if isinstance(step, EnsureStaticPod))
     finders = [functools.partial(static_pod_edits.find_edits, pod, view) for pod in pods]
     return tuple(filter(None, batch_reads.read_together(finders)))
 
 
 def warn(run: FleetRun, tasks: Iterable[Task]) -> None:
-    """Say what a run is about to lose that has no checks before it, or has passed them on other machines."""
+    """Warn about manual manifest edits that this run will overwrite."""
 
     def read(task: Task) -> tuple[Edits, ...]:
         view = task.machine.view()
@@ -35,6 +35,6 @@ def warn(run: FleetRun, tasks: Iterable[Task]) -> None:
     for name, edits in found.items():
         for each in edits:
             line = each.configuration(run.factory.spec)
-            how = f"with `{line}`" if line else "with a patch that says the same"
-            message = f"{each}, and is written anew; afterwards `kubeboot up` {how} brings it back"
+            how = f"with `{line}`" if line else "with an equivalent patch"
+            message = f"{each}; this run overwrites the file; to restore the edit, run `kubeboot up` {how}"
             run.runner.emit(Notice("warning", message, name))

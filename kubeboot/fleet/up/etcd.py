@@ -24,20 +24,20 @@ from kubeboot.pki import addresses, build, sealed
 
 @dataclasses.dataclass(frozen=True)
 class EtcdMachines:
-    """The dedicated etcd machines as they are now."""
+    """The current state of the dedicated etcd machines."""
 
     first: ConnectedMachine
-    """The first member, or the machine that is to be it."""
+    """The first member, or the machine that will become the first member."""
     members: frozenset[str]
     dialler: SshDialler
     invitation: EtcdInvitation | None = dataclasses.field(default=None, repr=False)
-    """With this a machine can join; None if no member answers."""
+    """The invitation with which a machine can join, or None if no member responds."""
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The current address of each member's machine that has got another one, by its former address."""
+    """The current address of each member whose address has changed, by its former address."""
 
     @property
     def access(self) -> ClusterAccess:
-        """A client of the members, by any that answers."""
+        """An etcd client that uses any member that responds."""
         if self.invitation is None:
             return ClusterAccess()
         authority = member.shared_authority_files(
@@ -48,7 +48,7 @@ class EtcdMachines:
 
     @property
     def client_files(self) -> Mapping[str, bytes]:
-        """The client certificate of the first control plane, by the names that all control planes use."""
+        """The first control plane's client certificate files, by the names that all control planes use."""
         if self.invitation is None:
             return {}
         return dict(
@@ -58,9 +58,9 @@ class EtcdMachines:
     def with_member_urls(
         self, spec: ClusterSpec, existing_spec: ClusterSpec, joining: Iterable[str], removed: Iterable[str]
     ) -> ClusterSpec:
-        """The spec with the client URLs of all future members.
+        """Return the spec with the client URLs of all future members.
 
-        `existing_spec`: the cluster's. `joining`: addresses of new members. `removed`: names of old ones.
+        `existing_spec` is the cluster's. `joining` has new members' addresses, `removed` old members' names.
         """
         members, leaving = self.access.etcd.members() if self.invitation else (), frozenset(removed)
         staying = (m for m in members if m.client_urls and not m.learner and m.name not in leaving)
@@ -72,7 +72,7 @@ class EtcdMachines:
 
 
 def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | None:
-    """Read the dedicated etcd machines, if there are any; Unreachable if the first member must answer."""
+    """Read the dedicated etcd machines, if any. Raise Unreachable if a required member does not respond."""
     machines = inventory.with_role("etcd")
     if not machines:
         return None
@@ -95,7 +95,7 @@ def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | N
 
 
 def _invitation(reached: ConnectedMachine, lost: Container[str]) -> EtcdInvitation | None:
-    """None if its member does not answer. `lost`: addresses at which no member can answer any more."""
+    """Return an invitation without the `lost` addresses, or None if the member does not respond."""
     try:
         invited = member.create_invitation(reached.host, reached.host.dial)
     except errors.KubebootError:
@@ -105,11 +105,11 @@ def _invitation(reached: ConnectedMachine, lost: Container[str]) -> EtcdInvitati
 
 
 def _unfinished_first(members: Mapping[str, ConnectedMachine]) -> str | None:
-    """The first member, if its creation has not finished. Several silent members are an etcd that is down."""
+    """Return the first member if its creation is unfinished. Several unresponsive ones mean etcd is down."""
     if len(members) > 1:
         raise errors.Unreachable(
-            f"{', '.join(members)} are etcd machines, and none of them answers",
-            hint="bring etcd back first; `kubeboot doctor` on one of them says what is wrong",
+            f"none of the dedicated etcd machines responds: {', '.join(members)}",
+            hint="bring etcd back first; run `kubeboot doctor` on one of them to find the cause",
             reason="KB_ETCD_SILENT",
         )
     return next(iter(members), None)

@@ -1,6 +1,6 @@
 """The user's own playbooks (`hooks`), as steps of the machines' plans.
 
-As steps they are shown by `plan`, fail by themselves, and run again if they failed after the cluster was
+As steps, they are shown by `plan`, fail individually, and run again if they failed after the cluster was
 created. Ansible runs once for each machine, because machines do not wait for each other.
 """
 
@@ -48,7 +48,7 @@ class Hooks:
         before: tuple[str, ...] = (),
         after: tuple[str, ...] = (),
     ) -> Plan:
-        """The plan with the hooks `before` ahead of all its steps, and the hooks `after` behind them."""
+        """Return the plan with the hooks `before` ahead of all its steps, and the hooks `after` last."""
         first = tuple(self._steps(before, machine, on, frozenset()))
         refs = frozenset(_ref(step) for step in first)
         steps = tuple(dataclasses.replace(step, requires=step.requires | refs) for step in plan.steps)
@@ -59,7 +59,7 @@ class Hooks:
     def _steps(
         self, hooks: Iterable[str], machine: ConnectedMachine, on: str, requires: frozenset[StepRef]
     ) -> Iterator[Step]:
-        """A step for each hook that has a playbook, one after the other."""
+        """Yield a step for each hook that has a playbook. Each step requires the previous one."""
         for hook in hooks:
             if hook in self.playbooks:
                 step = self._step(hook, machine, on, requires)
@@ -102,24 +102,24 @@ def load(
     timeout_scale: float = 1.0,
     names: tuple[str, ...] = (),
 ) -> Hooks:
-    """The playbooks of these hooks, by default of all; ConfigInvalid if one does not exist or cannot run."""
+    """Load the playbooks of these hooks, or of all. Raise ConfigInvalid if one is missing or cannot run."""
     configured = spec.hooks.model_dump()
     paths = {hook: path for hook, path in configured.items() if path and hook in (names or configured)}
     if paths:
-        ansible.require_ansible("what `hooks` names", "remove `hooks` from the configuration")
+        ansible.require_ansible("a playbook in `hooks`", "remove `hooks` from the configuration")
     playbooks = {hook: _find_playbook(hook, path, inventory) for hook, path in paths.items()}
     return Hooks(inventory, emit, playbooks, timeout_scale)
 
 
 def _find_playbook(hook: str, name: str, inventory: Inventory) -> Path:
-    """Relative to the current directory, else to the inventory."""
+    """Find a playbook relative to the current directory, or else to the inventory."""
     path = Path(name).expanduser()
     for candidate in (path, Path(inventory.source).parent / path):
         if candidate.is_file():
             return candidate.absolute()
     raise errors.ConfigInvalid(
         f"hooks.{hook}: no such playbook: {name}",
-        hint="name a file relative to the current directory or to the inventory",
+        hint="specify a file relative to the current directory or to the inventory",
         reason="KB_HOOK",
     )
 
@@ -144,7 +144,7 @@ _STATES: Mapping[str, State] = {
 
 
 class HookFailed(errors.KubebootError):
-    """A playbook of the user's failed on a machine."""
+    """A user's playbook failed on a machine."""
 
     reason = "KB_HOOK"
 
@@ -168,19 +168,19 @@ class AnsibleLogin:
     known: tuple[str, ...] = ()
     """Lines for its known-hosts file."""
     root: bool = True
-    """The login is root's."""
+    """Whether the login user is root."""
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
     passphrase: str | None = dataclasses.field(default=None, repr=False)
 
     @property
     def arguments(self) -> tuple[str, ...]:
-        """For ansible-playbook."""
+        """The arguments for ansible-playbook."""
         become = () if self.root else ("--become",)
         return (*become, *(("--ask-become-pass",) if self.sudo_password else ()))
 
     @property
     def passwords(self) -> dict[str, str]:
-        """Passwords by the prompts of Ansible's terminal: they are in no file, argument or variable."""
+        """Passwords by Ansible's terminal prompt, which keeps them out of files, arguments and variables."""
         prompts = (
             (r"BECOME password.*:\s*$", self.sudo_password),
             (r"Enter passphrase for .*:\s*$", self.passphrase),
@@ -189,7 +189,7 @@ class AnsibleLogin:
 
 
 def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
-    """Run the playbook; HookFailed with the message of the task that failed."""
+    """Run the playbook. Raise HookFailed with the message of the task that failed."""
     import ansible_runner
 
     events, ansible_login = AnsibleEvents(playbook_run, emit), _login(playbook_run.machine)
@@ -220,7 +220,7 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
 
 
 def _login(machine: ConnectedMachine) -> AnsibleLogin:
-    """As the machine's connection has it; Ansible trusts only host keys that were verified for that."""
+    """Return the login of the machine's connection, with only the host keys that it verified."""
     if not isinstance(machine.host, SshHost):
         return AnsibleLogin(root=os.geteuid() == 0)
     connection = machine.host.connection
@@ -229,11 +229,11 @@ def _login(machine: ConnectedMachine) -> AnsibleLogin:
 
 
 def ansible_inventory(playbook_run: PlaybookRun, folder: Path) -> tuple[str, tuple[str, ...]]:
-    """The inventory for Ansible, and arguments that belong to it.
+    """Return the inventory for Ansible and the arguments that belong to it.
 
-    This is the user's, if that is an Ansible inventory with this machine; else one that is written for this
-    run. Either way ssh gets a configuration with kubeboot's login. Beside the user's inventory that takes
-    `--extra-vars`: nothing else overrides an inventory's variables.
+    The user's inventory is used if it is an Ansible inventory with this machine; otherwise one is written
+    for this run. Either way, ssh gets a configuration with kubeboot's login. With the user's inventory that
+    requires `--extra-vars`, because nothing else overrides inventory variables.
     """
     given, machine = playbook_run.inventory, playbook_run.machine.entry
     known_hosts = f'GlobalKnownHostsFile {SYSTEM_KNOWN_HOSTS} "{folder}/known_hosts"'
@@ -262,7 +262,7 @@ class AnsibleEvents:
         self._output: list[str] = []
 
     def handle(self, event: Mapping[str, Any]) -> bool:
-        """Handle one event of Ansible's; False, so that ansible-runner writes no file of it."""
+        """Handle one Ansible event. Return False, so that ansible-runner does not write it to a file."""
         kind, data = str(event.get("event")), event.get("event_data") or {}
         self._output = [*self._output, *str(event.get("stdout") or "").splitlines()][-40:]
         title = f"{self._part.playbook.name}: {data.get('task') or data.get('name')}"
@@ -286,9 +286,9 @@ class AnsibleEvents:
         return StepFinished(step, self._part.on, title, state, seconds, 0.0, message if state != "ok" else "")
 
     def failure(self, status: str) -> HookFailed:
-        """The error of the task that failed; without one, Ansible's last line of output."""
+        """Return the error of the task that failed, or else Ansible's last line of output."""
         last = next((line for line in reversed(self._output) if line.strip()), status)
-        why = self._failed or ("it took too long" if status == "timeout" else last)
+        why = self._failed or ("the playbook timed out" if status == "timeout" else last)
         return HookFailed(
             f"{self._part.playbook.name}: {why}",
             hint="fix the playbook or the machine, then run the same command again",
@@ -298,7 +298,7 @@ class AnsibleEvents:
 
 
 def _message(result: Mapping[str, Any]) -> str:
-    """A task's result in one line: its message, else the last line of its output."""
+    """Return a task's result in one line: its message, or else the last line of its output."""
     for name in ("msg", "stderr", "module_stderr", "stdout"):
         lines = [line for line in str(result.get(name) or "").splitlines() if line.strip()]
         if lines:

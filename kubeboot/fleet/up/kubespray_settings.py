@@ -21,7 +21,7 @@ from kubeboot.plans import settings
 
 
 def effective(inventory: Inventory, requested: ClusterSpec) -> Sequence[Translated]:
-    """The variables whose fields the configuration neither sets nor removes."""
+    """Return the variables whose fields the configuration neither sets nor removes."""
     given = schema.to_document(requested) if inventory.kubespray else {}
     return [
         each
@@ -32,12 +32,12 @@ def effective(inventory: Inventory, requested: ClusterSpec) -> Sequence[Translat
 
 
 def describe(inventory: Inventory, requested: ClusterSpec) -> Iterator[str]:
-    """A line for each translated variable."""
+    """Yield a line for each translated variable."""
     used = effective(inventory, requested)
     for each in inventory.kubespray:
         result = each.problem or f"{each.field}: {_text(each.value)}"
         if each not in used:
-            result = f"nothing, since the configuration has {each.field}"
+            result = f"ignored, because the configuration sets {each.field}"
         yield f"{each.variable} -> {result}"
     for socket in sorted({machine.kubespray_cri_socket for machine in inventory.machines} - {""}):
         yield f"container_manager, cri_socket -> criSocket: {socket}, which you install yourself"
@@ -48,7 +48,7 @@ def _text(value: object) -> str:
 
 
 def for_new_cluster(request: settings.Request, inventory: Inventory, emit: Emit) -> settings.Request:
-    """The request with the variables below it; ConfigProblems names those that cannot be used."""
+    """Return the request with the variables as defaults. Raise ConfigProblems for unusable ones."""
     used = effective(inventory, request.spec)
     if not used:
         return request
@@ -78,7 +78,7 @@ def for_new_cluster(request: settings.Request, inventory: Inventory, emit: Emit)
 def report_differences(
     requested: ClusterSpec, cluster: ClusterSpec, inventory: Inventory, emit: Emit
 ) -> None:
-    """Warn of variables that an existing cluster does not match."""
+    """Warn about variables that an existing cluster does not match."""
     used = [each for each in effective(inventory, requested) if not each.problem]
     fields = cluster.model_dump(mode="json", by_alias=True) if used else {}
     fixed = {each.field: each.instead for each in existing_cluster.FIXED}
@@ -98,9 +98,9 @@ def report_differences(
 
 
 def with_runtime(machine: ConnectedMachine, spec: ClusterSpec, *, is_new_cluster: bool) -> Machine:
-    """The machine's entry with the runtime of its variables, unless it is a Node already.
+    """Return the machine's entry with the runtime that its variables specify, unless it is already a Node.
 
-    An existing cluster may have run containerd in spite of them, so there the machine must have the socket.
+    An existing cluster may have run containerd despite the variables, so there the socket must exist.
     """
     entry, socket = machine.entry, machine.entry.kubespray_cri_socket
     if not socket or spec.node.cri_socket or machine.facts.joined:

@@ -1,4 +1,4 @@
-"""A machine of a fleet that lacks `ip`: its addresses are unknown, so nothing else can be read or planned."""
+"""Handles a machine that lacks the `ip` command, without which its addresses cannot be read."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from kubeboot.plans import up
 
 @dataclasses.dataclass(frozen=True)
 class RequireIp:
-    """Is called for each machine as soon as it is connected. `dry_run`: nothing is installed."""
+    """Ensures that each machine has `ip` as soon as it is connected. `dry_run` installs nothing."""
 
     options: FleetOptions
     emit: Emit
     dry_run: bool = False
 
     def __call__(self, machine: ConnectedMachine) -> ConnectedMachine:
-        """The machine with its addresses; PreflightFailed if `ip` is missing and is not installed."""
+        """Return the machine with its addresses. Raise PreflightFailed if `ip` remains missing."""
         if not preflight.lacks_ip(machine.facts):
             return machine
         try:

@@ -73,7 +73,7 @@ def _cluster_tasks(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ...]
 
 
 def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
-    """Control planes are configured with the addresses that etcd's machines will have."""
+    """Return the tasks for a new cluster. Control planes get the future addresses of the etcd machines."""
     etcd = run.etcd
     members = {name: m for name, m in run.selected.items() if etcd and m.role == "etcd"}
     tasks: dict[str, Task] = {}
@@ -104,7 +104,7 @@ def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
 
 
 def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> Iterable[Preview]:
-    """Of all machines, in their order. Those that are connected only now delay nobody but themselves.
+    """Return the previews of all machines in order. Machines that connect late do not delay the others.
 
     A machine may have the address of another that is `leaving`.
     """
@@ -137,7 +137,7 @@ def _without_nodes(cluster: Cluster | None, names: set[str]) -> Cluster | None:
 
 
 def _nodes_of(run: FleetRun, machine: Machine) -> Iterator[NodeInfo]:
-    """The Nodes with the machine's name or address."""
+    """Yield the Nodes with the machine's name or address."""
     for peer in run.cluster.surroundings.peers if run.cluster else ():
         if peer.name == remove.node_name(machine) or machine.address in peer.addresses:
             yield peer
@@ -162,7 +162,7 @@ def _report(run: FleetRun, preview: Preview) -> None:
 
 
 def _is_preparation(task: Task) -> bool:
-    """Whether the machine is only prepared for joining."""
+    """Return whether the task only prepares the machine for joining."""
     return (
         task.node is not None
         and not task.is_member
@@ -188,7 +188,7 @@ _ROLES: Mapping[Role, str] = {
 
 
 def _stored_inventory(run: FleetRun, cluster: Cluster) -> tuple[HostFinished, ...]:
-    """The outcome `@cluster`, if the inventory that the cluster stores would change."""
+    """Return an outcome for `@cluster` if the inventory that the cluster stores would change."""
     preview = run.preview_inventory(cluster)
     if run.options.limit or preview.clean:
         return ()

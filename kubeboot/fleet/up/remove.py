@@ -1,4 +1,4 @@
-"""Removes machines: those that left the inventory, and with `kubeboot down` all."""
+"""Removes the machines that left the inventory, or all machines with `kubeboot down`."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ DRAIN_TIMEOUT = 300.0
 """Seconds for a machine's pods to move, as their disruption budgets allow."""
 _NODE_LEASES = "kube-node-lease"
 _LEASE_SECONDS = 40.0
-"""Kubelets renew theirs every ten seconds."""
+"""How long a Node's Lease is valid. Kubelets renew it every ten seconds."""
 
 
 def find_removed(cluster: Cluster, inventory: Inventory, connector: Connector) -> tuple[Machine, ...]:
-    """Machines that an earlier run stored in the cluster, and that left the inventory."""
+    """Return the machines that an earlier run stored in the cluster and that left the inventory."""
     stored, names = record.read_machines(cluster.api), {machine.name for machine in inventory.machines}
     left = not_in_inventory(cluster, stored, inventory)
     left = _without_moved(cluster, left, stored, inventory, connector) if left else ()
@@ -68,7 +68,7 @@ def _without_moved(
     inventory: Inventory,
     connector: Connector,
 ) -> tuple[Machine, ...]:
-    """Without those that the inventory has by another name and address: their Nodes have the machine-id."""
+    """Drop the machines that are still in the inventory under another name and address (by machine ID)."""
     known = {machine.name for machine in stored}
     reached = connector.connect_all(m for m in inventory.machines if m.name not in known).machines
     present = [node for machine in reached if (node := cluster.node_of(machine.facts)) is not None]
@@ -78,7 +78,7 @@ def _without_moved(
 
 
 def _is_replaced(cluster: Cluster, machine: Machine, inventory: Inventory, connector: Connector) -> bool:
-    """Whether the inventory has another machine at its address, by the machine-id in its Node."""
+    """Return whether the inventory has a different machine (by machine ID) at this machine's address."""
     node = _node_by_name(cluster, machine)
     if node is None or not node.machine_id:
         return False
@@ -89,9 +89,9 @@ def _is_replaced(cluster: Cluster, machine: Machine, inventory: Inventory, conne
 
 
 def find_demoted(cluster: Cluster, machines: Iterable[Machine], connector: Connector) -> tuple[Machine, ...]:
-    """Machines that are control planes, and have another role in the inventory.
+    """Return the machines that are control planes but have another role in the inventory.
 
-    One that only has a control plane's address is asked who it is.
+    A machine that matches a control plane only by address is contacted to check its identity.
     """
     planes = [peer for peer in cluster.surroundings.peers if peer.control_plane]
     names, others = {peer.name for peer in planes}, [m for m in machines if m.role != "control_plane"]
@@ -104,7 +104,7 @@ def find_demoted(cluster: Cluster, machines: Iterable[Machine], connector: Conne
 
 
 def is_still_there(cluster: Cluster, reached: ConnectedMachine, inventory: Inventory) -> bool:
-    """Whether a machine that left is still the one at its address, and not another one that must stay."""
+    """Return whether a removed machine's address still leads to it, and not to a machine that must stay."""
     own, expected = cluster.node_of(reached.facts), _node_by_name(cluster, reached.entry)
     if own is not None:
         return own == expected or own.name not in {node_name(machine) for machine in inventory.machines}
@@ -126,9 +126,9 @@ def remove_machines(
     hooks: Hooks,
     results: MachineResults | None = None,
 ) -> tuple[HostFinished, ...]:
-    """Take machines out of the cluster and reset them, one after the other: etcd must keep its quorum.
+    """Remove machines from the cluster and reset them, one at a time so that etcd keeps its quorum.
 
-    `connected`: those that answer. `results`: the run's, for machines that have more to do afterwards.
+    `connected` are the reachable ones. Pass the run's `results` if the machines have more to do afterwards.
     """
     results = results or MachineResults(runner.emit)
     for machine in machines:
@@ -144,20 +144,22 @@ def remove_machines(
         except errors.KubebootError as error:
             results.fail({machine.name: error})
         if reached is None and results.is_good(machine.name):
-            message = "is not found at its address: it was removed from the cluster, but not reset"
+            message = (
+                "the machine was not found at its address; it was removed from the cluster, but not reset"
+            )
             runner.emit(Notice("warning", message, machine.name))
     return results.in_order(machine.name for machine in machines)
 
 
 def names_of_removed(results: tuple[HostFinished, ...]) -> frozenset[str]:
-    """The machines whose removal succeeded."""
+    """Return the names of the machines whose removal succeeded."""
     return frozenset(result.host for result in results if result.state in GOOD)
 
 
 def _leave_tasks(
     cluster: Cluster, etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None
 ) -> tuple[Task, ...]:
-    """What changes on other machines. A load balancer is part of neither the cluster nor etcd."""
+    """Return the tasks to run on other machines. A load balancer is in neither the cluster nor etcd."""
     if machine.role == "load_balancer":
         return ()
     if machine.role == "etcd":
@@ -166,11 +168,11 @@ def _leave_tasks(
 
 
 def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None) -> Task:
-    """Without another member that answers the machine stays: etcd would go on counting it for its quorum."""
+    """Return the task that removes a member. Another member must respond, or quorum would still count it."""
     if etcd is None or etcd.invitation is None:
         raise errors.KubebootError(
-            f"{machine.name} cannot leave etcd: no other etcd machine answers; nothing was changed on it",
-            hint="make sure that etcd's other machines can be reached (`kubeboot doctor` on one of them),"
+            f"{machine.name} cannot leave etcd, because no other etcd machine responds; it was not changed",
+            hint="make sure that the other etcd machines are reachable (`kubeboot doctor` on one of them),"
             " then run the same command again",
             reason="KB_ETCD_SILENT",
         )
@@ -183,7 +185,7 @@ def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedM
 
 
 def _identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine | None) -> MachineIdentity:
-    """Of a machine that does not answer, the member with its name, or else the silent one at its address."""
+    """Identify the member: for an unreachable machine by name, or else the unhealthy one at its address."""
     addresses = known_addresses(machine, reached)
     if reached is not None and (own := local_member.find_member(reached.host)) is not None:
         return local_member.identify(reached.host, own.name, addresses)
@@ -226,14 +228,14 @@ def _read_scope(machine: ConnectedMachine, emit: Emit) -> ResetScope:
 
 
 def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> None:
-    """Report what `down` would leave on each machine. `down` itself reports those that cannot be read."""
+    """Report what `down` would leave on each machine. Unreadable machines are reported by `down` itself."""
     machines = {machine.name: machine for machine in options.inventory.machines}
     with Connector(emit, opener) as connector:
         connect.map_parallel(machines, lambda machine: _read_scope(connector.connect(machine), emit))
 
 
 def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Reset all machines at once. No machine leaves the cluster first, because none of it stays."""
+    """Reset all machines in parallel. None leaves the cluster first, because the whole cluster is removed."""
     start = time.monotonic()
     machines = options.inventory.machines
     if options.limit:
@@ -269,9 +271,9 @@ def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
 
 
 def _require_all_nodes(inventory: Inventory, connector: Connector) -> None:
-    """ConfigInvalid if the cluster has ready Nodes that the inventory lacks: they would lose their cluster.
+    """Raise ConfigInvalid if the inventory lacks Ready Nodes, which would be left without a cluster.
 
-    A cluster that does not answer cannot be checked.
+    A cluster that does not respond cannot be checked.
     """
     connected = connector.connect_all(inventory.with_role("control_plane"))
     machines = {machine.name: machine for machine in connected.machines}
@@ -285,14 +287,14 @@ def _require_all_nodes(inventory: Inventory, connector: Connector) -> None:
     if missing:
         raise errors.ConfigInvalid(
             f"the inventory lacks machines of this cluster: {', '.join(missing)}; nothing was changed",
-            hint="put them into the inventory; `kubeboot up` is what removes single machines: those that the "
-            "inventory no longer has",
+            hint="add them to the inventory; to remove only some machines, take those out of the inventory "
+            "and run `kubeboot up`",
             reason="KB_FLEET_PART",
         )
 
 
 def _missing_nodes(cluster: Cluster, inventory: Inventory, connector: Connector) -> tuple[str, ...]:
-    """Ready Nodes that belong to none of the inventory's machines."""
+    """Return the Ready Nodes that belong to none of the inventory's machines."""
     peers = {peer.name: peer for peer in cluster.surroundings.peers}
     nodes = (Machine(p.name, frozenset(), address=next(iter(p.addresses), None)) for p in peers.values())
     unknown = [peers[node.name] for node in not_in_inventory(cluster, nodes, inventory)]
@@ -304,15 +306,15 @@ def _missing_nodes(cluster: Cluster, inventory: Inventory, connector: Connector)
     return tuple(peer.name for peer in unknown if peer not in present and _is_ready(cluster, peer))
 
 
-# Which Node belongs to a machine: after `init` and `join` by hand its name may differ from the inventory's.
+# Matching Nodes to machines. After a manual `init` or `join`, a Node's name may differ from the inventory's.
 
 
 def find_node(
     cluster: Cluster, machine: Machine, connected: ConnectedMachine | None
 ) -> kube_cluster.NodeInfo:
-    """The machine's Node; if that is gone already, one with the machine's name and addresses.
+    """Return the machine's Node, or a placeholder with its name and addresses if the Node is gone.
 
-    KubebootError (KB_WHICH_NODE) if that is not certain: a Node of the name may be another machine's.
+    Raises KubebootError (KB_WHICH_NODE) if in doubt, since a Node with that name may be another machine.
     """
     own = cluster.node_of(connected.facts) if connected else None
     if own is not None:
@@ -344,14 +346,14 @@ def _node_by_name(cluster: Cluster, machine: Machine) -> kube_cluster.NodeInfo |
 def not_in_inventory(
     cluster: Cluster, machines: Iterable[Machine], inventory: Inventory
 ) -> tuple[Machine, ...]:
-    """Machines that the inventory has neither by name nor by address."""
+    """Return the machines that the inventory lists neither by name nor by address."""
     names = {machine.name for machine in inventory.machines}
     addresses = frozenset[str]().union(*(_addresses(cluster, machine) for machine in inventory.machines))
     return tuple(m for m in machines if m.name not in names and addresses.isdisjoint(_addresses(cluster, m)))
 
 
 def _addresses(cluster: Cluster, machine: Machine) -> frozenset[str]:
-    """The machine's known addresses; if there are none, those of the Node with its name.
+    """Return the machine's known addresses, or if there are none, those of the Node with its name.
 
     Loopback addresses do not count: several virtual machines may be reached by ports of this computer.
     """
@@ -364,16 +366,16 @@ def _addresses(cluster: Cluster, machine: Machine) -> frozenset[str]:
 
 
 def node_name(machine: Machine) -> str:
-    """The name of the machine's Node, if that is new."""
+    """Return the name that a new Node for the machine would get."""
     return (machine.node_name or machine.name).lower()
 
 
 def require_node_names(
     cluster: Cluster | None, inventory: Inventory, machines: Iterable[Machine], connector: Connector
 ) -> None:
-    """ConfigInvalid (KB_INVENTORY) with all names that no Node can have.
+    """Raise ConfigInvalid (KB_INVENTORY) listing all names that are not valid Node names.
 
-    A machine that is a Node already keeps the Node's name, so its own may be any.
+    A machine that is already a Node keeps that Node's name, so its inventory name does not matter.
     """
     problems = {machine: why for machine in machines if (why := syntax.check_subdomain(node_name(machine)))}
     checks = {
@@ -386,7 +388,7 @@ def require_node_names(
         if not (cluster is not None if check.exception() else check.result())
     ]
     if lines:
-        why = "has names that no Node can have"
+        why = "has names that are not valid Node names"
         raise inventory_error(inventory.source, why, "fix what is listed above", "\n".join(lines))
 
 
@@ -399,12 +401,12 @@ def _is_node(cluster: Cluster | None, machine: ConnectedMachine) -> bool:
 
 def _remedy(machine: Machine, inventory: Inventory) -> str:
     if inventory.ansible_path and machine.role in ("control_plane", "worker"):
-        return f"set {NODE_NAME_VARIABLE} to the name that its Node is to have"
+        return f"set {NODE_NAME_VARIABLE} to a valid name for its Node"
     return "give it another name"
 
 
 def known_addresses(machine: Machine, reached: ConnectedMachine | None) -> tuple[str, ...]:
-    """All IP addresses of a machine, from the inventory and, if it answers, from itself."""
+    """Return all IP addresses of a machine, from the inventory and from the machine if it is connected."""
     own = model.machine_addresses(reached.facts) if reached else ()
     texts = (_normalized(text) for text in (machine.address, machine.access.host, *own) if text)
     return tuple(dict.fromkeys(filter(None, texts)))
@@ -415,7 +417,7 @@ def _share_address(own: Iterable[str], others: Iterable[str]) -> bool:
 
 
 def _normalized(text: str) -> str:
-    """An IP address as ipaddress writes it; empty for a host name."""
+    """Return an IP address in canonical form, or an empty string for a host name."""
     try:
         return str(ipaddress.ip_address(text))
     except ValueError:
@@ -423,15 +425,15 @@ def _normalized(text: str) -> str:
 
 
 def _is_ready(cluster: Cluster, node: kube_cluster.NodeInfo) -> bool:
-    """A ready Node can hardly belong to a machine that does not answer."""
+    """Return whether the Node is Ready, in which case it is unlikely to be an unreachable machine."""
     current = cluster.api.get("v1", "Node", node.name)
     return current is not None and waits.is_ready(current) and _reports(cluster, node.name)
 
 
 def _reports(cluster: Cluster, node: str) -> bool:
-    """Whether its kubelet has renewed its Lease in time, by the cluster's clock.
+    """Return whether the Node's kubelet has renewed its Lease in time, by the cluster's clock.
 
-    After a time without API servers the Nodes of machines that are gone count as Ready for about a minute.
+    After an API server outage, the Nodes of lost machines stay Ready for about a minute.
     """
     lease, now = cluster.api.get(*LEASE, node, _NODE_LEASES), cluster.api.clock()
     renewed = (lease or {}).get("spec", {}).get("renewTime")
@@ -444,7 +446,8 @@ def _unknown_node(machine: Machine, addresses: tuple[str, ...]) -> errors.Kubebo
     where = f" ({', '.join(addresses)})" if addresses else ""
     return errors.KubebootError(
         f"{machine.name}{where} left the inventory, and its Node cannot be determined; nothing was removed",
-        hint="`kubectl get nodes -o wide` shows them; `kubeboot node remove NODE` on a control plane removes"
-        " one; `kubectl -n kube-system delete secret kubeboot-fleet` makes `kubeboot up` forget the machine",
+        hint="list the Nodes with `kubectl get nodes -o wide` and remove the right one with `kubeboot node"
+        " remove NODE` on a control plane; `kubectl -n kube-system delete secret kubeboot-fleet` makes"
+        " `kubeboot up` forget the machine",
         reason="KB_WHICH_NODE",
     )

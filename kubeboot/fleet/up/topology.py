@@ -1,4 +1,4 @@
-"""What dedicated machines for etcd and load balancers mean for the cluster's configuration."""
+"""Derives the cluster's configuration from dedicated etcd and load balancer machines in the inventory."""
 
 from __future__ import annotations
 
@@ -15,49 +15,51 @@ _FIX_GROUPS = "fix the inventory's groups, or the configuration"
 
 
 def with_inventory_roles(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec:
-    """The spec, completed by the inventory's roles; ConfigInvalid (KB_FLEET_ROLE) if they contradict it."""
+    """Return the spec completed by the inventory's roles. Raise ConfigInvalid if they contradict it."""
     _require_single_role(inventory, "load_balancer")
     return _with_load_balancers(spec, inventory)
 
 
 def require_etcd_roles(spec: ClusterSpec, inventory: Inventory) -> None:
-    """ConfigInvalid (KB_FLEET_ROLE) unless kubeboot can run etcd where the inventory has it."""
+    """Raise ConfigInvalid (KB_FLEET_ROLE) unless kubeboot can run etcd where the inventory places it."""
     _require_single_role(inventory, "etcd")
     stacked = [m.name for m in inventory.with_role("control_plane") if "etcd" in m.roles]
     if stacked and inventory.with_role("etcd"):
         names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
         hint = f"put {names} into kube_control_plane too, or take {', '.join(stacked)} out of etcd"
         raise _invalid(
-            f"etcd is on {', '.join(stacked)} and on dedicated machines: it can be on either", hint
+            f"etcd cannot run both on control planes ({', '.join(stacked)}) and on dedicated machines", hint
         )
     if inventory.with_role("etcd") and spec.etcd.external is not None:
-        raise _invalid("the inventory has machines for etcd, and the configuration has etcd.external")
+        raise _invalid("the inventory has dedicated etcd machines, but the configuration sets etcd.external")
 
 
 def with_etcd(spec: ClusterSpec, urls: Iterable[str]) -> ClusterSpec:
-    """The spec with these client URLs of an external etcd."""
+    """Return the spec with these client URLs of an external etcd."""
     external = ExternalEtcd(endpoints=tuple(urls))
     return spec.model_copy(update={"etcd": spec.etcd.model_copy(update={"external": external})})
 
 
 def in_existing_order(there: Iterable[str], wanted: Iterable[str]) -> tuple[str, ...]:
-    """The wanted URLs in their existing order, so that a new order alone changes nothing."""
+    """Return the wanted URLs in their existing order, so that a new order alone changes nothing."""
     urls = tuple(dict.fromkeys(wanted))
     existing = tuple(url for url in there if url in urls)
     return (*existing, *(url for url in urls if url not in existing))
 
 
 def _require_single_role(inventory: Inventory, role: Role) -> None:
-    """A machine for etcd or a load balancer has a kubelet that belongs to no cluster, so it is no Node."""
+    """Refuse other roles on a dedicated machine, whose kubelet is standalone and has no Node."""
     planes = {machine.name for machine in inventory.with_role("control_plane")}
     others = [m for m in inventory.machines if m.name not in planes]
     mixed = [m.name for m in others if len(m.roles) > 1 and role in m.roles]
     if mixed:
         hint = _FIX_GROUPS
         if role == "etcd":
-            hint = f"put {', '.join(mixed)} into kube_control_plane too; in kube_node it still runs pods"
+            hint = (
+                f"put {', '.join(mixed)} into kube_control_plane too; if it stays in kube_node, it runs pods"
+            )
         raise _invalid(
-            f"{', '.join(mixed)}: a machine for etcd or a load balancer can have no other role", hint
+            f"{', '.join(mixed)}: a dedicated etcd or load balancer machine cannot have another role", hint
         )
 
 
@@ -68,7 +70,7 @@ def _with_load_balancers(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec
     mode = spec.load_balancer.mode
     if "mode" in spec.load_balancer.model_fields_set and mode != "machines":
         raise _invalid(
-            f"the inventory has load balancers, and the configuration has loadBalancer.mode `{mode}`"
+            f"the inventory has load balancers, but the configuration sets loadBalancer.mode to `{mode}`"
         )
     balancer = spec.load_balancer.model_copy(update={"mode": "machines"})
     spec = spec.model_copy(update={"load_balancer": balancer})

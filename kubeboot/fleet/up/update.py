@@ -27,7 +27,7 @@ from kubeboot.plans import up as plans
 
 
 class ClusterUpdate:
-    """An existing cluster that is being changed. Without a change nothing is locked."""
+    """The update of an existing cluster. Nothing is locked unless something changes."""
 
     def __init__(self, run: FleetRun, cluster: Cluster, locks: Locks) -> None:
         self._run, self._cluster, self._locks = run, cluster, locks
@@ -55,14 +55,14 @@ class ClusterUpdate:
             yield
 
     def reset_demoted_control_planes(self) -> None:
-        """Take them out of the cluster; they join again in their new role."""
+        """Remove demoted control planes from the cluster, so that they join again in their new role."""
         if self._demoted:
             self._remove(self._demoted, self._run.results)
             self._run.drop_failed()
             self._cluster = discover.refresh(self._cluster)
 
     def remove_dead_machines(self) -> None:
-        """Remove those that do not answer before any other machine changes: they count for etcd's quorum."""
+        """Remove unreachable machines before any other change, because they count towards etcd's quorum."""
         dead = tuple(machine for machine in self._removed if machine.name not in self._leaving)
         if dead:
             self._run.removal_results = self._remove(dead)
@@ -77,9 +77,9 @@ class ClusterUpdate:
 
     @contextlib.contextmanager
     def joining_new_workers(self) -> Iterator[tuple[workers.NewcomersFirst, ReadCache]]:
-        """Meanwhile connect to the other machines: new ones join at once, existing ones are compared.
+        """While the block runs, connect to the other machines, join new ones and compare existing ones.
 
-        Gives their order, and what has been read from the cluster's servers.
+        Yields their scheduling order, and the cache of reads from the cluster's servers.
         """
         newcomers = workers.new_machines(self._cluster, self._run.pending)
         turns = workers.NewcomersFirst(machine.name for machine in newcomers)
@@ -131,7 +131,7 @@ class ClusterUpdate:
             problem = _failure_of(run, wave)
 
     def _refused_member(self) -> str | None:
-        """The reason to skip the rollout if a control plane or an etcd member has failed preflight.
+        """Return the reason to skip the rollout if a control plane or an etcd member has failed preflight.
 
         The other machines would otherwise get settings that this one, or the stored configuration, lacks.
         """
@@ -174,7 +174,7 @@ class ClusterUpdate:
     def save_inventory(self) -> None:
         """Store the inventory in the cluster, with removed machines that are still to be reset.
 
-        It is wrong if it gives a machine the address of a copy.
+        Nothing is stored if a machine is a clone, because the inventory then has a wrong address.
         """
         run = self._run
         reasons = {run.results.failure_reason(machine.name) for machine in run.machines}
@@ -204,16 +204,16 @@ class ClusterUpdate:
 
 
 def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
-    """Machines that left the inventory. ConfigInvalid if it has no etcd machine any more.
+    """Return the machines that left the inventory. Raise ConfigInvalid if no etcd machine remains.
 
-    They hold the cluster's data, so that is a mistake in the inventory.
+    The etcd machines hold the cluster's data, so removing all of them is a mistake in the inventory.
     """
     options = run.options
     removed = () if options.limit else remove.find_removed(cluster, options.inventory, run.connector)
     etcd = [machine.name for machine in removed if machine.role == "etcd"]
     if etcd and not options.inventory.with_role("etcd"):
         raise errors.ConfigInvalid(
-            f"the inventory no longer has any etcd machine: {', '.join(etcd)} hold this cluster's data",
+            f"the inventory no longer has any etcd machine, but the cluster's data is on {', '.join(etcd)}",
             hint="put them back into the group etcd; `kubeboot down` removes the whole cluster",
             reason="KB_FLEET_ROLE",
         )
@@ -221,17 +221,20 @@ def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
 
 
 def _confirm_removal(run: FleetRun, removed: tuple[Machine, ...]) -> tuple[Machine, ...]:
-    """The machines, if the user agrees."""
+    """Return the machines if the user agrees to remove them, or else none."""
     names = tuple(machine.name for machine in removed)
     if not removed or run.options.confirm_reset(names):
         return removed
-    message = f"no longer in the inventory, and left as they are: {', '.join(names)}; --yes removes them"
+    message = (
+        f"these machines are no longer in the inventory and were left unchanged: {', '.join(names)}; "
+        "pass --yes to remove them"
+    )
     run.runner.emit(Notice("warning", message))
     return ()
 
 
 def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
-    """Control planes with another role in the inventory, if the user agrees; else they have failed."""
+    """Return the demoted control planes if the user agrees, or else mark them as failed."""
     demoted = remove.find_demoted(cluster, run.options.inventory.select(run.options.limit), run.connector)
     if not demoted or run.options.confirm_reset(tuple(machine.name for machine in demoted)):
         return demoted
@@ -242,9 +245,9 @@ def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
 
 def _demotion_refused(machine: Machine) -> errors.KubebootError:
     return errors.Occupied(
-        f"{machine.name} is a control plane of this cluster, and the inventory has it as {machine.role}",
-        hint="--yes lets it leave etcd and the control plane, resets it and joins it again; or put it back "
-        "into the group kube_control_plane",
+        f"{machine.name} is a control plane of this cluster, but its inventory role is {machine.role}",
+        hint="pass --yes to remove it from etcd and the control plane, reset it and join it again; or put "
+        "it back into the group kube_control_plane",
         reason="KB_MEMBER",
     )
 
@@ -252,9 +255,9 @@ def _demotion_refused(machine: Machine) -> errors.KubebootError:
 def _waves(
     cluster: Cluster, changes: Mapping[str, Task], new_members: Mapping[str, Task]
 ) -> Iterator[list[Task]]:
-    """Groups of tasks that run at once. Only workers change together, after a first one.
+    """Return groups of tasks that run in parallel. Only workers change together, after a first one.
 
-    Machines that have moved come first: until then etcd lacks their members.
+    Machines whose address has changed come first, because etcd lacks their members until then.
     """
     tasks = sorted(changes.values(), key=lambda task: not task.former_addresses)
     planes = sorted(
@@ -274,7 +277,7 @@ def _waves(
 
 def _failure_of(run: FleetRun, tasks: Iterable[Task]) -> str | None:
     failed = [task.name for task in tasks if not run.results.is_good(task.name)]
-    return f"{', '.join(failed)} failed before" if failed else None
+    return f"the run stopped because {', '.join(failed)} failed" if failed else None
 
 
 def _is_etcd(task: Task) -> bool:
@@ -290,7 +293,7 @@ def _stage(task: Task) -> str:
 
 
 def _unreachable_members(run: FleetRun, cluster: Cluster) -> dict[str, str]:
-    """Control planes and etcd machines that do not answer: name in the cluster, and remedy."""
+    """Return a remedy for each unreachable control plane and etcd machine, by its name in the cluster."""
     machines = run.options.inventory.machines
     silent = [m for m in machines if m.role in DISCOVERY_ROLES and run.results.is_unreachable(m.name)]
     return {name: _remedy(machine, name) for machine in silent for name in _names(machine, cluster)}
@@ -305,4 +308,4 @@ def _remedy(machine: Machine, name: str) -> str:
     remove_it = "remove it from the inventory"
     if machine.role == "control_plane":
         remove_it = f"remove it with `kubeboot node remove {name} --force` on another control plane"
-    return f"{name} does not answer: bring it back, or {remove_it}"
+    return f"{name} does not respond; bring it back, or {remove_it}"

@@ -1,1 +1,1 @@
-"""`kubeboot upgrade plan`, `apply` and `abort`: a cluster gets another Kubernetes version."""
+"""`kubeboot upgrade plan`, `apply` and `abort`: change the Kubernetes version of a cluster."""

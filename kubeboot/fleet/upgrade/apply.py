@@ -1,4 +1,4 @@
-"""`kubeboot upgrade apply` and `abort`: a cluster gets another Kubernetes version, stage by stage."""
+"""The entry points of `kubeboot upgrade apply` and `abort`, which change the version stage by stage."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 def apply(
     options: UpgradeOptions, version: str, emit: Emit, opener: login.OpenHost = login.open_host
 ) -> FleetResult:
-    """Give the cluster this version, one minor after the other; what an earlier run finished changes nothing.
+    """Upgrade the cluster to this version, one minor version at a time, resuming any earlier run.
 
     Raises before any change if the cluster cannot be upgraded to this version.
     """
-    goes_on = True
-    while goes_on:
-        result, goes_on = _run_stages(UPGRADE, options, emit, opener, lambda run: begin.begin(run, version))
+    has_next = True
+    while has_next:
+        result, has_next = _run_stages(UPGRADE, options, emit, opener, lambda run: begin.begin(run, version))
     return result
 
 
 def abort(options: UpgradeOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Give the cluster back the version that it came from."""
+    """Roll the cluster back to the version that it had before the upgrade."""
     return _run_stages(UPGRADE_ROLLBACK, options, emit, opener, begin.begin_return)[0]
 
 
@@ -42,20 +42,21 @@ def _run_stages(
     opener: login.OpenHost,
     start: Callable[[FleetRun], NextUpgrade],
 ) -> tuple[FleetResult, bool]:
-    """The result of one upgrade, and whether the next one can begin."""
-    goes_on = False
+    """Run one upgrade, and return its result and whether the next one can begin."""
+    has_next = False
 
     def change(run: FleetRun, locks: Locks) -> None:
-        nonlocal goes_on
+        nonlocal has_next
         run.connect_pending()
-        made = start(run)
-        upgrade = ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), made, options)
+        next_upgrade = start(run)
+        upgrade = ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), next_upgrade, options)
         upgrade.check()
-        goes_on = upgrade.run(upgrade.stages(), locks) and bool(made.later)
-        if goes_on and run.runner.stop.is_set():
+        has_next = upgrade.run(upgrade.stages(), locks) and bool(next_upgrade.later)
+        if has_next and run.runner.stop.is_set():
             raise errors.Interrupted(
-                f"interrupted: the control plane has {made.record.target}, on its way to {made.later[-1]}",
-                hint="the same command continues",
+                f"the upgrade to {next_upgrade.later[-1]} was interrupted; the control plane "
+                f"has {next_upgrade.record.target}",
+                hint="run the same command again to resume",
             )
 
-    return staged_run.change_cluster(purpose, options.fleet, emit, opener, change), goes_on
+    return staged_run.change_cluster(purpose, options.fleet, emit, opener, change), has_next

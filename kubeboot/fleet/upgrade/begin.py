@@ -1,4 +1,4 @@
-"""Whether a cluster can get another version, and the run that gives it to the machines."""
+"""Checks whether a cluster can be upgraded or rolled back, and sets up the run for the next version."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 
 @dataclasses.dataclass(frozen=True)
 class NextUpgrade:
-    """The upgrade that a run makes. `later`: the versions that follow, up to the one that is asked for."""
+    """The upgrade that a run performs. `later` are the versions that follow, up to the requested one."""
 
     record: Upgrade
     later: tuple[str, ...] = ()
     etcd: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The version of etcd that comes with each one, before an upgrade over several minors begins."""
+    """The etcd version for each Kubernetes version; set at the start of a multi-minor upgrade."""
 
 
 def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
-    """The next upgrade on the way to this version, or the one under way; the run installs its target."""
+    """Return the next or unfinished upgrade towards this version, and make the run install its target."""
     cluster = require_cluster(run)
     target, current = _find_target(run, version), cluster.facts.upgrade
     if current is not None and not current.finished:
@@ -44,24 +44,24 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     use_version(run, str(first), dry_run=dry_run)
     etcd = later_minors.require_artifacts(run, later, dry_run=dry_run) if later else {}
     if current is not None and current.destination == source == str(first):
-        return NextUpgrade(dataclasses.replace(current, finished=False))  # machines that were off then
+        return NextUpgrade(dataclasses.replace(current, finished=False))  # for machines that were down
     stop = kubelet_stops.find_first(run, source, later)
     return NextUpgrade(Upgrade(source, str(first), *started_now(), kubelet_target=stop), later, etcd)
 
 
 def begin_return(run: FleetRun) -> NextUpgrade:
-    """The way back; ConfigInvalid if there was no upgrade from which the cluster can return.
+    """Return the rollback. Raise ConfigInvalid if there is no upgrade that can be rolled back.
 
-    One that has ended is repeated: its output may have been lost, and a machine may have been off.
+    A finished rollback is repeated, because its output may have been lost or a machine may have been down.
     """
     cluster = require_cluster(run)
     current = cluster.facts.upgrade
     running = cluster.facts.spec.kubernetes_version
     if current is None or (current.finished and running != current.destination):
         raise errors.ConfigInvalid(
-            f"there is no upgrade to abort: this cluster has {running}, and did not come to it by"
+            f"there is no upgrade to abort: this cluster runs {running}, which was not installed by"
             " `kubeboot upgrade apply`",
-            hint="`kubeboot upgrade plan` shows where it can go",
+            hint="`kubeboot upgrade plan` shows the available upgrade",
             reason="KB_UPGRADE",
         )
     use_version(run, current.source, upgrade_steps.read_catalogs(cluster.api))
@@ -69,7 +69,7 @@ def begin_return(run: FleetRun) -> NextUpgrade:
 
 
 def _find_target(run: FleetRun, text: str) -> Version:
-    """The version that is asked for. A minor means the patch of an upgrade in progress, else the source's."""
+    """Resolve the version. A minor means the patch of an upgrade in progress, or else the available one."""
     newest = parse_version(text)
     if not versions.is_minor(text):
         return newest
@@ -80,12 +80,12 @@ def _find_target(run: FleetRun, text: str) -> Version:
 
 
 def parse_version(text: str) -> Version:
-    """A version that this kubeboot can install; ConfigInvalid (KB_VERSION) for any other."""
+    """Parse a version that this kubeboot can install. Raise ConfigInvalid (KB_VERSION) for any other."""
     version = versions.parse(text)
     if version is None or not versions.is_supported(version):
         raise errors.ConfigInvalid(
             f"`{text}` is not a version that this kubeboot can install",
-            hint=f"it installs {versions.list_supported()}: name one like 1.{versions.NEWEST} or"
+            hint=f"it supports {versions.list_supported()}; specify a version such as 1.{versions.NEWEST} or"
             f" {versions.RELEASES[versions.NEWEST].version}",
             reason="KB_VERSION",
         )
@@ -93,7 +93,7 @@ def parse_version(text: str) -> Version:
 
 
 def newest_step(run: FleetRun) -> Version:
-    """The newest version that the cluster can have in one step."""
+    """Return the newest version that the cluster can be upgraded to in one step."""
     current = versions.parse(require_cluster(run).facts.spec.kubernetes_version)
     minor = min(current.minor + 1, versions.NEWEST) if current else versions.NEWEST
     newest = _available(run, parse_version(versions.RELEASES[max(minor, versions.OLDEST)].version))
@@ -101,14 +101,14 @@ def newest_step(run: FleetRun) -> Version:
 
 
 def _find_way(target: Version, cluster: Cluster) -> tuple[Version, ...]:
-    """The versions up to the target, minor by minor; ConfigInvalid (KB_VERSION) if it is older."""
+    """Return the versions up to the target, minor by minor. Raise ConfigInvalid if the target is older."""
     current = versions.parse(cluster.facts.spec.kubernetes_version)
     if current is None:
         return (target,)
     if target < current:
         raise errors.ConfigInvalid(
-            f"this cluster has {current}, which is newer than {target}",
-            hint="`kubeboot upgrade abort` returns to the version from which the last upgrade came",
+            f"this cluster runs {current}, which is newer than {target}",
+            hint="`kubeboot upgrade abort` rolls back to the version before the last upgrade",
             reason="KB_VERSION",
         )
     return versions.upgrade_path(current, target)
@@ -122,7 +122,7 @@ def _versions_after(run: FleetRun, version: str, target: Version) -> tuple[str, 
 
 
 def _with_available_patches(run: FleetRun, path: Sequence[Version]) -> tuple[Version, ...]:
-    """The versions of an upgrade, with the source's patch for each minor before the last."""
+    """Return the versions of an upgrade, with the available patch for each minor before the last."""
     return (*(_available(run, each) for each in path[:-1]), path[-1])
 
 
@@ -133,9 +133,9 @@ def _available(run: FleetRun, newest: Version) -> Version:
 
 
 def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str, Catalog]:
-    """What the machines were made of before the upgrade, by architecture.
+    """Return the catalogs of what the machines had installed before the upgrade, by architecture.
 
-    Taken from what is stored; else read from the first control plane, for its own architecture.
+    Stored catalogs are preferred. Otherwise the primary control plane is read, for its own architecture.
     """
     cluster = require_cluster(run)
     stored = (fleet_record.read_record(cluster.api).catalogs, upgrade_steps.read_catalogs(cluster.api))
@@ -153,7 +153,7 @@ def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str
 
 
 def _require_same_way(current: Upgrade, target: Version) -> None:
-    """Occupied (KB_UPGRADE) unless the upgrade in progress leads to the target or to an earlier minor."""
+    """Raise Occupied unless the upgrade in progress leads to the target or to an earlier minor version."""
     running = versions.parse(current.target)
     is_part = running is not None and running.minor < target.minor
     if not (is_part or str(target) == current.target):

@@ -54,18 +54,18 @@ _SPARE = 1 << 30
 """Bytes that remain free after everything new has been copied."""
 _EXTERNAL_ETCD = Finding(
     "ExternalEtcd",
-    "etcd is external, and this run does not manage its members: it is neither upgraded nor saved",
-    "save its data there before the upgrade, with `etcdctl snapshot save`",
+    "etcd is external and not managed by this run, so it is neither upgraded nor backed up",
+    "back up its data with `etcdctl snapshot save` before the upgrade",
     "warning",
 )
 _DAYS = 7
-"""Certificates must be valid for at least as long."""
+"""Certificates must be valid for at least this many days."""
 
 
 def require_ready(
     run: FleetRun, cluster: Cluster, tasks: Iterable[Task], upgrade: NextUpgrade, options: UpgradeOptions
 ) -> None:
-    """Emit all findings; PreflightFailed if one of them would stop the upgrade."""
+    """Emit all findings. Raise PreflightFailed if one of them would stop the upgrade."""
     found = find_problems(run, cluster, tuple(tasks), upgrade, options)
     preflight.raise_for_findings(found, run.runner.emit, emit_errors=False)
 
@@ -73,7 +73,7 @@ def require_ready(
 def find_problems(
     run: FleetRun, cluster: Cluster, tasks: tuple[Task, ...], upgrade: NextUpgrade, options: UpgradeOptions
 ) -> tuple[Finding, ...]:
-    """The findings on the cluster and on its machines; ignored errors are warnings."""
+    """Return the findings for the cluster and its machines. Ignored errors become warnings."""
     spec, current, record = run.factory.spec, cluster.facts.upgrade, upgrade.record
     change = Change(record.target if record.aborted else record.source, record.destination)
     changes = (change, *later_minors.list_changes(change.target, upgrade.later))
@@ -119,9 +119,9 @@ def find_problems(
 def find_snapshot_place(
     run: FleetRun, cluster: Cluster, tasks: Iterable[Task], version: str | None = None
 ) -> SnapshotPlace | None:
-    """Where etcd's data are saved before the first member changes; None if no member will.
+    """Return where the etcd snapshot is saved before the first member changes, or None if none will.
 
-    `version`: that of etcd; by default the one that the run installs.
+    `version` is the etcd version, by default the one that the run installs.
     """
     etcd = health.find_etcd(run, cluster)
     return snapshot_place.find_place(tasks, cluster.lead.name, etcd, version or _etcd_version(run))
@@ -132,7 +132,7 @@ def _etcd_version(run: FleetRun) -> str:
 
 
 def _addon_problems(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding]:
-    """Images of addons that are neither in the source nor on the machines."""
+    """Report addon images that are neither in the artifact source nor on the machines."""
     for task in tasks:
         for step in task.plan.steps:
             if isinstance(step, RequireImages):
@@ -142,7 +142,7 @@ def _addon_problems(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding
 
 
 def _kubelet_config(cluster: Cluster) -> str:
-    """The configuration that all kubelets share, as the cluster has it; empty if it has none."""
+    """Return the shared kubelet configuration that the cluster stores, or "" if it has none."""
     found = cluster.api.get("v1", "ConfigMap", configmaps.KUBELET, KUBE_SYSTEM) or {}
     return str((found.get("data") or {}).get(configmaps.KUBELET_KEY, ""))
 
@@ -151,21 +151,21 @@ _EDITED_KINDS = (*WORKLOADS, "ConfigMap", "Service")
 
 
 def _edited_objects(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding]:
-    """Objects that somebody has changed by hand, and the upgrade would change back, as CoreDNS's Corefile."""
+    """Report manual edits to objects, such as CoreDNS's Corefile, that the upgrade would revert."""
     lead = next((task for task in tasks if task.name == cluster.lead.name), None)
     for step in lead.plan.steps if lead else ():
         if not isinstance(step, EnsureObject) or step.consumes or step.obj["kind"] not in _EDITED_KINDS:
             continue
         if step.obj["metadata"]["name"] == configmaps.KUBEBOOT:
-            continue  # an edit of it counts: the configuration is read from there
+            continue  # an edit of it takes effect, because the configuration is read from there
         live = cluster.api.get(*object_key(step.obj))
         if live and (edits := edited_fields.describe(live, step.obj)):
             meta, kind = step.obj["metadata"], step.obj["kind"].lower()
             yield Finding(
                 "EditedObject",
-                f"{describe_object(step.obj)} was edited: the upgrade changes {edits}, back",
-                f"`kubectl -n {meta['namespace']} get {kind} {meta['name']} -o yaml` saves it; then go on"
-                " with `--ignore-preflight-errors EditedObject`, and edit it again afterwards",
+                f"{describe_object(step.obj)} was edited manually, and the upgrade would revert {edits}",
+                f"save it with `kubectl -n {meta['namespace']} get {kind} {meta['name']} -o yaml`, continue"
+                " with `--ignore-preflight-errors EditedObject`, and repeat your edit afterwards",
             )
 
 
@@ -180,15 +180,15 @@ class _MachineChecks:
     task: Task
     spec: ClusterSpec
     changes: tuple[Change, ...]
-    """One for each minor on the way."""
+    """One change for each minor version of the upgrade."""
     correction: Correction
     place: SnapshotPlace | None
-    """Where etcd's data will be saved."""
+    """Where the etcd snapshot will be saved."""
     kubelets: str
-    """The configuration that they share now."""
+    """The configuration that all kubelets currently share."""
 
     def run(self) -> tuple[Finding, ...]:
-        """All findings, with the machine's name."""
+        """Return all findings, with the machine's name."""
         view = self.task.machine.view()
 
         def complete(check: Callable[[HostView], Iterator[Finding]]) -> tuple[Finding, ...]:
@@ -222,11 +222,11 @@ class _MachineChecks:
     def _certificates(self, view: HostView) -> Iterator[Finding]:
         for certificate in status.read_certificates(view, build.utc_now()):
             if certificate.days_left is not None and certificate.days_left < _DAYS:
-                message = f"{certificate.path} ends in {certificate.days_left} days"
-                yield Finding("CertificateEnds", message, "`sudo kubeboot certs renew` there renews it")
+                message = f"{certificate.path} expires in {certificate.days_left} days"
+                yield Finding("CertificateEnds", message, "run `sudo kubeboot certs renew` on that machine")
 
     def _flags(self, view: HostView) -> Iterator[Finding]:
-        """Flags beside the cluster's configuration: in patches, and in the kubelet's files."""
+        """Check flags outside the cluster's configuration: in patches and in the kubelet's files."""
         patch = Place("in a patch", f": {self.correction.hint('with the corrected patch')}")
         for pod, change in itertools.product(self._static_pods(), self.changes):
             if pod.patches:
@@ -237,14 +237,14 @@ class _MachineChecks:
             yield from kubelet_settings.find_problems(view, planned, self.spec, change, self.correction)
 
     def _edited_manifests(self, view: HostView) -> Iterator[Finding]:
-        """What somebody has changed by hand, and the upgrade would write anew."""
+        """Report manual manifest edits that the upgrade would overwrite."""
         for edits in edited_manifests.find(self.task, view):
             line = edits.configuration(self.spec)
-            how = f"with `{line}`" if line else "with a patch that says the same"
+            how = f"with `{line}`" if line else "with an equivalent patch"
             yield Finding("EditedManifest", str(edits), f"to keep it, {self.correction.hint(how)}")
 
     def _edited_kubelet(self, view: HostView) -> Iterator[Finding]:
-        """The same in the kubelet's configuration."""
+        """Report manual edits of the kubelet's configuration that the upgrade would overwrite."""
         data = view.read(kubelet_service.CONFIG)
         if not data or not self.kubelets or self.task.machine.role not in ("control_plane", "worker"):
             return
@@ -258,10 +258,10 @@ class _MachineChecks:
         if fields:
             yield Finding(
                 "EditedFile",
-                f"{kubelet_service.CONFIG} was edited by hand: it has another {', '.join(fields)} than the"
-                " cluster's kubelets, and the upgrade writes it anew",
-                f"to keep it, write it into {kubelet_service.CONFIG_DIR}/50-own.conf, which kubeboot leaves"
-                " alone, and go on with `--ignore-preflight-errors EditedFile`",
+                f"{kubelet_service.CONFIG} was edited manually, and the upgrade would overwrite it; it"
+                f" differs from the cluster's kubelet configuration in {', '.join(fields)}",
+                f"to keep the edit, move it to {kubelet_service.CONFIG_DIR}/50-own.conf, which kubeboot does"
+                " not change, and continue with `--ignore-preflight-errors EditedFile`",
             )
 
     def _data_locations(self, view: HostView) -> Iterator[Finding]:

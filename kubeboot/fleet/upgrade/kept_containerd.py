@@ -1,4 +1,4 @@
-"""What changes for an adopted machine when an upgrade replaces its owner's containerd."""
+"""Checks an adopted machine before an upgrade replaces its user-installed containerd."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _OLDEST_SUPPORTED = "1.7"
 
 
 def _planned(plan: Plan) -> Iterator[tuple[unit.KeepUnitSettings, EnsureBinary]]:
-    """The steps for containerd's unit and executable, if the machine was adopted."""
+    """Yield the steps for containerd's unit and executable if the machine was adopted."""
     steps = {step.id: step for step in plan.steps}
     keep, binary = steps.get(unit.STEP), steps.get("runtime/binary-containerd")
     if isinstance(keep, unit.KeepUnitSettings) and isinstance(binary, EnsureBinary):
@@ -26,7 +26,7 @@ def _planned(plan: Plan) -> Iterator[tuple[unit.KeepUnitSettings, EnsureBinary]]
 
 
 def preparation_steps(plan: Plan) -> tuple[Step, ...]:
-    """Let the new containerd read the owner's configuration, as soon as the machine has a copy of it."""
+    """Return steps that test the user's configuration with the staged copy of the new containerd."""
     return tuple(
         config.RequireReadableConfig(
             id="upgrade/containerd-config",
@@ -41,7 +41,7 @@ def preparation_steps(plan: Plan) -> tuple[Step, ...]:
 
 
 def find_problems(host: HostView, plan: Plan, spec: ClusterSpec) -> Iterator[Finding]:
-    """Name what is kept of the unit. What cannot be kept, or would not work, is an error."""
+    """Report the unit settings that are kept. Anything that cannot be kept or would fail is an error."""
     for keep, installed in _planned(plan):
         if found := unit.read_replacement(host, keep.unit):
             yield from _find_in_unit(found, installed.binary.path)
@@ -49,8 +49,8 @@ def find_problems(host: HostView, plan: Plan, spec: ClusterSpec) -> Iterator[Fin
             if (running := host.installed_versions().get("containerd", "")).lstrip("v").startswith("1.6."):
                 yield Finding(
                     "ContainerdVersion",
-                    f"containerd {running} becomes {installed.binary.version}; its project supports that "
-                    f"step only from {_OLDEST_SUPPORTED}",
+                    f"containerd {running} will be upgraded to {installed.binary.version}, but containerd "
+                    f"supports that upgrade only from {_OLDEST_SUPPORTED}",
                     f"do not use --no-drain, or install containerd {_OLDEST_SUPPORTED} first",
                     "warning",
                 )
@@ -60,14 +60,14 @@ def _find_in_unit(found: unit.Replacement, executable: str) -> Iterator[Finding]
     if not found.runs_containerd or found.after.command[:1] != (executable,):
         yield Finding(
             "ContainerdCommand",
-            f"{found.command_file} starts {found.before.command[0]}, and the upgrade installs {executable}",
-            f"let its ExecStart run {executable}, which may be a link to your containerd until then",
+            f"{found.command_file} starts {found.before.command[0]}, but the upgrade installs {executable}",
+            f"change ExecStart to run {executable}, which can be a link to your containerd until the upgrade",
         )
     if names := dict.fromkeys(name for _, name, _ in found.kept):
         yield Finding(
             "ContainerdUnit",
-            f"kubeboot's unit replaces {found.before.paths[0]}, which has its own {', '.join(names)}",
-            f"nothing: these settings are kept in {unit.DROP_IN}",
+            f"kubeboot's unit replaces {found.before.paths[0]}, which has custom {', '.join(names)}",
+            f"no action is needed; these settings are kept in {unit.DROP_IN}",
             "warning",
         )
 
@@ -77,18 +77,18 @@ def _find_in_config(host: HostView, path: str, plan: Plan, spec: ClusterSpec) ->
         settings = config.read_settings(host, path)
     except ValueError as error:
         message = f"{path}, or a file that it imports, is not valid TOML: {error}"
-        yield Finding("ContainerdConfig", message, "correct it: containerd would not start again")
+        yield Finding("ContainerdConfig", message, "correct the file, or containerd will fail to restart")
         return
     for setting, instead in config.removed_settings(settings).items():
-        yield Finding("ContainerdSetting", f"{path} has {setting}, which containerd 2 has removed", instead)
+        yield Finding("ContainerdSetting", f"{path} sets {setting}, which containerd 2 has removed", instead)
     new = {step.image.component: step.image.name for step in plan.steps if isinstance(step, EnsureImage)}
     available = {*new.values(), *(image.name for image in host.images())}
     if config.sandbox_image(settings) is None and config.DEFAULT_SANDBOX not in available:
         yield Finding(
             "SandboxImage",
-            f"{path} names no sandbox image, so no pod starts until the new containerd has pulled "
+            f"{path} sets no sandbox image, so no pod can start until the new containerd has pulled "
             f"{config.DEFAULT_SANDBOX}",
-            f'set sandbox_image = "{new.get("pause", "IMAGE")}" for its CRI plugin; in a file of version 3, '
-            "`sandbox` in `pinned_images`",
+            f'set sandbox_image = "{new.get("pause", "IMAGE")}" for the CRI plugin; in a version 3 file, set '
+            "`sandbox` in `pinned_images` instead",
             "error" if spec.artifacts.is_offline else "warning",
         )

@@ -1,7 +1,7 @@
-"""The versions at which kubelets stop during an upgrade over several minors.
+"""The versions that kubelets get during an upgrade across several minor versions.
 
-API servers cannot skip a minor. Kubelets and kube-proxy can, and may be three minors older than the API
-servers. So they wait for as long as that allows, and each Node is drained as rarely as possible.
+API servers cannot skip a minor version. Kubelets and kube-proxy can, and may be three minor versions behind
+the API servers. They are therefore upgraded as late as possible, so that each Node is drained less often.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 
 
 def find_first(run: FleetRun, source: str, later: Sequence[str]) -> str:
-    """The one of the later versions that kubelets get first; empty if they cannot wait for any of them.
+    """Return the later version that kubelets get first, or "" if they cannot wait for any of them.
 
-    They do not wait if the run lacks a control plane: `upgrade node` moves that by one minor at a time.
+    Kubelets do not wait if the run lacks a control plane, since `upgrade node` moves one minor at a time.
     """
     cluster = require_cluster(run)
     planes = sum(node.control_plane for node in cluster.surroundings.peers)
@@ -37,14 +37,14 @@ def _newest_within_skew(running: Iterable[str], later: Sequence[str]) -> str:
 
 
 def limit(record: Upgrade, later: Sequence[str]) -> Upgrade:
-    """The record of an upgrade that is continued: kubelets wait for no version beyond the requested one."""
+    """Return the record of a resumed upgrade, with a kubelet target no later than the requested version."""
     stop = versions.parse(record.kubelet_target)
     allowed = [version for version in later if stop and versions.is_before(version, stop.minor + 1)]
     return dataclasses.replace(record, kubelet_target=allowed[-1] if allowed else "")
 
 
 def list_upgrades(first: Upgrade, later: Sequence[str]) -> tuple[Upgrade, ...]:
-    """The record of each minor on the way, for a plan."""
+    """Return the record for each minor version of the upgrade, for a plan."""
     records = [first]
     for index, version in enumerate(later):
         last = records[-1]

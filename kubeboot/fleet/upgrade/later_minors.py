@@ -1,4 +1,4 @@
-"""What an upgrade over several minors needs after the first one: looked at before anything is changed."""
+"""Checks, before anything is changed, what the later minor versions of an upgrade will need."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from kubeboot.preflight.upgrade_context import UpgradeContext
 
 
 def list_changes(first: str, later: Sequence[str]) -> tuple[Change, ...]:
-    """The upgrades that follow the one to `first`."""
+    """Return the upgrades that follow the one to `first`."""
     return tuple(Change(source, target) for source, target in itertools.pairwise((first, *later)))
 
 
 def find_problems(spec: ClusterSpec, context: UpgradeContext, later: Sequence[str]) -> Iterator[Finding]:
-    """Findings on the cluster for the `later` versions. `spec` and `context`: of the first upgrade."""
+    """Yield the findings for the `later` versions. `spec` and `context` are those of the first upgrade."""
     for change in list_changes(context.target, later):
         spec = feature_gates.drop_obsolete(spec, change.target)
         yield from checks.find_version_problems(
@@ -36,14 +36,14 @@ def find_problems(spec: ClusterSpec, context: UpgradeContext, later: Sequence[st
 
 
 def find_missed_etcd_stops(etcd: Mapping[str, str]) -> Iterator[Finding]:
-    """Findings for versions whose etcd is too old for the next one's. `etcd`: by each version on the way."""
+    """Report each version whose etcd is too old for the next. `etcd` maps Kubernetes to etcd versions."""
     for (source, running), (target, wanted) in itertools.pairwise(etcd.items()):
         if needed := checks.missed_etcd_stop(running, wanted):
             yield Finding(
                 "EtcdTooOld",
-                f"{source} comes with etcd {running}, and etcd {wanted} of {target} needs {needed} or later"
-                " first",
-                f"make the bundle again with this kubeboot: {_bundle_command(tuple(etcd))}",
+                f"{source} comes with etcd {running}, but the upgrade to etcd {wanted} in {target} requires"
+                f" {needed} or later",
+                f"recreate the bundle with this version of kubeboot: {_bundle_command(tuple(etcd))}",
             )
 
 
@@ -54,9 +54,9 @@ def _bundle_command(way: Sequence[str]) -> str:
 
 
 def require_artifacts(run: FleetRun, later: Sequence[str], *, dry_run: bool) -> Mapping[str, str]:
-    """ConfigInvalid (KB_ARTIFACT) unless all versions, the first included, have binaries and images.
+    """Return the etcd version that comes with each Kubernetes version, including the first.
 
-    The version of etcd that comes with each of them.
+    Raises ConfigInvalid (KB_ARTIFACT) unless binaries and images are available for all versions.
     """
     first = run.factory.spec.kubernetes_version
     sources = [run.factory.sources, *(open_sources(run, version, dry_run=dry_run) for version in later)]
@@ -67,7 +67,7 @@ def require_artifacts(run: FleetRun, later: Sequence[str], *, dry_run: bool) -> 
     except errors.ConfigInvalid as error:
         if run.factory.spec.artifacts.bundle is None:
             raise
-        hint = f"{_bundle_command((first, *later))} makes one for the whole way"
+        hint = f"{_bundle_command((first, *later))} creates a bundle with all required versions"
         raise errors.ConfigInvalid(error.message, hint=hint, reason=error.reason) from error
     return {
         version: read_etcd_version(run, each) for version, each in zip((first, *later), sources, strict=True)
@@ -75,12 +75,12 @@ def require_artifacts(run: FleetRun, later: Sequence[str], *, dry_run: bool) -> 
 
 
 def read_etcd_version(run: FleetRun, sources: ArtifactSources) -> str:
-    """The version of etcd that these sources install."""
+    """Return the version of etcd that these sources install."""
     catalog = sources.source_for(require_cluster(run).lead).catalog()
     return etcd_version.version_of_image(catalog.image("etcd").name)
 
 
 def open_sources(run: FleetRun, version: str, *, dry_run: bool) -> ArtifactSources:
-    """The sources of a later version."""
+    """Return the artifact sources for a later version."""
     spec = feature_gates.drop_obsolete(run.factory.spec, version)
     return ArtifactSources(spec, run.runner.emit, dry_run=dry_run)

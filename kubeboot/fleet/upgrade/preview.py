@@ -1,4 +1,4 @@
-"""`kubeboot upgrade plan`: versions now and then, the stages, and what would stop them."""
+"""`kubeboot upgrade plan`: the current and target versions, the stages, and what would stop them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NOTES = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGEL
 
 @dataclasses.dataclass(frozen=True)
 class VersionChange:
-    """A component's version. `running`: several while an upgrade is under way."""
+    """A component's versions. `running` has several entries while an upgrade is in progress."""
 
     component: str
     running: tuple[str, ...]
@@ -43,7 +43,7 @@ class UpgradePlan:
     stages: tuple[staged_run.Stage, ...]
     findings: tuple[Finding, ...]
     between: tuple[str, ...] = ()
-    """The versions through which it goes: `stages` are those of the first one."""
+    """The intermediate versions. `stages` are those of the first one."""
     later_stages: Mapping[str, tuple[staged_run.Stage, ...]] = dataclasses.field(default_factory=dict)
     """The stages of each version after the first one."""
     skipped_by_kubelets: tuple[str, ...] = ()
@@ -51,12 +51,12 @@ class UpgradePlan:
 
     @property
     def rollbacks(self) -> Mapping[str, str]:
-        """By version, the one that `upgrade abort` gives the cluster once that version has begun."""
+        """For each version, the one to which `upgrade abort` rolls back once that version has begun."""
         return dict(zip((*self.between, self.target), (self.source, *self.between), strict=True))
 
     @property
     def notes(self) -> Mapping[str, str]:
-        """By version, the page with what users must do before they have this minor; empty for a patch."""
+        """For each version, the URL of its urgent upgrade notes; empty for a patch upgrade."""
         way = (*self.between, self.target)
         if not versions.is_other_minor(self.source, self.target):
             return dict.fromkeys(way, "")
@@ -99,7 +99,7 @@ def plan(
 def _list_stages(
     run: FleetRun, tasks: Mapping[str, Task], records: Sequence[Upgrade], options: UpgradeOptions
 ) -> dict[str, tuple[staged_run.Stage, ...]]:
-    """By version, the stages that work on machines. Data are saved only where etcd's version changes."""
+    """Return each version's stages that work on machines. etcd is saved only if its version changes."""
     cluster, found, previous_etcd = staged_run.require_cluster(run), {}, ""
     later = (later_minors.open_sources(run, record.target, dry_run=True) for record in records[1:])
     for record, sources in zip(records, (run.factory.sources, *later), strict=True):
@@ -113,7 +113,7 @@ def _list_stages(
 
 
 def _versions(api: ApiView, catalog: Catalog) -> Iterable[VersionChange]:
-    """Of the images by the pods that run, of the kubelet and containerd by the Nodes."""
+    """Yield the version changes, reading images from pods, and kubelet and containerd from Nodes."""
     running: dict[str, set[str]] = {}
     for namespace in SYSTEM_NAMESPACES:
         for images in api.list("v1", "Pod", namespace, keep=_read_images):
@@ -136,7 +136,7 @@ def _versions(api: ApiView, catalog: Catalog) -> Iterable[VersionChange]:
 
 
 def _read_images(pod: Object) -> tuple[tuple[str, str], ...]:
-    """The name and the tag of each image; none for a pod that has ended."""
+    """Return the name and tag of each image, or nothing for a terminated pod."""
     if waits.has_ended(pod):
         return ()
     containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])

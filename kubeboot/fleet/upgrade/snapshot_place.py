@@ -1,4 +1,4 @@
-"""Where an upgrade saves etcd's data before it changes the first member."""
+"""Where an upgrade saves the etcd snapshot before it changes the first member."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ from kubeboot.preflight.mounts import find_mount
 
 @dataclasses.dataclass(frozen=True)
 class SnapshotPlace:
-    """The machine that saves its member's data and keeps them, and the directory."""
+    """The machine and the directory in which the etcd snapshot is saved and kept."""
 
     task: Task
     member: LocalMember
     directory: str
 
     def path(self, version: str) -> str:
-        """The snapshot from before the upgrade to a version of Kubernetes."""
+        """Return the path of the snapshot taken before the upgrade to a Kubernetes version."""
         return upgrade_snapshot.path(self.directory, version)
 
     def plan(self, version: str) -> Plan:
-        """Save the data."""
+        """Return the plan that saves the snapshot."""
         return plans.plan_snapshot(self.task.on, self.member, self.directory, version)
 
     def find_lack(self, view: HostView, others: int) -> Finding | None:
-        """The finding if there is too little space. `others`: what else the upgrade needs in /var/lib."""
+        """Return a finding if space is short. `others` is what else the upgrade needs in /var/lib."""
         free, needed = view.free_bytes(self.directory), upgrade_snapshot.needed_bytes(view, self.member)
         mounts = view.mounts()
         if find_mount(mounts, self.directory) == find_mount(mounts, "/var/lib"):
@@ -49,9 +49,9 @@ class SnapshotPlace:
 def find_place(
     tasks: Iterable[Task], lead: str, members: EtcdView | None, version: str
 ) -> SnapshotPlace | None:
-    """The first of etcd's own machines, else the control plane by which the cluster is reached.
+    """Return the place on the first dedicated etcd machine, or else on the primary control plane.
 
-    None if there is nothing to save: etcd is not kubeboot's, or a member has this version of etcd already.
+    Return None if kubeboot does not manage etcd, or if a member already has this etcd version.
     """
     holders = [task for task in tasks if any(step.id == stacked_etcd.MANIFEST for step in task.plan.steps)]
     task = next((task for task in holders if task.machine.role == "etcd" or task.name == lead), None)

@@ -1,7 +1,7 @@
 """The stages in which `upgrade` changes a cluster, and their order.
 
-Before a stage everything of the one before it has been seen to work. A failure ends the run; the next one
-continues there, because each stage is compared with what the machines have.
+Each stage starts only after the previous one has been verified. A failure stops the run. The next run resumes
+there, because each stage checks the state of the machines.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from kubeboot.steps import waits
 
 
 class ClusterUpgrade(StagedRun):
-    """An upgrade, or the way back. After a failure the remaining machines are reported as skipped."""
+    """An upgrade or its rollback. After a failure, the remaining machines are reported as skipped."""
 
     def __init__(
         self, run: FleetRun, tasks: Mapping[str, Task], upgrade: NextUpgrade, options: UpgradeOptions
@@ -49,21 +49,21 @@ class ClusterUpgrade(StagedRun):
         self._upgrade, self._record, self._options = upgrade, upgrade.record, options
 
     def stages(self, place: SnapshotPlace | None = None) -> tuple[Stage, ...]:
-        """In their order, which differs on the way back. `place`: where etcd's data will be saved, if known.
+        """Return the stages in order, which differs in a rollback. `place` is the snapshot's location.
 
-        Kubelets of another minor start static pods again, so control planes get all that is left at once.
+        A kubelet of another minor restarts static pods, so a control plane's remaining parts change at once.
         """
         etcd, others = self._names("etcd"), self._names("load_balancer", "worker")
         planes = tuple(task.name for task in self._control_planes())
         holders = etcd or (planes if self._cluster.facts.spec.etcd.external is None else ())
         path, keeper = (place.path(self._record.destination), (place.task.name,)) if place else ("", ())
-        clients, moved = "controller manager, scheduler", "kubelet and containerd, after the pods have moved"
+        clients, moved = "controller manager, scheduler", "kubelet and containerd, after draining the Node"
         prepare = Stage(
             self.prepare_machines, "copy images and executables to all machines", (*etcd, *planes, *others)
         )
         settings = ", ".join((*self._addons, "the cluster's settings"))
         objects = Stage(self.update_cluster_objects, settings, (self._lead,))
-        save = Stage(self.save_etcd, f"save etcd's data in {path}", keeper)
+        save = Stage(self.save_etcd, f"save an etcd snapshot to {path}", keeper)
         members = Stage(self.replace_etcd, "etcd: one member at a time, the leader last", holders)
         if self._record.defers_kubelets:
             return (
@@ -101,13 +101,13 @@ class ClusterUpgrade(StagedRun):
             checks.require_ready(self._run, self._cluster, tasks, self._upgrade, self._options)
 
     def _has_begun(self) -> bool:
-        """Whether the record is in the cluster: what would have been refused is no reason to stop now."""
+        """Return whether the upgrade is recorded. After that, failed checks no longer stop it."""
         current = self._cluster.facts.upgrade
         return current is not None and not current.finished
 
     def prepare_machines(self) -> None:
-        """Give all machines the images and executables."""
-        self._announce("images and executables go to all machines; nothing is restarted")
+        """Copy the images and executables to all machines."""
+        self._announce("copying images and executables to all machines; nothing is restarted")
         self._prepare_all(self._plan_preparation)
 
     def _plan_preparation(self, task: Task) -> Plan:
@@ -117,12 +117,12 @@ class ClusterUpgrade(StagedRun):
         return dataclasses.replace(plan, steps=(*plan.steps, *trials))
 
     def _trial_steps(self, task: Task) -> tuple[Step, ...]:
-        """The checks that run a program on the machine, and that `upgrade plan` therefore leaves out."""
+        """Return the checks that run a program on the machine, which `upgrade plan` therefore leaves out."""
         ignored = {name.lower() for name in self._run.factory.ignored}
         steps = () if ignored & {"containerdconfig", "all"} else kept_containerd.preparation_steps(task.plan)
         before, after = map(etcd_flags.etcd_minor, (self._record.source, self._record.destination))
         if before == v2_store.LAST_MINOR != after and not ignored & {"etcdv2store", "all"}:
-            title = "Look for keys of etcd's API of version 2"
+            title = "Check for keys in the etcd v2 store"
             steps += (v2_store.RequireEmptyV2Store(id="upgrade/v2-store", title=title, on=task.on),)
         return steps
 
@@ -138,9 +138,9 @@ class ClusterUpgrade(StagedRun):
         self._run_on_lead(plans.plan_record(self._lead, record, catalogs.values()), "recording")
 
     def replace_api_servers(self) -> None:
-        """Replace API servers on one machine after the other, and what else needs no pause for a kubelet."""
+        """Replace the API servers one at a time, with the components that need not wait for a kubelet."""
         clients = "" if self._restarts_pods else ", controller managers and schedulers"
-        self._announce(f"API servers{clients}, one machine at a time")
+        self._announce(f"replacing API servers{clients}, one machine at a time")
         for task in self._control_planes():
             plan = plans.plan_control_plane(
                 task.plan, node_of(task), self._port, has_clients=not self._restarts_pods
@@ -152,24 +152,25 @@ class ClusterUpgrade(StagedRun):
         """Replace controller managers and schedulers alone, unless they are replaced with their kubelets."""
         if self._restarts_pods and not self._record.defers_kubelets:
             return
-        self._announce("controller managers and schedulers")
+        self._announce("replacing controller managers and schedulers")
         for task in self._control_planes():
             self._run_when_healthy(task, plans.plan_clients(task.plan), "replacing the controller manager")
 
     def update_cluster_objects(self) -> None:
         """Replace CoreDNS, kube-proxy and flannel, and the settings that joining machines read."""
-        self._announce(" and ".join(filter(None, (", ".join(self._addons), "the cluster's settings"))))
+        parts = " and ".join(filter(None, (", ".join(self._addons), "the cluster's settings")))
+        self._announce(f"updating {parts}")
         self._require_images()
         lead = self._tasks[self._lead]
         self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
         self._report_other_daemon_sets()
 
     def replace_kubelets(self) -> None:
-        """Replace kubelets and runtimes: of one worker, then of the others.
+        """Replace the kubelet and the runtime on one worker, and then on the others.
 
         Control planes follow one by one, unless they are replaced as a whole.
         """
-        self._announce("kubelets and containerd, after the pods have moved")
+        self._announce("replacing kubelets and containerd, draining Nodes first where needed")
         workers = self._with_role("worker")
         balancers = ([task] for task in self._with_role("load_balancer"))
         for batch in (*balancers, *worker_batches(workers, self._options.batch_size(len(workers)))):
@@ -178,22 +179,22 @@ class ClusterUpgrade(StagedRun):
             self.replace_control_planes()
 
     def replace_control_planes(self) -> None:
-        """Replace all that is left on control planes, one by one; the leader of etcd comes last."""
+        """Replace the remaining components on one control plane at a time, the etcd leader last."""
         for task in sorted(self._control_planes(), key=self._leads_etcd):
             self._replace_together([task])
 
     def prepare_etcd(self) -> None:
-        """Let etcd write what its earlier version can read."""
+        """Make etcd write its data in a format that its earlier version can read."""
         if self._etcd() is not None:
             self._run_on_lead(plans.plan_storage(self._lead, self._image("etcd")), "preparing etcd")
 
     def replace_etcd(self) -> None:
-        """Replace etcd's members one after the other, the leader last."""
+        """Replace the etcd members one at a time, the leader last."""
         version = self._run.factory.spec.kubernetes_version
         dedicated = self._with_role("etcd")
         planes = () if dedicated or self._etcd() is None else self._control_planes()
         if members := sorted((*dedicated, *planes), key=self._leads_etcd):
-            self._announce("etcd, one member at a time")
+            self._announce("replacing etcd, one member at a time")
         for task in members:
             plan = (
                 plans.plan_etcd_machine(task.plan, node_of(task), restarts_pods=self._restarts_pods)
@@ -217,7 +218,7 @@ class ClusterUpgrade(StagedRun):
         self.report_finished()
 
     def finish(self) -> None:
-        """Unpin the old images, store the inventory, and record that the upgrade has ended."""
+        """Unpin the old images, store the inventory, and record that the upgrade has finished."""
         record = self._record
         kept = () if record.aborted else tuple(upgrade_steps.read_catalogs(self._cluster.api).values())
         self._run_all(
@@ -234,13 +235,15 @@ class ClusterUpgrade(StagedRun):
         self._finish_other_nodes()
 
     def save_etcd(self) -> None:
-        """Save etcd's data before the first member gets another version."""
+        """Save an etcd snapshot before the first member gets another version."""
         place = checks.find_snapshot_place(self._run, self._cluster, self._tasks.values())
         if place is None:
             return
         version = self._record.destination
-        self._run_when_healthy(place.task, place.plan(version), "saving etcd's data")
-        message = f"etcd's data are saved in {place.path(version)}, until the next upgrade saves them again"
+        self._run_when_healthy(place.task, place.plan(version), "saving an etcd snapshot")
+        message = (
+            f"saved an etcd snapshot to {place.path(version)}; it is kept until an upgrade saves another"
+        )
         self._run.runner.emit(Notice("info", message, place.task.name))
 
     # One machine, or several at once.
@@ -253,7 +256,7 @@ class ClusterUpgrade(StagedRun):
         self._stop_at_failure()
 
     def _replace_kubelet(self, task: Task, draining: Collection[str]) -> None:
-        """Replace everything on one machine. `draining`: the machines whose pods move first."""
+        """Replace everything on one machine. `draining` are the machines that are drained first."""
         version = self._run.factory.spec.kubernetes_version
         plan = plans.plan_machine(
             task.plan, node_of(task), version, self._port, restarts_pods=self._restarts_pods
@@ -276,7 +279,7 @@ class ClusterUpgrade(StagedRun):
             self._run.results.add(result)
 
     def _find_draining(self, batch: Sequence[Task]) -> frozenset[str]:
-        """The machines whose pods move first. The Nodes are read once for all that change together."""
+        """Return the machines to drain first. The Nodes are read once for the whole batch."""
         kubelets = [task for task in batch if task.machine.role in ("control_plane", "worker")]
         names = {node_of(task).name: task.name for task in kubelets if self._options.drains}
         if not names:
@@ -288,9 +291,9 @@ class ClusterUpgrade(StagedRun):
     def _report_slow_pods(self, task: Task) -> None:
         pods = drain.evictable(self._cluster.api, node_of(task).name)
         if text := drain.describe_slow_pods(pods, self._options.drain_seconds):
-            self._run.runner.emit(Notice("info", f"waiting for its pods: {text}", task.name))
+            self._run.runner.emit(Notice("info", f"waiting for pods to terminate: {text}", task.name))
 
-    # What the stages ask.
+    # Properties and checks that the stages use.
 
     @property
     def _addons(self) -> tuple[str, ...]:
@@ -298,7 +301,7 @@ class ClusterUpgrade(StagedRun):
 
     @property
     def _network_addons(self) -> tuple[str, ...]:
-        """What runs on every Node for its pods' connections, unless somebody else installs it."""
+        """The networking addons that run on every Node and that kubeboot manages."""
         unused = endpoint.unused_components(self._cluster.facts.spec)
         return tuple(name for name in ("kube-proxy", "flannel") if name not in unused)
 
@@ -308,7 +311,7 @@ class ClusterUpgrade(StagedRun):
 
     @property
     def _restarts_pods(self) -> bool:
-        """Whether the new kubelets start static pods again, so that all of them are replaced together."""
+        """Whether the new kubelets restart static pods, so that all of them are replaced together."""
         return versions.is_other_minor(self._record.source, self._record.target)
 
     def _image(self, component: str) -> str:
@@ -318,7 +321,7 @@ class ClusterUpgrade(StagedRun):
         return self._run.factory.sources.source_for(machine).catalog()
 
     def _require_api_servers(self) -> None:
-        """No kubelet and no addon may be newer than any API server."""
+        """Stop unless all API servers are upgraded, because no kubelet or addon may be newer than them."""
         target, behind = self._run.factory.spec.kubernetes_version, []
         planes = {task.name for task in self._control_planes()}
         for pod in self._cluster.api.list("v1", "Pod", "kube-system", "component=kube-apiserver"):
@@ -328,14 +331,14 @@ class ClusterUpgrade(StagedRun):
                 behind.append(node)
         if behind and not self._record.aborted:
             raise RunStopped(
-                f"the API servers of {', '.join(sorted(behind))} are older than {target}: run"
-                " `sudo kubeboot upgrade node` there, then the same command here again"
+                f"the API servers on {', '.join(sorted(behind))} are older than {target}; run"
+                " `sudo kubeboot upgrade node` on those machines, then run this command again"
             )
 
     def _require_images(self) -> None:
-        """Machines that this run does not reach have the addons' new images, if they cannot pull them.
+        """Require the new addon images on machines outside this run if they cannot pull them.
 
-        One that is off takes no pods until `upgrade node` has brought them: Services would not work there.
+        A machine that is down stays cordoned until `upgrade node` brings the images, as Services need them.
         """
         had_them = self._record.aborted and not self._record.kubelet_source
         if not self._run.factory.spec.artifacts.is_offline or had_them:
@@ -344,15 +347,15 @@ class ClusterUpgrade(StagedRun):
         lacking = [node for node in self._other_nodes() if not wanted <= _images(node)]
         if ready := [str(node["metadata"]["name"]) for node in lacking if waits.is_ready(node)]:
             raise RunStopped(
-                f"{', '.join(ready)} have no image of the new {self._network_addons[0]}: run"
-                " `sudo kubeboot upgrade node` there, then the same command here again"
+                f"the new {self._network_addons[0]} image is missing on {', '.join(ready)}; run"
+                " `sudo kubeboot upgrade node` on those machines, then run this command again"
             )
         if off := [str(node["metadata"]["name"]) for node in lacking]:
             plan = plans.plan_hold(self._lead, off, self._record.destination)
-            self._run_on_lead(plan, "keeping pods from machines that are off")
+            self._run_on_lead(plan, "cordoning machines that are down")
 
     def _other_nodes(self) -> list[Object]:
-        """The Nodes of machines that this run does not reach."""
+        """Return the Nodes of the machines that this run does not reach."""
         reached = {task.node.name for task in self._tasks.values() if task.node}
         nodes = self._cluster.api.list(
             "v1", "Node", keep=lambda node: None if node["metadata"]["name"] in reached else node
@@ -360,23 +363,24 @@ class ClusterUpgrade(StagedRun):
         return [node for node in nodes if node is not None]
 
     def _finish_other_nodes(self) -> None:
-        """Name the machines that still have another version; uncordon those that have the right one."""
+        """Report the machines that still have another version, and uncordon the upgraded ones."""
         version, others = self._record.destination, []
         for node in self._other_nodes():
             name, running = str(node["metadata"]["name"]), kubelet_version(node)
             if upgrade_steps.may_uncordon(node, version):
                 self._run_on_lead(plans.plan_uncordon(self._lead, name, version), "uncordoning")
             if running != version:
-                others.append(f"{name} ({running}{', takes no pods' if held_until(node) else ''})")
+                others.append(f"{name} ({running}{', cordoned' if held_until(node) else ''})")
         if others:
             message = (
-                f"not on {version} yet: {shortened(others)}; `sudo kubeboot upgrade node` there upgrades them"
+                f"these Nodes do not run {version} yet: {shortened(others)}; run "
+                "`sudo kubeboot upgrade node` on each of them"
             )
             self._run.runner.emit(Notice("warning", message))
 
 
 def _images(node: Object) -> set[str]:
-    """The names of the images that the Node's machine had when it last reported."""
+    """Return the names of the images that the Node's machine had when it last reported."""
     return {name for image in node["status"].get("images") or () for name in image.get("names") or ()}
 
 

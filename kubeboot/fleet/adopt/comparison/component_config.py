@@ -15,7 +15,7 @@ _ZERO_IS_UNSET = frozenset({"burst", "qps", "flushFrequency", "readOnlyPort"})
 
 
 def without_zeros(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Only the fields that are set."""
+    """Return only the fields that are set."""
     inner = {
         name: without_zeros(value) if isinstance(value, Mapping) else value for name, value in fields.items()
     }
@@ -29,7 +29,7 @@ def _is_set(name: str, value: object) -> bool:
 
 
 def without_defaults(differences: Iterable[Difference], defaults: Mapping[str, Any]) -> Iterator[Difference]:
-    """Without those between an unset field and its default value."""
+    """Drop the differences between an unset field and its default value."""
     for each in differences:
         default = value_at(defaults, each.path)
         if (each.before, each.after) not in ((None, default), (default, None)):
@@ -37,7 +37,7 @@ def without_defaults(differences: Iterable[Difference], defaults: Mapping[str, A
 
 
 def value_at(document: object, path: Iterable[str]) -> object:
-    """The value of a field whose names may contain dots; None if it is not set."""
+    """Return the value at a path whose names may contain dots, or None if it is not set."""
     for name in path:
         document = document.get(name) if isinstance(document, Mapping) else None
     return document

@@ -38,12 +38,12 @@ class Difference:
 
     @property
     def field(self) -> str:
-        """Its name in rules and messages."""
+        """The field's name in rules and messages."""
         return field_name(self.path)
 
     @property
     def summary(self) -> str:
-        """A short form, which all fields of one volume, probe or the like share."""
+        """A short description, which is the same for all fields of one volume, probe or similar."""
         field = re.sub(r"^containers\.[^.]+\.(command\.)?", "", self.field)
         for number, name in enumerate(self.path):
             if name in _SUMMARIZED:
@@ -59,7 +59,7 @@ class Difference:
         return f"{field}={new}" if self.before is None else f"{field} {old} -> {new}"
 
     def __str__(self) -> str:
-        """Without the values of environment variables and of a kubeconfig's users, which may be secret."""
+        """Describe the difference, hiding environment variables and kubeconfig users, which may be secret."""
         if "env" in self.path or "users" in self.path:
             verb = "added" if self.before is None else "removed" if self.after is None else "changed"
             return f"{self.field} is {verb}"
@@ -67,7 +67,7 @@ class Difference:
 
 
 def field_name(path: Path) -> str:
-    """The dotted name. Fields of a pod's spec have the same name in a Pod and in a workload."""
+    """Return the dotted name. Fields of a pod's spec have the same name in a Pod and in a workload."""
     return ".".join(path).removeprefix("spec.template.").removeprefix("spec.")
 
 
@@ -80,7 +80,7 @@ def _format(value: object) -> str:
 
 
 def between(subject: Subject, before: object, after: object, path: Path = ()) -> Iterator[Difference]:
-    """Each field that differs. Mappings are compared field by field, and lists as a whole."""
+    """Yield each field that differs. Mappings are compared field by field, and lists as a whole."""
     old, new = ({} if each is None else each for each in (before, after))
     if isinstance(old, Mapping) and isinstance(new, Mapping):
         for name in dict.fromkeys((*old, *new)):
@@ -93,12 +93,12 @@ Condition = Callable[[Difference], bool]
 
 
 def was(*values: object) -> Condition:
-    """The condition that a field now has one of these values: any other is its owner's choice."""
+    """Return a condition that a field currently has one of these values. Any other was set by the user."""
     return lambda difference: difference.before in values
 
 
 def always(difference: Difference) -> bool:
-    """The condition for a field whose current value does not matter."""
+    """Accept any difference. This is the condition for a field whose current value does not matter."""
     return True
 
 
@@ -121,7 +121,7 @@ class Rule:
 
 
 def matches(name: str, patterns: str) -> bool:
-    """Whether one of the patterns matches the name, or a field that contains it."""
+    """Return whether one of the patterns matches the name, or a field that contains it."""
     return _compile(patterns).match(f"{name}.") is not None
 
 
@@ -131,5 +131,5 @@ def _compile(patterns: str) -> re.Pattern[str]:
 
 
 def find_rule(difference: Difference, rules: Iterable[Rule]) -> Rule | None:
-    """The first rule that allows the difference."""
+    """Return the first rule that allows the difference."""
     return next((rule for rule in rules if rule.allows(difference)), None)

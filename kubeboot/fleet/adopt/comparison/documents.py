@@ -1,4 +1,4 @@
-"""Pods and workloads in a form in which notation and order do not matter, and patches that keep fields."""
+"""Normalizes pods and workloads for comparison, and builds patches that preserve their fields."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _KEYS = {name: strategic.POD[name] for name in (*_CONTAINERS, "env", "volumes", 
 _PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
 _UNSET = (("readOnly", False), ("type", ""), ("value", ""))
 _GROUPS = {**dict.fromkeys((*_PROBES, "ports"), "probes"), "securityContext": "securityContext"}
-"""Fields that only work together: if the owner has changed one, all of its group stay as they are."""
+"""Fields that only work together. If the user has changed one, its whole group is preserved."""
 
 
 def normalize(document: Mapping[str, Any]) -> dict[str, Any]:
-    """The document with its lists of named items, and its containers' flags, as mappings."""
+    """Return the document with its lists of named items, and its containers' flags, as mappings."""
     fields = {name: value for name, value in document.items() if (name, value) not in _UNSET and value != []}
     for name, value in fields.items():
         if isinstance(value, Mapping):
@@ -37,7 +37,7 @@ def _by_key(name: str, items: Iterable[Mapping[str, Any]]) -> dict[str, Mapping[
 
 
 def _normalize_container(container: Mapping[str, Any]) -> dict[str, Any]:
-    """A probe's named port becomes NAME=NUMBER."""
+    """Normalize a container. A probe's named port becomes NAME=NUMBER."""
     fields = normalize(container)
     if words := (*(fields.get("command") or ()), *(fields.pop("args", None) or ())):
         fields["command"] = _normalize_command(map(str, words))
@@ -49,7 +49,7 @@ def _normalize_container(container: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _normalize_command(words: Iterable[str]) -> dict[str, str]:
-    """The values of each flag, and the words before the first one as `program`."""
+    """Return the values of each flag, and the words before the first flag as `program`."""
     values: dict[str, list[str]] = {}
     name = "program"
     for word in words:
@@ -68,7 +68,7 @@ def keeping_patch(
     differences: Iterable[Difference],
     requested: Sequence[Rule],
 ) -> dict[str, Any]:
-    """The strategic merge patch for `planned` that takes back the differences which nobody wants."""
+    """Return the strategic merge patch for `planned` that reverts the unwanted differences."""
     open_ones = [each for each in differences if not find_rule(each, requested)]
     groups = {_group(each.path) for each in open_ones if not find_rule(each, intended.CHANGES)}
     return _restore(found, planned, [each.path for each in open_ones if _group(each.path) in groups])

@@ -24,7 +24,7 @@ _READ, _WRITE, _SEARCH = 4, 2, 1
 
 
 def find_inaccessible(host: HostView, change: PodChange) -> str | None:
-    """The first such file and its owner; None if the future pod can open everything."""
+    """Return the first inaccessible file and its owner, or None if the future pod can open everything."""
     pod, name = documents.normalize(change.future), change.pod.name
     container = pod["spec"]["containers"][name]
     capabilities = container.get("securityContext", {}).get("capabilities", {})
@@ -39,7 +39,7 @@ def find_inaccessible(host: HostView, change: PodChange) -> str | None:
 
 
 def _search(host: HostView, paths: Mapping[str, bool]) -> Iterator[str]:
-    """`paths` says of each whether it is mounted for writing."""
+    """Yield the inaccessible files. `paths` maps each path to whether it is mounted for writing."""
     for _ in range(_DEPTH):
         stats = batch_reads.fetch_and_read(host, functools.partial(host.stats, tuple(paths)[:_WIDTH]))
         found = {path: stat for path, stat in stats.items() if stat}
@@ -58,7 +58,7 @@ def _search(host: HostView, paths: Mapping[str, bool]) -> Iterator[str]:
 
 
 def _is_accessible(stat: Stat, *, is_written: bool) -> bool:
-    """A socket, such as that of a KMS plugin, must be writable also in a read-only mount."""
+    """Return whether root has access. A socket (of a KMS plugin) must be writable in any mount."""
     granted = stat.mode >> (6 if stat.uid == 0 else 3 if stat.gid == 0 else 0)
     needs_write = stat.kind == "other" or (is_written and (stat.uid != 0 or stat.kind == "dir"))
     needed = _READ | (_WRITE if needs_write else 0) | (_SEARCH if stat.kind == "dir" else 0)
@@ -66,7 +66,7 @@ def _is_accessible(stat: Stat, *, is_written: bool) -> bool:
 
 
 def keeping_patch(component: str) -> Patch:
-    """The patch with which a component keeps the runtime's default capabilities."""
+    """Return the patch with which a component keeps the runtime's default capabilities."""
     container = {"name": component, "securityContext": {"capabilities": None}}
     return Patch.model_validate(
         {"target": component, "patch": json.dumps({"spec": {"containers": [container]}})}
@@ -74,12 +74,12 @@ def keeping_patch(component: str) -> Patch:
 
 
 def find_other_user(change: PodChange) -> Iterator[Finding]:
-    """A component that does not run as root could not read the keys that kubeboot writes."""
+    """Report a component that does not run as root, since it could not read the keys that kubeboot writes."""
     spec, name = documents.normalize(change.future)["spec"], change.pod.name
     context = {**spec.get("securityContext", {}), **spec["containers"][name].get("securityContext", {})}
     if user := context.get("runAsUser"):
         yield Finding(
             "ControlPlaneUser",
-            f"{name} runs as user {user}, and only root can read the keys that kubeboot writes",
+            f"{name} runs as user {user}, but only root can read the keys that kubeboot writes",
             f"remove runAsUser and runAsNonRoot from {change.pod.path}",
         )

@@ -21,7 +21,7 @@ _OFFICIAL = (
 
 
 def without_mirrors(differences: Iterable[Difference], spec: ClusterSpec) -> Iterator[Difference]:
-    """The differences, in which an official image or its mirrored copy differs only by its tag."""
+    """Yield the differences, comparing an official image or its mirrored copy only by its tag."""
     registries = (*_OFFICIAL, f"{spec.artifacts.image_repository}/")
     for each in differences:
         if each.path[-1] != "image" or each.after is None or not str(each.before).startswith(registries):

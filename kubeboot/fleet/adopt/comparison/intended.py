@@ -1,7 +1,7 @@
 """The changes that an adoption intends, each with its reason. `adopt --dry-run` prints those that apply.
 
-Most rows name the value that kubeadm or flannel's manifest gives a field. A field with any other value was
-changed by the cluster's owner, so no row allows its change.
+Most rules specify the value that kubeadm or flannel's manifest sets for a field. A field with any other value
+was changed by the user, so no rule allows changing it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def _only_names_probe_ports(ports: Difference) -> bool:
 
 
 def _is_no_revoked_permission(created: Difference) -> bool:
-    """kubeadm's own RBAC objects are missing only if somebody has deleted them, except for a recent one."""
+    """kubeadm's own RBAC objects are missing only if a user has deleted them, except for a recent one."""
     return "kubeadm:" not in created.field or created.field.endswith("kubeadm:apiserver-kubelet-client")
 
 
@@ -63,7 +63,7 @@ CHANGES = (
         "volumes.lib-modules|*.volumeMounts./lib/modules|rules.get pods|rules.* clustercidrs": always,
         "volumes.xtables-lock|*.volumeMounts./run/xtables.lock": lambda mount: mount.after is None,
     }),
-    Rule("probes notice sooner that a pod has started", f"{PODS}|{COREDNS}", {
+    Rule("probes detect sooner that a pod has started", f"{PODS}|{COREDNS}", {
         "*.startupProbe.failureThreshold": was(24),
         "*.startupProbe.initialDelaySeconds|*.startupProbe.periodSeconds": was(10),
         "containers.coredns.startupProbe": ADDED,
@@ -80,21 +80,21 @@ CHANGES = (
             was("/etc/kubernetes/controller-manager.conf", "/etc/kubernetes/scheduler.conf"),
         "volumes.client-certificate|*.volumeMounts./etc/kubernetes/pki/scheduler": ADDED,
     }),
-    Rule("the control plane has the defaults of a current kubeadm, and higher client limits", PODS, {
+    Rule("the control plane gets the defaults of a current kubeadm, and higher client rate limits", PODS, {
         "containers.kube-controller-manager.command.--service-cluster-ip-range|*.--kube-api-*": ADDED,
         "*.--*watch-progress-notify-interval|*.--experimental-initial-corrupt-check": ADDED,
         "containers.etcd.command.--feature-gates|*.imagePullPolicy|priority": ADDED,
         "volumes.*ca-certificates|volumes.etc-pki-*|*Mounts./*/ca-certificates|*Mounts./etc/pki/*": ADDED,
         "metadata.annotations.kubeadm.kubernetes.io/*": always,
     }),
-    Rule("all API servers get the first one's client certificate for an external etcd", PODS, {
+    Rule("all API servers use the first control plane's client certificate for an external etcd", PODS, {
         "*.--etcd-certfile|*.--etcd-keyfile": always,
     }),
     Rule("etcd starts only with its own data, so the flags of its first start do not matter", ETCD, {
         "volumes.etcd-data-marker|*.volumeMounts./etc/kubernetes/etcd-data/marker": ADDED,
         "*.command.--initial-cluster*|*.command.--data-dir": always,  # `paths.--data-dir` must not change
     }),
-    Rule("API servers verify kubelets, once the cluster has signed for all", f"{PODS}|{KUBELET_CONFIG}", {
+    Rule("API servers verify kubelets once all have signed certificates", f"{PODS}|{KUBELET_CONFIG}", {
         "*.--kubelet-certificate-authority|tlsCertFile|tlsPrivateKeyFile": ADDED,
         "serverTLSBootstrap": was(None, True),  # a control plane signs its kubelet's certificate itself
     }),
@@ -128,14 +128,14 @@ CHANGES = (
         "containers.kube-flannel.*Probe": was("/healthz", "/readyz", "healthz=8081", "HTTP", 1, 3, 5, 10, 30),
     }),
     Rule("flannel's objects get the labels of a current manifest", "*flannel*", {"metadata.labels": ADDED}),
-    Rule("stored settings describe what runs", "ConfigMap */kubeadm-config|ConfigMap */kubelet-config", {
+    Rule("stored settings match what is running", "ConfigMap */kubeadm-config|ConfigMap */kubelet-config", {
         "ClusterConfiguration|kubelet|metadata.annotations.kubeadm.kubernetes.io/*": always,
     }),
     Rule("machines join through the cluster's endpoint", "ConfigMap kube-public/cluster-info", {
         "kubeconfig.server": always,
     }),
     Rule("kubeboot needs its settings and permissions", NEW_OBJECTS, {"*": _is_no_revoked_permission}),
-    Rule("the kubelet is kubeboot's, with a fixed Node name and address", KUBELET_FLAGS, {
+    Rule("kubeboot manages the kubelet, with a fixed Node name and address", KUBELET_FLAGS, {
         "--config|--config-dir|--bootstrap-kubeconfig|--hostname-override|--node-ip": always,
         "--container-runtime|--container-runtime-endpoint|--pod-infra-container-image": always,
         "--node-labels.kubeboot.io/*": ADDED,
@@ -154,7 +154,7 @@ CHANGES = (
     Rule("the control plane's pods restart within seconds", KUBELET_CONFIG, {
         "syncFrequency|crashLoopBackOff": ADDED,
     }),
-    Rule("these settings of the kubelet follow from its machine and its Node", KUBELET_CONFIG, {
+    Rule("these kubelet settings are derived from the machine and its Node", KUBELET_CONFIG, {
         "failCgroupV1|makeIPTablesUtilChains|registerWithTaints": ADDED,
         "resolvConf": was(None, RESOLVED_RESOLV_CONF),
         "containerRuntimeEndpoint": always,  # the same socket, perhaps in another spelling
@@ -175,7 +175,7 @@ CHANGES = (
     Rule("certificates and kubeconfigs work through haproxy, and only root reads keys and data", FILES, {
         "pki/*|kubeconfig/*|etcd/data-dir": always,
     }),
-    Rule("labels tell that a Node runs haproxy, and which addresses are its own", NODE, {
+    Rule("labels record that a Node runs haproxy, and which addresses it has", NODE, {
         "labels.kubeboot.*": always,
         "addresses": ADDED,
     }),

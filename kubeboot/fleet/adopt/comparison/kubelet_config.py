@@ -1,4 +1,4 @@
-"""The kubelet's configuration as it merges its files, and the drop-in that keeps a machine's own settings."""
+"""The kubelet's merged configuration, and the drop-in that preserves a machine's custom settings."""
 
 from __future__ import annotations
 
@@ -43,15 +43,15 @@ _GROUPS = (
     ),
     frozenset({"crashLoopBackOff", "KubeletCrashLoopBackOffMax"}),
 )
-"""Settings that only work together: if the owner has chosen one, or has turned its feature gate off, all of
-its group stay as they are.
+"""Settings that only work together. If the user has set one, or has disabled its feature gate, its whole
+group is preserved.
 
-A cloud gives a Node addresses that kubeboot has no record of, and for which it signs no certificates.
+A cloud provider gives a Node addresses that kubeboot has no record of and signs no certificates for.
 """
 
 
 def find_files(host: HostView, kubelet: Kubelet, planned: Iterable[str] = ()) -> list[str]:
-    """The file that --config names, then the drop-ins below --config-dir in their order."""
+    """Return the file that --config specifies, followed by the drop-ins under --config-dir in order."""
     flags = kubelet.flags
     directory = flags.get("--config-dir", "").rstrip("/")
     drop_ins = set()
@@ -72,7 +72,7 @@ def _walk(host: HostView, directory: str) -> Iterator[str]:
 
 
 def read(host: HostView, kubelet: Kubelet, version: str, planned: Mapping[str, bytes]) -> dict[str, Any]:
-    """The fields that are set once the kubelet has merged its files. It ignores unknown ones."""
+    """Return the fields that are set once the kubelet has merged its files, except unknown ones."""
     paths = find_files(host, kubelet, planned)
     stored = batch_reads.fetch_and_read(host, lambda: read_each(host.read, paths))
     linked = certificate_directory.find(host)
@@ -87,7 +87,7 @@ def read(host: HostView, kubelet: Kubelet, version: str, planned: Mapping[str, b
 
 
 def with_early_defaults(base: Mapping[str, Any]) -> dict[str, Any]:
-    """A main file with the defaults that depend on its other fields, and that drop-ins do not change."""
+    """Add the defaults that depend on the main file's other fields and that drop-ins do not change."""
     fields = component_config.without_zeros(base)
     if "evictionHard" not in fields or fields.get("mergeDefaultEvictionSettings"):
         fields["evictionHard"] = json_patch.merge(_EVICTION_HARD, fields.get("evictionHard", {}))
@@ -97,7 +97,7 @@ def with_early_defaults(base: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def compare(before: Mapping[str, Any], after: Mapping[str, Any], version: str) -> list[Difference]:
-    """All differences of two merged configurations."""
+    """Return all differences between two merged configurations."""
     defaults = {"serverTLSBootstrap": False, **component_schema.for_version(version).defaults[_KIND]}
     return list(component_config.without_defaults(between(_SUBJECT, before, after), defaults))
 
@@ -105,7 +105,7 @@ def compare(before: Mapping[str, Any], after: Mapping[str, Any], version: str) -
 def keeping_settings(
     differences: Iterable[Difference], kubelet: Kubelet, shared: Mapping[str, Any], requested: Sequence[Rule]
 ) -> dict[str, Any]:
-    """The drop-in that takes back the differences which nobody wants; None in it removes a field.
+    """Return the drop-in that reverts the unwanted differences. A value of None removes a field.
 
     A requested setting replaces the cluster's `shared` value, but not one that only this machine has.
     """
@@ -135,7 +135,7 @@ def keeping_settings(
 
 
 def find_invalid(fields: Mapping[str, Any], kubelet: Kubelet, spec: ClusterSpec) -> set[str]:
-    """Why a kubelet would not start with this configuration and the feature gates of its flags."""
+    """Return the reasons why a kubelet would not start with this configuration and its feature gate flags."""
     managed = {name.partition(".")[0] for name in kubelet_and_proxy.managed_kubelet_fields(spec)}
     settings = {name: value for name, value in fields.items() if name not in managed}
     settings["featureGates"] = derived.kubelet_gates(fields, kubelet.pairs)

@@ -1,4 +1,4 @@
-"""The kubelet's unit and command line, and the drop-in that keeps what the replaced files have set."""
+"""The kubelet's unit and command line, and the drop-in that preserves the settings of replaced files."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Kubelet:
 
     @property
     def flags(self) -> dict[str, Any]:
-        """The value in effect: a repeated flag adds to a map or a list, and replaces any other value."""
+        """The effective flag values. A repeated flag adds to a map or list, and replaces any other value."""
         flags: dict[str, Any] = {}
         for name, value in self.pairs:
             kind, items = self.types.get(name, ""), [item for item in value.split(",") if item]
@@ -53,18 +53,18 @@ class Kubelet:
         return flags
 
     def after_restart(self) -> Kubelet:
-        """The kubelet that the unit's files would start."""
+        """Return the kubelet that the unit's files would start."""
         return dataclasses.replace(self, arguments=self.unit.command[1:])
 
 
 def read_planned(host: HostView, version: str, planned: Mapping[str, bytes]) -> Kubelet:
-    """The kubelet that systemd will start once these files are written."""
+    """Return the kubelet that systemd will start once these files are written."""
     unit = unit_files.read_unit(host, kubelet_service.UNIT, planned)
     return Kubelet(unit, unit.command[1:], component_schema.for_version(version).flags["kubelet"])
 
 
 def read_running(host: HostView, version: str) -> Kubelet:
-    """The kubelet with the arguments of its process, or with those of its files if it is stopped."""
+    """Return the kubelet with the arguments of its process, or with those of its files if it is stopped."""
     kubelet = read_planned(host, version, {})
     pid = batch_reads.fetch_and_read(host, lambda: host.unit(kubelet_service.UNIT)).pid
     process = next(
@@ -74,7 +74,7 @@ def read_running(host: HostView, version: str) -> Kubelet:
 
 
 def compare(before: Kubelet, after: Kubelet) -> Iterator[Difference]:
-    """All differences of the flags, the directives and the environment variables."""
+    """Yield all differences in the flags, the directives and the environment variables."""
     unused = {*_argument_variables(before.unit), *_argument_variables(after.unit)}
     yield from between(_UNIT, _normalize(before.unit, unused), _normalize(after.unit, unused))
     stored, running, future = before.after_restart().flags, before.flags, after.flags
@@ -84,7 +84,7 @@ def compare(before: Kubelet, after: Kubelet) -> Iterator[Difference]:
             continue
         is_stale = stored.get(flag) != running.get(flag) and not is_resolved_by_systemd
         fix = (
-            "the kubelet's files have changed since it started: take that back, or apply it first with "
+            "the kubelet's files have changed since it started; revert the change, or apply it first with "
             "`systemctl daemon-reload && systemctl restart kubelet`"
             if is_stale
             else _where_flags_belong(flag, after)
@@ -96,11 +96,11 @@ def compare(before: Kubelet, after: Kubelet) -> Iterator[Difference]:
 def _where_flags_belong(flag: str, after: Kubelet) -> str:
     extra = after.unit.environment.get(kubelet_service.EXTRA_FLAGS_VARIABLE)
     path = origin(flag, after) or (extra.path if extra else kubelet_service.ENVIRONMENT_FILES[0])
-    return f"write the current flags as --NAME=VALUE into {path}, which is the file that counts afterwards"
+    return f"write the current flags as --NAME=VALUE into {path}, which is the file used after the adoption"
 
 
 def origin(flag: str, kubelet: Kubelet) -> str | None:
-    """The last file that gives the kubelet this flag."""
+    """Return the last file that passes this flag to the kubelet."""
     paths = [word.path for word in kubelet.unit.command_words() if word.value.partition("=")[0] == flag]
     return paths[-1] if paths else None
 
@@ -110,7 +110,7 @@ def _argument_variables(unit: UnitSettings) -> list[str]:
 
 
 def _normalize(unit: UnitSettings, unused: set[str]) -> dict[str, dict[str, Any]]:
-    """`unused`: the variables that only carry flags."""
+    """Normalize a unit for comparison. `unused` are the variables that only carry flags."""
     variables = {name: each.value for name, each in unit.environment.items() if name not in unused}
     fields: dict[str, dict[str, Any]] = {"env": variables}
     for section, name in unit.directives:
@@ -122,7 +122,7 @@ def _normalize(unit: UnitSettings, unused: set[str]) -> dict[str, dict[str, Any]
 
 
 def keeping_drop_in(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> str:
-    """The drop-in that takes back the differences which no rule allows; empty if there are none."""
+    """Return the drop-in that reverts the differences that no rule allows, or "" if there are none."""
     lost = [each for each in compare(before, after) if each.before is not None and not find_rule(each, rules)]
     flags = {each.path[0] for each in lost if each.subject != _UNIT}
     flags |= _from_replaced_files(before, after, rules)
@@ -138,7 +138,7 @@ def keeping_drop_in(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> s
 
 
 def _from_replaced_files(before: Kubelet, after: Kubelet, rules: Sequence[Rule]) -> set[str]:
-    """Flags that only the new kubeadm-flags.env would keep: a run may be interrupted before writing it."""
+    """Return the flags that only the new kubeadm-flags.env would keep, since a run may stop before that."""
     moved = {
         flag: value
         for flag, value in before.flags.items()
@@ -149,7 +149,7 @@ def _from_replaced_files(before: Kubelet, after: Kubelet, rules: Sequence[Rule])
 
 
 def _environment_lines(unit: UnitSettings, variables: set[str]) -> Iterator[str]:
-    """An environment file stays in use, so that it can still be edited."""
+    """Yield the lines that keep the variables. An environment file stays in use, so it can be edited."""
     for line in unit.values("Service", "Environment"):
         words = (word for word in unit_files.split_words(line) if word.partition("=")[0] in variables)
         yield from (f"Environment={_quote(word)}" for word in words)
@@ -160,7 +160,7 @@ def _environment_lines(unit: UnitSettings, variables: set[str]) -> Iterator[str]
 
 
 def _command_lines(before: Kubelet, after: Kubelet, flags: Iterable[str]) -> Iterator[str]:
-    """Flags from a file for the user's own flags are not copied: that file would silently stop counting."""
+    """Yield the ExecStart lines. Flags in the user's flags file are not copied, so that edits still apply."""
     kept = {flag for flag in flags if origin(flag, before) not in (None, *kubelet_service.ENVIRONMENT_FILES)}
     words = [f"--{name}={value}" for name, value in before.pairs if f"--{name}" in kept]
     command, extra, _ = "".join(after.unit.values("Service", "ExecStart")[-1:]).partition(

@@ -33,13 +33,13 @@ _CONFIG_PATHS = {"--config": kubelet_service.CONFIG, "--config-dir": kubelet_ser
 
 @dataclasses.dataclass(frozen=True)
 class KubeletChange:
-    """What is kept of a kubelet, and what still differs then."""
+    """The preserved settings of a kubelet, and the differences that remain."""
 
     kept: KeptKubelet = dataclasses.field(default_factory=KeptKubelet)
     differences: tuple[Difference, ...] = ()
     findings: tuple[Finding, ...] = ()
     flags: Mapping[str, Any] = dataclasses.field(default_factory=dict)
-    """Those that it will have."""
+    """The flags that the kubelet will have."""
 
 
 def read(
@@ -83,7 +83,7 @@ def _files(steps: Iterable[Step]) -> dict[str, bytes]:
 
 
 def _find_edited(host: HostView, kubelet: Kubelet) -> tuple[str, ...]:
-    """The configuration files whose content the running kubelet has not read."""
+    """Return the configuration files that have changed since the running kubelet read them."""
     paths = tuple(kubelet_config.find_files(host, kubelet))
     pid = batch_reads.fetch_and_read(host, lambda: host.unit(kubelet_service.UNIT)).pid
     return batch_reads.fetch_and_read(host, lambda: host.changed_since_start(pid, paths)) if pid else ()
@@ -102,7 +102,7 @@ def _check_command(before: Kubelet, after: Kubelet) -> Iterator[Finding]:
     if program and not posixpath.basename(program.value).startswith("kubelet"):
         yield Finding(
             "KubeletCommand",
-            f"{program.path} starts the kubelet through {program.value}, and kubeboot's unit does not",
+            f"{program.path} starts the kubelet through {program.value}, which kubeboot's unit does not do",
             "start the kubelet directly, and use directives such as ExecStartPre or CPUAffinity instead",
         )
     for kubelet, paths in ((before, _DATA_PATHS), (after, _CONFIG_PATHS)):
@@ -113,7 +113,7 @@ def _check_command(before: Kubelet, after: Kubelet) -> Iterator[Finding]:
                 where = kubelet_unit.origin(flag if value else "--config", kubelet) or "its unit"
                 yield Finding(
                     "KubeletPath",
-                    f"the kubelet {has}, and kubeboot's needs {path}",
+                    f"the kubelet {has}, but kubeboot requires {path}",
                     f"move or mount the files there, set {flag}={path} in {where}, and restart the kubelet",
                 )
 
@@ -122,8 +122,8 @@ def _check_config(edited: Sequence[str], invalid: Iterable[str]) -> Iterator[Fin
     if edited:
         yield Finding(
             "KubeletEdited",
-            f"{', '.join(edited)} changed after the kubelet started: the adoption puts that into effect",
-            "nothing, if that is meant; `systemctl restart kubelet` tries it first",
+            f"{', '.join(edited)} changed after the kubelet started, and the adoption will apply that change",
+            "no action is needed if this is intended; to test it first, run `systemctl restart kubelet`",
             "warning",
         )
     for problem in sorted(invalid):

@@ -1,4 +1,4 @@
-"""What else changes on a machine and in its Node: sysctls, files, labels, taints and addresses."""
+"""Compares a machine's sysctls and files, and its Node's labels, taints and addresses."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ _WITHOUT_FIXED_CONTENT = ("pki/", "kubeconfig/", "etcd/data-dir", "runtime/cni-"
 _CNI_CONFIG = Subject(
     cni_config.PATH,
     "CNIConfig",
-    "adopt the cluster with `networking: {podNetwork: none}` in --config FILE, which leaves the file",
+    "to keep the file, adopt the cluster with `networking: {podNetwork: none}` in --config FILE",
 )
 
 
 def compare_steps(task: Task, first_steps: Sequence[Step]) -> tuple[list[Difference], list[Finding]]:
-    """The sysctls and files that the machine's steps would change, and the steps that could not run."""
+    """Return the sysctls and files that the machine's steps would change, and the steps that are blocked."""
     host, steps = task.machine.view(), {step.id: step for step in (*task.plan.steps, *first_steps)}
     plan = Plan("adopt", "", tuple(steps.values()), task.plan.roles, task.plan.skipped).only(_is_compared)
     events: list[Event] = []
@@ -64,16 +64,20 @@ def _is_compared(step: Step) -> bool:
 
 def _describe(host: HostView, step: Step, result: StepFinished) -> Iterator[Difference]:
     if isinstance(step, EnsureSysctl) and result.state != "blocked":
-        fix = f"try it first with `sysctl -w {step.key}={step.value}`, and correct your file in /etc/sysctl.d"
+        fix = (
+            f"test the value with `sysctl -w {step.key}={step.value}`, then update your file in /etc/sysctl.d"
+        )
         if "conntrack" in step.key:
-            fix += "; or keep it, and kube-proxy, with `networking: {kubeProxy: false}` in --config FILE"
+            fix += (
+                "; to keep your value and kube-proxy, set `networking: {kubeProxy: false}` in --config FILE"
+            )
         current = batch_reads.fetch_and_read(host, lambda: host.sysctl(step.key))
         yield Difference(
             Subject(intended.SYSCTLS, f"Sysctl-{step.key}", fix), (step.key,), current, step.value
         )
     elif result.state == "drift":
         path = step.exact_file()
-        fix = f"kubeboot writes a file of that name: move yours away, as with `mv {path} {path}.own`"
+        fix = f"kubeboot writes a file with this name; move yours, for example with `mv {path} {path}.own`"
         subject = Subject(intended.FILES, f"File-{(path or step.id).replace('/', '-')}", fix)
         if result.change == "create":
             yield Difference(subject, (path or step.id,), None, "created")
@@ -89,7 +93,7 @@ def _plugins(data: bytes) -> dict[str, Any]:
 
 
 def compare_node(node: Object, steps: Iterable[Step], flags: Mapping[str, Any]) -> Iterator[Difference]:
-    """The Node as these steps, and a kubelet with these flags, would leave it."""
+    """Compare the Node with the result of these steps and of a kubelet with these flags."""
     future, name, addresses = node, node["metadata"]["name"], node_addresses(node)
     for step in steps:
         if isinstance(step, MarkNode):

@@ -1,4 +1,4 @@
-"""The cluster's API objects: the API server computes what each one would become, in a dry run."""
+"""Compares the cluster's API objects with the result of a server-side dry run."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ from kubeboot.steps.objects import EnsureObject, comparable, object_key
 _NEW = Subject(
     intended.NEW_OBJECTS,
     "DeletedObject",
-    "kubeadm had created them, and machines need them to join: `kubeadm init phase bootstrap-token` and "
-    "`kubeadm init phase upload-config all --config FILE` restore most; ignoring this error restores all",
+    "kubeadm created these objects, and machines need them to join; `kubeadm init phase bootstrap-token` and "
+    "`kubeadm init phase upload-config all --config FILE` restore most of them; if you ignore this error, "
+    "kubeboot restores them all",
 )
 _BOOKKEEPING = (
     "deprecated.daemonset.template.generation",
@@ -49,7 +50,7 @@ class ObjectChange:
 
 
 def read(cluster: Cluster, plan: Plan, group: str = "") -> Iterator[ObjectChange]:
-    """The objects of the lead's plan, or of one group of its steps."""
+    """Yield the objects of the primary control plane's plan, or of one group of its steps."""
     for step in plan.steps:
         own_group = step.id.partition("/")[0]
         if isinstance(step, EnsureObject) and group in ("", own_group) and (obj := _desired(step, cluster)):
@@ -58,7 +59,7 @@ def read(cluster: Cluster, plan: Plan, group: str = "") -> Iterator[ObjectChange
                 yield ObjectChange(live, _dry_run(cluster.api, live, obj))
             except (ApiError, ApiAccessDenied) as error:
                 lacks_namespace = live is None and error.status == 404
-                refusal = f"the API server refuses kubeboot's {describe_object(obj)}: {error.message}"
+                refusal = f"the API server rejects kubeboot's {describe_object(obj)}: {error.message}"
                 yield ObjectChange(live, obj, "" if lacks_namespace else refusal)
 
 
@@ -69,7 +70,7 @@ def _desired(step: EnsureObject, cluster: Cluster) -> Object:
 
 
 def _dry_run(api: Client, live: Object | None, obj: Object) -> Object:
-    """A workload's spec is replaced as a whole (`OwnFields`), which an apply would not show yet."""
+    """Return the future object. A workload's spec is replaced (`OwnFields`), which an apply cannot show."""
     if live is None or obj["kind"] not in WORKLOADS:
         return api.dry_run(obj)
     metadata = derived.deep_merge(comparable(live, {})["metadata"], obj["metadata"])
@@ -77,13 +78,13 @@ def _dry_run(api: Client, live: Object | None, obj: Object) -> Object:
 
 
 def compare(change: ObjectChange, spec: ClusterSpec) -> Iterator[Difference]:
-    """All differences of an object that the API server accepts."""
+    """Yield all differences of an object that the API server accepts."""
     if change.live is None:
         yield Difference(_NEW, (change.name,), None, "created")
     elif not change.refusal and change.live["kind"] != "Secret":
         meta, kind = change.live["metadata"], change.live["kind"].lower()
         where = f" -n {meta['namespace']}" if "namespace" in meta else ""
-        fix = f"take your change back with `kubectl{where} edit {kind} {meta['name']}`; "
+        fix = f"revert your change with `kubectl{where} edit {kind} {meta['name']}`; "
         fix += places.advice(change.name)
         subject = Subject(change.name, f"Object-{meta['name']}", fix)
         differences = between(subject, _normalize(change.live), _normalize(change.future))
@@ -93,7 +94,7 @@ def compare(change: ObjectChange, spec: ClusterSpec) -> Iterator[Difference]:
 
 
 def _normalize(obj: Object) -> dict[str, Any]:
-    """Permissions, subjects and the documents in a ConfigMap become fields of their own."""
+    """Normalize an object. Permissions, subjects and a ConfigMap's documents become separate fields."""
     fields = documents.normalize(comparable(obj, {}))
     for name in _BOOKKEEPING:
         fields["metadata"].get("annotations", {}).pop(name, None)

@@ -43,7 +43,7 @@ class Comparison:
 
 
 def compare(run: FleetRun, found: FoundCluster) -> Comparison:
-    """Compare the machines that are still kubeadm's, and before the first adoption the API objects."""
+    """Compare the machines that kubeadm still manages and, before the first adoption, the API objects."""
     cluster = staged_run.require_cluster(run)
     nodes = {node["metadata"]["name"]: node for node in cluster.api.list("v1", "Node", keep=without_images)}
     tasks = {name: task for name, task in found.tasks.items() if name in found.kubelets}
@@ -88,7 +88,7 @@ def _compare_machine(
 
 
 def _later_verification(spec: ClusterSpec) -> Iterator[Difference]:
-    """The flag that the run adds once it has seen the kubelets' certificates."""
+    """Yield the flag that the run adds once it has checked the kubelets' certificates."""
     is_set = any(each.name == _VERIFICATION for each in spec.api_server.extra_args)
     if spec.api_server.verify_kubelets is None and derived.kubelets_are_signed(spec) and not is_set:
         path = ("containers", "kube-apiserver", "command", f"--{_VERIFICATION}")
@@ -98,7 +98,7 @@ def _later_verification(spec: ClusterSpec) -> Iterator[Difference]:
 
 
 def _unequal(found: FoundCluster, task: Task) -> Iterator[Rule]:
-    """Settings in which a control plane differs from the lead, which `ControlPlanesDiffer` reports."""
+    """Yield rules for settings that differ from the primary's, since `ControlPlanesDiffer` reports them."""
     for component, own in found.pods.get(task.name, {}).items():
         lead = next(iter(found.pods.values()))[component]
         for settings in (own, lead) if own != lead else ():
@@ -129,7 +129,7 @@ def _judge(
     errors = (
         Finding(
             subject.finding,
-            f"kubeboot cannot keep this as it is, in {subject.name}: {'; '.join(texts)}",
+            f"kubeboot cannot preserve these settings of {subject.name}: {'; '.join(texts)}",
             subject.fix,
         )
         for subject, texts in unwanted.items()
@@ -140,7 +140,7 @@ def _judge(
 
 
 def _merge(changes: Iterable[Change]) -> tuple[Change, ...]:
-    """One entry for a change that several machines have."""
+    """Merge a change that several machines share into one entry."""
     merged: dict[Change, list[str]] = {}
     for change in changes:
         merged.setdefault(dataclasses.replace(change, machines=()), []).extend(change.machines)

@@ -23,7 +23,7 @@ _PATCHED = {user_patches.KUBELET: intended.KUBELET_CONFIG, user_patches.COREDNS:
 
 
 def for_machine(run: FleetRun, task: Task) -> tuple[Rule, ...]:
-    """The rules for one machine. If it is adopted later than its cluster, it gets what new machines get."""
+    """Return the rules for one machine. A machine adopted later gets the same settings as a new machine."""
     facts, spec = staged_run.require_cluster(run).facts, run.given_spec
     if facts.adoption and facts.adoption.started_at:
         spec = spec.model_copy(update={"node": run.factory.spec.node, "profile": facts.spec.profile})
@@ -31,7 +31,7 @@ def for_machine(run: FleetRun, task: Task) -> tuple[Rule, ...]:
 
 
 def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
-    """The rules for a configuration that has only what the user has given."""
+    """Return the rules for a configuration that contains only what the user has specified."""
     kubelet = derived.kubelet_config(spec, security.kubelet_fields(spec))
     dns, has_mtu = spec.dns.model_fields_set, spec.networking.mtu is not None
     fields: Mapping[str, Iterable[str]] = {
@@ -72,7 +72,7 @@ def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
 
 
 def _gets_value_from(settings: Mapping[str, object], difference: Difference) -> bool:
-    """Also a default that goes away, as those of `evictionHard` do once one threshold is set."""
+    """Return whether the settings cause the difference, even by dropping a default (`evictionHard`)."""
     wanted = value_at(without_zeros(settings), difference.path)
     return difference.path[0] in settings and difference.after == wanted
 
@@ -101,7 +101,7 @@ def _is_extended(difference: Difference) -> bool:
 
 
 def _leaves(document: Mapping[str, object], path: Path = ()) -> Iterator[str]:
-    """The names of the fields that a document sets or removes."""
+    """Yield the names of the fields that a document sets or removes."""
     for name, value in document.items():
         if isinstance(value, Mapping) and "$patch" not in value:
             yield from _leaves(value, (*path, name))

@@ -1,4 +1,4 @@
-"""A control plane's static pods, field by field: their differences, and the settings that keep them."""
+"""Compares a control plane's static pods field by field, and derives the settings that preserve them."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class PodChange:
 
 
 def read(host: HostView, plan: Plan) -> tuple[PodChange, ...]:
-    """Those of kubeadm's static pods that the plan replaces."""
+    """Return the kubeadm static pods that the plan replaces."""
     planned = (step.pod for step in plan.steps if isinstance(step, EnsureStaticPod))
     pods = {pod.path: pod for pod in planned if pod.name in adopted_pods.COMPONENTS}
     optional = {volume.path for pod in pods.values() for volume in pod.volumes if volume.optional}
@@ -54,9 +54,9 @@ def read(host: HostView, plan: Plan) -> tuple[PodChange, ...]:
 
 
 def read_settings(change: PodChange, requested: Sequence[Rule] = ()) -> PodSettings:
-    """The manifest's flags, variables and volumes, and a patch for the rest; ValueError if it is damaged.
+    """Return the manifest's flags, variables, volumes and a patch for the rest. Raise ValueError if damaged.
 
-    A patch never has the command, which differs between machines, or the image, which upgrades replace.
+    A patch never contains the command, which differs between machines, or the image, which upgrades replace.
     """
     settings, name = adopted_pods.read_settings(change.pod, change.manifest), change.pod.name
     settings = _with_shared_etcd_client(settings, change.pod)
@@ -86,7 +86,7 @@ def _with_shared_etcd_client(settings: PodSettings, pod: StaticPod) -> PodSettin
 
 
 def compare(change: PodChange, spec: ClusterSpec) -> Iterator[Difference]:
-    """All differences between the manifest and the one that replaces it."""
+    """Yield all differences between the manifest and the one that replaces it."""
     name = change.pod.name
     before, after = (
         _normalize(each, name) for each in (render.load_untrusted(change.manifest), change.future)
@@ -97,9 +97,9 @@ def compare(change: PodChange, spec: ClusterSpec) -> Iterator[Difference]:
     for each in images.without_mirrors(between(_subject(change.pod), before, after), spec):
         if each.field == f"containers.{name}.image":
             fix = (
-                f"ConfigMap kubeadm-config has {spec.kubernetes_version} from "
-                f"{spec.artifacts.image_repository}: "
-                f"finish an interrupted `kubeadm upgrade`, or correct that ConfigMap or {change.pod.path}"
+                f"ConfigMap kubeadm-config specifies {spec.kubernetes_version} from "
+                f"{spec.artifacts.image_repository}; "
+                f"finish the interrupted `kubeadm upgrade`, or correct that ConfigMap or {change.pod.path}"
             )
             yield dataclasses.replace(each, subject=Subject(each.subject.name, "ControlPlaneImage", fix))
         elif each.path[0] != "paths" or each.before is not None:
@@ -112,7 +112,7 @@ def _subject(pod: StaticPod) -> Subject:
 
 
 def _respell(command: Mapping[str, str], version: str) -> dict[str, str]:
-    """etcd accepts the names that flags had while they were experimental."""
+    """Normalize flag names, because etcd also accepts the names they had while they were experimental."""
     flags = tuple((name[2:], value) for name, value in command.items() if name != "program")
     return {
         "program": command["program"],
@@ -121,9 +121,9 @@ def _respell(command: Mapping[str, str], version: str) -> dict[str, str]:
 
 
 def _normalize(manifest: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """With `paths`: where the machine has the file that each flag names.
+    """Normalize a manifest, and add `paths`: the host path of the file that each flag refers to.
 
-    That stands for etcd's data volume too, which kubeboot always mounts at its path on the machine.
+    `paths` also covers the etcd data volume, which kubeboot always mounts at its host path.
     """
     pod = documents.normalize({**manifest, "status": None})
     container = pod["spec"]["containers"][name]
@@ -138,13 +138,13 @@ def _normalize(manifest: Mapping[str, Any], name: str) -> dict[str, Any]:
 
 
 def flag_paths(pod: Mapping[str, Any], name: str) -> dict[str, str]:
-    """The paths on the machine that the flags of a normalized pod's container lead to, by flag."""
+    """Return the host path that each flag of a normalized pod's container refers to."""
     command = pod["spec"]["containers"][name]["command"]
     return {flag: path for flag, value in command.items() if (path := host_path(pod, name, value))}
 
 
 def host_path(pod: Mapping[str, Any], name: str, path: str) -> str | None:
-    """Where the machine has a path of that container; None if it is in no hostPath volume."""
+    """Return the host path for a path in the container, or None if it is not in a hostPath volume."""
     mount = _find_mount(pod["spec"]["containers"][name], path)
     source = mount and pod["spec"]["volumes"].get(mount["name"], {}).get("hostPath")
     if not mount or not source:

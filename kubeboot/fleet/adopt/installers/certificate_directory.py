@@ -1,6 +1,6 @@
-"""Another certificatesDir, such as kubespray's /etc/kubernetes/ssl, to which /etc/kubernetes/pki is a link.
+"""A custom certificatesDir, such as kubespray's /etc/kubernetes/ssl, that /etc/kubernetes/pki links to.
 
-The files stay where they are. kubeboot names them by the link, so that new machines need no such directory.
+The files stay where they are. kubeboot uses them through the link, so new machines need no such directory.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _VOLUME = "former-certificates-dir"
 
 
 def find(host: HostView) -> str | None:
-    """The directory; None if the usual one is no link."""
+    """Return the custom directory, or None if the standard directory is not a symbolic link."""
     stat = batch_reads.fetch_and_read(host, lambda: host.stat(PKI_DIRECTORY))
     if stat is None or not stat.target:
         return None
@@ -27,14 +27,14 @@ def find(host: HostView) -> str | None:
 
 
 def with_usual_paths(data: bytes, directory: str | None) -> bytes:
-    """A document in which the paths below that directory lead through the link."""
+    """Rewrite the paths under that directory in a document so that they go through the link."""
     if directory is None:
         return data
     return re.sub(rb"(?<![\w./-])%b(?![\w.-])" % re.escape(directory.encode()), PKI_DIRECTORY.encode(), data)
 
 
 def as_usual_manifest(manifest: bytes, directory: str | None) -> bytes:
-    """The same for a static pod, which keeps its mount: a webhook's kubeconfig may name a file in it."""
+    """Rewrite a static pod's paths, but keep its mount, which a webhook's kubeconfig may refer to."""
     usual = with_usual_paths(manifest, directory)
     if usual == manifest:
         return manifest
@@ -58,7 +58,7 @@ def describe(host: HostView) -> Iterator[Finding]:
     if directory := find(host):
         yield Finding(
             "CertificatesDir",
-            f"certificates stay in {directory}; settings will name them by the link {PKI_DIRECTORY}",
-            "nothing, but keep that link",
+            f"the certificates stay in {directory}; kubeboot will use them through the link {PKI_DIRECTORY}",
+            "no action is needed, but do not remove that link",
             "warning",
         )

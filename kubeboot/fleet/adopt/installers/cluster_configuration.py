@@ -1,6 +1,6 @@
 """The ClusterConfiguration of a running cluster: ConfigMap kubeadm-config, corrected by the manifests.
 
-The rules for new clusters do not apply while it is read. What they find is reported with all other findings.
+The validation rules for new clusters are not applied while reading. Violations are reported as findings.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, read_each
 
 RANGES = "AddressRanges"
-"""The finding on ranges that kubeboot does not support."""
+"""The name of the finding for address ranges that kubeboot does not support."""
 _NAME = f"ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEADM}"
 _KIND = "ClusterConfiguration"
 _IN_MANIFESTS = frozenset(
@@ -37,12 +37,12 @@ _IN_MANIFESTS = frozenset(
 
 
 def read_document(api: ApiView) -> dict[str, Any]:
-    """The document as kubeadm has stored it."""
+    """Return the document as kubeadm stored it."""
     found = api.get("v1", "ConfigMap", configmaps.KUBEADM, KUBE_SYSTEM) or {}
     text = str((found.get("data") or {}).get(configmaps.KUBEADM_KEY, ""))
-    hint = "`kubeadm init phase upload-config all --config FILE` writes it again"
+    hint = "recreate it with `kubeadm init phase upload-config all --config FILE`"
     if not text:
-        message = f"the cluster has no {_NAME}, which describes it"
+        message = f"the cluster has no {_NAME}, from which kubeboot reads its configuration"
         raise errors.Unreachable(message, hint=hint, reason=cluster.NOT_KUBEBOOT)
     try:
         return dict(render.load_untrusted(text))
@@ -52,7 +52,7 @@ def read_document(api: ApiView) -> dict[str, Any]:
 
 
 def read_spec(api: ApiView, control_plane: HostView | None) -> ClusterSpec:
-    """The cluster's settings; ConfigProblems only for fields that kubeadm would not read either."""
+    """Return the cluster's settings. Raise ConfigProblems only for fields that kubeadm would reject too."""
     fields = {**_without_manifest_fields(read_document(api)), "apiVersion": kubeadm_documents.API_VERSION}
     [document], _ = yaml_document.parse(render.dump(fields).encode(), _NAME)
     translated = kubeadm_documents.translate(document, _KIND)
@@ -78,7 +78,7 @@ def _without_manifest_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _read_manifests(host: HostView) -> ClusterSpec:
-    """Settings that the ConfigMap lacks, such as the port, or that people change only in the manifests."""
+    """Read settings that the ConfigMap lacks, such as the port, or that users edit only in the manifests."""
     server, manager = read_each(
         lambda name: local_member.manifest_flags(local_member.read_manifest(host, name)),
         ("kube-apiserver", "kube-controller-manager"),
@@ -103,7 +103,7 @@ def _read_manifests(host: HostView) -> ClusterSpec:
 
 
 def _endpoint(spec: ClusterSpec) -> str | None:
-    """With the port that kubeadm assumes. A proxy on each machine is no endpoint for new machines."""
+    """Return the endpoint with kubeadm's default port, or None for a proxy that is local to each machine."""
     text = spec.control_plane_endpoint
     if not text or is_loopback(text):
         return None
@@ -111,7 +111,7 @@ def _endpoint(spec: ClusterSpec) -> str | None:
 
 
 def is_loopback(endpoint: str) -> bool:
-    """Whether HOST or HOST:PORT names the machine on which it is used."""
+    """Return whether HOST or HOST:PORT refers to the local machine."""
     host = addresses.split(endpoint, 0)[0]
     address = syntax.parse_ip(host)
     return host == "localhost" or (address is not None and address.is_loopback)
@@ -125,23 +125,25 @@ def find_replaced_endpoint(api: ApiView) -> Iterator[Finding]:
             "LoopbackEndpoint",
             f"a new machine cannot reach the endpoint {stored}, so the cluster gets another one: by default "
             "haproxy on its first control plane",
-            "nothing: your own proxies stay; or choose one with `controlPlaneEndpoint` in --config FILE",
+            "no action is needed, and your own proxies stay; to choose the endpoint, set "
+            "`controlPlaneEndpoint` in --config FILE",
             "warning",
         )
 
 
 def as_finding(problem: Problem) -> Finding:
-    """What a rule for new clusters means for one that runs."""
+    """Convert a violated rule for new clusters into a finding for a running cluster."""
     field = format_path(problem.path)
     finding = Finding(
         "Setting",
         f"{field}, as `adopt --dry-run` prints it: {problem.message}",
-        f"{problem.fix or 'give it another value'}: where the cluster has it, or in --config FILE",
+        f"{problem.fix or 'set another value'}; change it in the cluster or in --config FILE",
     )
     if field == "clusterName":
-        message = f"no new cluster could have this name: {problem.message}"
-        return Finding("ClusterName", message, "nothing: it stays; leave it out of Cluster files", "warning")
+        message = f"this name would be invalid for a new cluster: {problem.message}"
+        hint = "no action is needed, and the cluster keeps its name; leave it out of Cluster files"
+        return Finding("ClusterName", message, hint, "warning")
     if field in ("networking.podSubnet", "networking.serviceSubnet"):
-        hint = "go on with kubeadm: the ranges of a running cluster cannot change, so it cannot be adopted"
+        hint = "keep using kubeadm: this cluster cannot be adopted, because its address ranges cannot change"
         return dataclasses.replace(finding, name=RANGES, hint=hint)
     return finding

@@ -1,4 +1,4 @@
-"""A cluster DNS that kubeadm has not installed, such as the CoreDNS of kubespray. It stays its owner's."""
+"""Detects a cluster DNS that kubeadm did not install, such as kubespray's CoreDNS. It stays user-managed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kubeboot.kube.clients.api import ApiView
 
 
 def difference(api: ApiView, spec: ClusterSpec) -> str | None:
-    """Why kubeboot's CoreDNS cannot take its place; None if it can."""
+    """Return why kubeboot's CoreDNS cannot replace the cluster DNS, or None if it can."""
     deployment = api.get("apps/v1", "Deployment", "coredns", KUBE_SYSTEM)
     service = api.get("v1", "Service", "kube-dns", KUBE_SYSTEM)
     usual = coredns.service_address(spec.model_copy(update={"dns": Dns()}))
@@ -24,4 +24,4 @@ def difference(api: ApiView, spec: ClusterSpec) -> str | None:
     if service is not None and (address := service["spec"].get("clusterIP", usual)) != usual:
         return f"Service kube-dns has the address {address}, not {usual}"
     is_disabled = derived.value_at(cluster_configuration.read_document(api), "dns.disabled")
-    return "kubeadm has not installed it" if is_disabled else None
+    return "it was not installed by kubeadm" if is_disabled else None

@@ -1,4 +1,4 @@
-"""Which installer has made a cluster, and whether it would go on changing the cluster after an adoption."""
+"""Detects which installer created a cluster, and whether it would keep changing it after an adoption."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _RENEWAL_TIMER = "k8s-certs-renew.timer"
 
 @dataclasses.dataclass(frozen=True)
 class Installer:
-    """An installer that acts only when somebody runs its `commands`.
+    """An installer that acts only when a user runs its `commands`.
 
     It is recognised by a `label` of Nodes, or by a text in one of the `files` of a control plane.
     """
@@ -42,7 +42,7 @@ INSTALLERS = (
 
 
 def recognise(nodes: Sequence[Object], control_plane: HostView) -> Installer | None:
-    """The installer; None for kubeadm alone."""
+    """Return the installer, or None if the cluster was created with plain kubeadm."""
     paths = [path for installer in INSTALLERS for path, _ in installer.files]
     files = batch_reads.fetch_and_read(control_plane, lambda: read_each(control_plane.read, paths))
     for installer in INSTALLERS:
@@ -53,11 +53,11 @@ def recognise(nodes: Sequence[Object], control_plane: HostView) -> Installer | N
 
 
 def find_problems(nodes: Sequence[Object], control_plane: HostView) -> Iterator[Finding]:
-    """Name the installer. A controller that replaces machines is an error."""
+    """Report the installer. A controller that replaces machines is an error."""
     if installer := recognise(nodes, control_plane):
         yield Finding(
             "Installer",
-            f"{installer.name} has made this cluster",
+            f"this cluster was created by {installer.name}",
             f"after the adoption, do not run {installer.commands} on it: that would overwrite the kubelets "
             "and the control plane",
             "warning",
@@ -65,17 +65,17 @@ def find_problems(nodes: Sequence[Object], control_plane: HostView) -> Iterator[
     if managed := _marked(nodes, "annotations", _MACHINE):
         yield Finding(
             CLUSTER_API,
-            f"Cluster API manages {shortened(managed)}: its controllers would go on replacing machines with "
-            "kubeadm, and updating CoreDNS and kube-proxy",
-            "go on with Cluster API; only if its management cluster is gone for good: "
+            f"Cluster API manages {shortened(managed)}; its controllers would continue to replace machines "
+            "using kubeadm, and to update CoreDNS and kube-proxy",
+            "keep using Cluster API; only if its management cluster no longer exists, run: "
             f"kubectl annotate nodes --all {_MACHINE}-",
         )
     if managed := _marked(nodes, "labels", _MACHINE_CONTROLLER):
         yield Finding(
             "MachineController",
-            f"KubeOne's machine-controller manages {shortened(managed)}: it would go on replacing them by "
-            "machines without kubeboot's kubelet",
-            "go on with KubeOne, or replace these machines by its staticWorkers first",
+            f"KubeOne's machine-controller manages {shortened(managed)}; it would continue to replace them "
+            "with machines that lack kubeboot's kubelet",
+            "keep using KubeOne, or first replace these machines with KubeOne staticWorkers",
         )
 
 
@@ -84,7 +84,7 @@ def _marked(nodes: Iterable[Object], field: str, key: str) -> list[str]:
 
 
 def renewal_timer(context: PreflightContext) -> Iterator[Finding]:
-    """The timer of kubespray and KubeKey runs kubeadm by its full path, past the guard on the PATH."""
+    """Report the timer of kubespray and KubeKey, which bypasses the guard by calling kubeadm's full path."""
     timer = context.host.unit(_RENEWAL_TIMER)
     if timer.enabled or timer.active == "active":
         yield Finding(
