@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import collections
 import contextlib
 import dataclasses
@@ -17,18 +18,18 @@ from contextlib import AbstractContextManager
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import TYPE_CHECKING
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from kubeboot import errors, tls
+from kubeboot import answer_limits, errors, tls
 from kubeboot.answer_limits import AnswerLimits
 
 if TYPE_CHECKING:
-    import httpx2
+    import httpcore2
 
 
 # HTTP requests: TLS is verified, https never redirects to http, and no other server gets the credentials.
 #
-# They use httpx2, which is imported with the first request, because that takes 0.17 s of CPU.
+# They use httpcore2, which is imported with the first request, because that is slow.
 
 MAX_REDIRECTS = 6
 CONNECTIONS = 16
@@ -39,6 +40,9 @@ _REDIRECTED_METHODS = ("GET", "HEAD")
 _REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
 _MAX_CONNECT_FAILURES = 4
 _MAX_DRAINED = 1 << 16
+_KEEP_ALIVE_SECONDS = 5.0
+_UNESCAPED = "!$%&'()*+,/:;=?@[\\]^`{|}"
+"""Characters that stay as they are in a path or query: a signed URL must not change."""
 
 
 Body = bytes | Callable[[], Iterator[bytes]] | None
@@ -70,7 +74,7 @@ class HttpClient:
         self._limits = limits or Timeouts()
         self._environ = environ
         self._lock = threading.Lock()
-        self._clients: dict[str | None, httpx2.Client] = {}
+        self._pools: dict[str | None, httpcore2.ConnectionPool] = {}
         self._connect_failures: dict[str, tuple[str, ...]] = {}
 
     @contextlib.contextmanager
@@ -97,28 +101,34 @@ class HttpClient:
 
     @contextlib.contextmanager
     def _request(self, url: str, headers: Mapping[str, str], method: str, body: Body) -> Iterator[Response]:
-        client = self._client(url)
-        sent_headers = {"User-Agent": "kubeboot", "Accept-Encoding": "identity", **headers}
+        target, url_headers = _parse_url(url)
+        pool = self._pool(url)
+        defaults = {"User-Agent": "kubeboot", "Accept": "*/*", "Accept-Encoding": "identity"}
+        sent_headers = _encode_headers({**defaults, **headers, **url_headers})
         content = body() if callable(body) else body
         until_body = AnswerLimits(self._limits.read, _MAX_HEAD)
         timeouts = {"connect": self._limits.connect, "read": until_body, "write": self._limits.read}
         with contextlib.ExitStack() as stack:
-            with _translate_errors(url), self._count_connect_failures(url):
+            with _translate_errors(), self._count_connect_failures(url):
                 answer = stack.enter_context(
-                    client.stream(
-                        method, url, headers=sent_headers, content=content, extensions={"timeout": timeouts}
+                    pool.stream(
+                        method,
+                        target,
+                        headers=sent_headers,
+                        content=content,
+                        extensions={"timeout": timeouts},
                     )
                 )
             until_body.lift()
-            chunks = _require_rate(_chunks(url, answer), self._limits.slow)
-            reply = Response(answer.status_code, answer.headers, url, chunks, self._limits.slow)
+            chunks = _require_rate(_chunks(answer), self._limits.slow)
+            reply = Response(answer.status, _decode_headers(answer.headers), url, chunks, self._limits.slow)
             yield reply
             _drain(reply, method)
 
     @contextlib.contextmanager
     def _count_connect_failures(self, url: str) -> Iterator[None]:
         """Fail at once when a server could not be reached several times in a row."""
-        import httpx2
+        import httpcore2
 
         server = origin(url)
         failures = self._connect_failures.get(server, ())
@@ -126,37 +136,90 @@ class HttpClient:
             raise DownloadError(f"was unreachable on earlier attempts: {failures[-1]}")
         try:
             yield
-        except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
-            self._connect_failures[server] = (*failures, _failure(url, error).why)
+        except (httpcore2.ConnectError, httpcore2.ConnectTimeout, httpcore2.ProxyError) as error:
+            self._connect_failures[server] = (*failures, _failure(error).why)
             raise
         self._connect_failures[server] = ()
 
-    def _client(self, url: str) -> httpx2.Client:
-        import httpx2
+    def _pool(self, url: str) -> httpcore2.ConnectionPool:
+        import httpcore2
 
-        from kubeboot.artifacts import http_backend
+        from kubeboot import http_backend
 
         proxy_url = proxy_for(url, self._environ)
         with self._lock:
-            if proxy_url not in self._clients:
-                is_tls_proxy = (proxy_url or "").startswith("https://")
-                proxy_tls = _tls_context(self._authority) if is_tls_proxy else None
-                transport = httpx2.HTTPTransport(
-                    verify=_tls_context(self._authority),
-                    proxy=httpx2.Proxy(proxy_url, ssl_context=proxy_tls) if proxy_url else None,
-                    trust_env=False,
-                    limits=httpx2.Limits(max_connections=CONNECTIONS),
+            if proxy_url not in self._pools:
+                self._pools[proxy_url] = httpcore2.ConnectionPool(
+                    ssl_context=_tls_context(self._authority),
+                    proxy=_proxy(proxy_url, self._authority) if proxy_url else None,
+                    max_connections=CONNECTIONS,
+                    keepalive_expiry=_KEEP_ALIVE_SECONDS,
+                    network_backend=http_backend.Backend(),
                 )
-                transport._pool._network_backend = http_backend.Backend()  # httpx2 has no parameter for it
-                self._clients[proxy_url] = httpx2.Client(transport=transport, trust_env=False)
-            return self._clients[proxy_url]
+            return self._pools[proxy_url]
 
     def close(self) -> None:
         """Drop every connection."""
         with self._lock:
-            for client in self._clients.values():
-                client.close()
-            self._clients.clear()
+            for pool in self._pools.values():
+                pool.close()
+            self._pools.clear()
+
+
+def _parse_url(url: str) -> tuple[httpcore2.URL, dict[str, str]]:
+    """Return the URL for httpcore2, and the headers that follow from it: Host, and a login if it has one."""
+    import httpcore2
+
+    try:
+        parts = urlsplit(url)
+        host = (parts.hostname or "").encode("idna").decode()
+        port = None if parts.port == _PORTS.get(parts.scheme) else parts.port
+        target = quote((parts.path or "/") + (f"?{parts.query}" if parts.query else ""), safe=_UNESCAPED)
+    except ValueError:
+        raise DownloadError("is not a valid URL") from None
+    if parts.scheme not in SCHEMES:
+        raise DownloadError(f"has the unsupported scheme `{parts.scheme}`")
+    if not host:
+        raise DownloadError("is not a valid URL")
+    headers = {"Host": (f"[{host}]" if ":" in host else host) + (f":{port}" if port else "")}
+    if login := _basic_login(parts):
+        headers["Authorization"] = login
+    return httpcore2.URL(scheme=parts.scheme, host=host, port=port, target=target), headers
+
+
+def _basic_login(parts: SplitResult) -> str:
+    """Return the header value for the user and password in a URL; empty if it has neither."""
+    if not (parts.username or parts.password):
+        return ""
+    login = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
+    return f"Basic {base64.b64encode(login.encode()).decode()}"
+
+
+def _proxy(url: str, authority: str | None) -> httpcore2.Proxy:
+    """Return a proxy that is sent the whole URL of an http request, and tunnels https with CONNECT."""
+    import httpcore2
+
+    address, headers = _parse_url(url)
+    login = headers.get("Authorization")
+    return httpcore2.Proxy(
+        address,
+        headers={"Proxy-Authorization": login} if login else None,
+        ssl_context=_tls_context(authority) if address.scheme == b"https" else None,
+    )
+
+
+def _encode_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+    """Encode request headers, with Host first, as RFC 9110 recommends."""
+    ordered = sorted(headers.items(), key=lambda header: header[0] != "Host")
+    return [(name.encode(), value.encode()) for name, value in ordered]
+
+
+def _decode_headers(raw: list[tuple[bytes, bytes]]) -> dict[str, str]:
+    """Return response headers by their lower-case names. Repeated headers are joined with commas."""
+    values: dict[str, list[str]] = {}
+    for name, value in raw:
+        values.setdefault(name.decode().lower(), []).append(value.decode(errors="replace"))
+    return {name: ", ".join(each) for name, each in values.items()}
 
 
 def _redirected_headers(headers: Mapping[str, str], old_url: str, new_url: str) -> Mapping[str, str]:
@@ -188,9 +251,12 @@ def _drain(reply: Response, method: str) -> None:
             collections.deque(reply.chunks, maxlen=0)
 
 
-def _chunks(url: str, answer: httpx2.Response) -> Iterator[bytes]:
-    with _translate_errors(url):
-        yield from answer.iter_raw()  # without a chunk size, which would lose a part of a broken answer
+def _chunks(answer: httpcore2.Response) -> Iterator[bytes]:
+    with _translate_errors():
+        try:
+            yield from answer.iter_stream()
+        except TimeoutError:  # a pause in the body, not a slow start
+            raise DownloadError("stopped responding", retryable=True) from None
 
 
 def _require_rate(
@@ -212,22 +278,28 @@ def _require_rate(
 
 
 @contextlib.contextmanager
-def _translate_errors(url: str) -> Iterator[None]:
-    """Turn httpx2's errors into Failures."""
-    import httpx2
+def _translate_errors() -> Iterator[None]:
+    """Turn the errors of httpcore2 and of sockets into DownloadErrors."""
+    import httpcore2
 
     try:
         yield
-    except httpx2.InvalidURL:
-        raise DownloadError("is not a valid URL") from None
-    except httpx2.TransportError as error:
-        raise _failure(url, error) from None
-    except TimeoutError:
+    except answer_limits.TooSlow:
         raise TooSlow("took too long to start its response", retryable=True) from None
+    except answer_limits.TooLarge as error:
+        raise DownloadError(f"sent {error} of headers") from None
+    except (
+        OSError,
+        httpcore2.NetworkError,
+        httpcore2.ProtocolError,
+        httpcore2.ProxyError,
+        httpcore2.TimeoutException,
+    ) as error:
+        raise _failure(error) from None
 
 
-def _failure(url: str, error: httpx2.TransportError) -> DownloadError:
-    import httpx2
+def _failure(error: Exception) -> DownloadError:
+    import httpcore2
 
     causes = list(errors.causes(error))
     for cause in causes:
@@ -235,12 +307,10 @@ def _failure(url: str, error: httpx2.TransportError) -> DownloadError:
             return DownloadError(f"has a certificate that is not trusted: {cause.verify_message}")
         if isinstance(cause, ssl.SSLError):
             return DownloadError(f"caused a TLS error: {cause.reason or cause}")
-    if isinstance(error, httpx2.ConnectTimeout):
+    if isinstance(error, httpcore2.ConnectTimeout):
         return DownloadError("does not respond", retryable=True)
-    if isinstance(error, httpx2.TimeoutException):
+    if isinstance(error, TimeoutError):
         return DownloadError("stopped responding", retryable=True)
-    if isinstance(error, httpx2.UnsupportedProtocol):
-        return DownloadError(f"has the unsupported scheme `{urlsplit(url).scheme}`")
     reasons = [cause.strerror for cause in causes if isinstance(cause, OSError) and cause.strerror]
     return DownloadError(
         (reasons[-1] if reasons else str(error) or "closed the connection").lower(), retryable=True
@@ -261,7 +331,7 @@ _RATE_LIMIT_HINT = (
 class Response:
     """A response with its body as a stream, which raises DownloadError when the connection breaks.
 
-    `seconds`: the time limit for reading the whole body as a document.
+    `headers` have lower-case names. `seconds`: the time limit for reading the whole body as a document.
     """
 
     status: int

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import select
+import socket
 import ssl
+import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from kubeboot import errors
 from kubeboot.artifacts.download import DownloadRequest
-from kubeboot.artifacts.http import HttpClient
+from kubeboot.artifacts.http import DownloadError, HttpClient
 from kubeboot.pki.build import KeyPair
 from tests.e2e.sites.identity import Identity
 from tests.fakes import downloads as fake
@@ -62,7 +66,7 @@ def test_what_became_of_each_mirror_is_said(scene: Scene) -> None:
     urls = (f"{scene.url}/a?token=secret", "https://127.0.0.1:1/b")
     with pytest.raises(errors.Unreachable) as caught:
         scene.downloader().fetch(DownloadRequest("kubelet", SUM, urls))
-    assert f"{scene.url}/a answers 404 Not Found" in caught.value.message
+    assert f"{scene.url}/a returned 404 Not Found" in caught.value.message
     assert "https://127.0.0.1:1/b connection refused" in caught.value.message
     assert "secret" not in caught.value.message
 
@@ -71,7 +75,7 @@ def test_who_cannot_be_reached_is_not_waited_for_again_and_again(scene: Scene) -
     for n in range(3):
         with pytest.raises(errors.Unreachable) as caught:
             scene.downloader().fetch(DownloadRequest("kubelet", f"{n}" * 64, ("https://127.0.0.1:1/b",)))
-    assert "could not be reached before" in caught.value.message
+    assert "was unreachable on earlier attempts" in caught.value.message
     assert len(scene.slept) == 3
 
 
@@ -91,7 +95,7 @@ def test_a_certificate_of_another_name_is_refused(scene: Scene) -> None:
 def test_a_plain_server_is_no_tls_server(scene: Scene) -> None:
     with fake.serving(fake.Site(), secure=False) as url:
         found = refusal(scene, urls=(url.replace("http:", "https:"),))  # type: ignore[arg-type]
-    assert "does not speak TLS" in found.message
+    assert "caused a TLS error" in found.message
 
 
 def test_a_plain_mirror_may_give_what_is_known_by_its_sum(scene: Scene) -> None:
@@ -137,3 +141,70 @@ def test_the_ca_file_is_trusted_for_a_proxy_too(scene: Scene, authority: str) ->
         web = HttpClient(authority, PATIENT, environ={"http_proxy": url})
         with contextlib.closing(web), web.open("http://mirror.example/kubelet") as reply:
             assert reply.read(len(DATA) + 1) == DATA
+
+
+def test_a_login_in_a_url_is_sent_and_the_path_is_escaped(scene: Scene) -> None:
+    url = scene.url.replace("://", "://me:p%40ss@") + "/a b/\u00e4;v=1?x=%2F+y"
+    with scene.web.open(url) as reply:
+        assert reply.status == 404
+    asked = scene.site.asked[0]
+    assert asked.path.startswith("/a%20b/%C3%A4;v=1")
+    assert asked.headers["authorization"] == "Basic bWU6cEBzcw=="
+    assert asked.headers["host"] == scene.url.partition("://")[2]
+
+
+@pytest.mark.parametrize("url", ["https://", "https://localhost:port/", "https://[::1/", "ftp://localhost/"])
+def test_a_url_that_cannot_be_requested_is_a_download_error(url: str) -> None:
+    with (
+        pytest.raises(DownloadError, match=r"valid URL|unsupported scheme"),
+        HttpClient(environ={}).open(url),
+    ):
+        pass
+
+
+@contextlib.contextmanager
+def tunnel(port: int, context: ssl.SSLContext | None, heads: list[bytes]) -> Iterator[int]:
+    """A proxy that leads one CONNECT request to this local port, whatever it asks for."""
+
+    def serve(listener: socket.socket) -> None:
+        client = listener.accept()[0]
+        client = context.wrap_socket(client, server_side=True) if context else client
+        with client, socket.create_connection(("127.0.0.1", port)) as server, contextlib.suppress(OSError):
+            heads.append(client.recv(1 << 16))
+            client.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+            while ready := select.select([client, server], [], [], 10)[0]:
+                if not (data := ready[0].recv(1 << 16)):
+                    return
+                (server if ready[0] is client else client).sendall(data)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(10)
+        thread = threading.Thread(target=serve, args=(listener,))
+        thread.start()
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            thread.join()
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("name", ["mirror.example", "other.example"])
+def test_https_is_tunnelled_through_a_proxy_and_verified(scheme: str, name: str, tmp_path: Path) -> None:
+    identity = Identity.new()
+    (tmp_path / "ca.pem").write_bytes(identity.ca)
+    (tmp_path / "proxy.pem").write_bytes(identity.server(["localhost"]))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "proxy.pem")
+    certificate = KeyPair(identity.server(["mirror.example"]), b"")
+    server, heads = tls.Server(lambda request: tls.Reply(body=DATA), certificate), list[bytes]()
+    with server.running(), tunnel(server.port, context if scheme == "https" else None, heads) as port:
+        environ = {"https_proxy": f"{scheme}://me:p%40ss@localhost:{port}"}
+        with contextlib.closing(HttpClient(str(tmp_path / "ca.pem"), environ=environ)) as web:
+            if name == "mirror.example":
+                with web.open(f"https://{name}/", method="PUT", body=DATA) as reply:
+                    assert reply.read(len(DATA) + 1) == DATA
+            else:
+                with pytest.raises(DownloadError, match="not trusted"), web.open(f"https://{name}/"):
+                    pass
+    assert heads[0].startswith(f"CONNECT {name}:443 ".encode())
+    assert b"Proxy-Authorization: Basic bWU6cEBzcw==" in heads[0]

@@ -80,9 +80,8 @@ def _read_head(sock: socket.socket, limits: AnswerLimits) -> bytes:
 
 # HTTPS requests to one server, from any thread, over kept-alive connections.
 #
-# It uses httpcore2, the engine of httpx2, because httpx2's own transport does not accept connections that
-# were dialled elsewhere, such as through another machine. The library is imported with the first request;
-# kube/clients/client.py has the import times.
+# They use httpcore2, which accepts connections that were dialled elsewhere, such as through another machine.
+# It is imported with the first request.
 
 CONNECT = 1.0
 """Seconds for a TCP connection, and again for the TLS handshake."""
@@ -233,17 +232,9 @@ class Session:
 
 
 def _new_pool(endpoint: Endpoint, dialler: Dialler, connections: int | None) -> httpcore2.ConnectionPool:
-    import httpcore2
-
     from kubeboot.kube.clients import http_backend
 
-    return httpcore2.ConnectionPool(
-        ssl_context=tls_context(endpoint),
-        max_connections=connections,
-        max_keepalive_connections=CONNECTIONS,
-        keepalive_expiry=60.0,
-        network_backend=http_backend.Backend(dialler),
-    )
+    return http_backend.new_pool(tls_context(endpoint), dialler, connections, CONNECTIONS)
 
 
 def _repeat_if_broken(method: str, send: Callable[[], T]) -> T:

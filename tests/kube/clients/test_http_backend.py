@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from kubeboot.answer_limits import AnswerLimits
-from kubeboot.kube.clients.http_backend import Stream
+from kubeboot.http_backend import Stream
 
 
 def test_an_answer_that_is_passed_on_has_no_end_until_its_reader_leaves() -> None:

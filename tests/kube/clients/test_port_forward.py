@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.kube.clients import http_backend, port_forward
+from kubeboot import errors, http_backend
+from kubeboot.kube.clients import port_forward
 from kubeboot.kube.clients.port_forward import Messages, PodPort, message
 from tests.fakes.api import FakeApi
 
