@@ -87,7 +87,7 @@ def test_what_cannot_be_reached_is_listed_and_is_exit_5(desk: Desk) -> None:
     ran = desk("artifacts", "lock", "--arch", "amd64")
     assert ran.code == 5
     assert "error: 5 artifacts cannot be obtained" in ran.err
-    assert ran.err.count("answers 404 Not Found") == 5
+    assert ran.err.count("returned 404 Not Found") == 5
 
 
 def test_from_a_connected_machine_to_a_site_with_nothing_but_a_file(desk: Desk) -> None:

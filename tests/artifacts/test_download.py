@@ -45,13 +45,13 @@ def test_an_answer_that_nobody_reads_leaves_its_connection_to_the_next_question(
 
 
 NEVER = {
-    "other bytes": (fake.other_bytes, "sends other bytes: sha256"),
+    "wrong content": (fake.other_bytes, "sent the wrong content: sha256"),
     "a web page": (fake.answer(200, b"<html>pay here</html>", Content_Type="text/html"), "web page"),
     "another length": (fake.answer(200, DATA + b"more"), "offers 300004 bytes for a file of 300000"),
-    "no end": (fake.endless(400_000), "sends more than the expected 300000 bytes"),
-    "not there": (fake.answer(404), "answers 404 Not Found"),
-    "forbidden": (fake.answer(403), "answers 403 Forbidden"),
-    "nowhere": (fake.answer(301), "answers 301 Moved Permanently without a redirect target"),
+    "no end": (fake.endless(400_000), "sent more than the expected 300000 bytes"),
+    "not there": (fake.answer(404), "returned 404 Not Found"),
+    "forbidden": (fake.answer(403), "returned 403 Forbidden"),
+    "nowhere": (fake.answer(301), "returned 301 Moved Permanently without a redirect target"),
     "plain": (fake.answer(302, Location="http://127.0.0.1:1/kubelet"), "which is not https"),
     "a file": (fake.answer(302, Location="file:///etc/shadow"), "which is not https"),
     "itself": (lambda handler, data: handler.reply(302, b"", {"Location": PATH}), "404|redirects|302"),
@@ -80,7 +80,7 @@ def test_a_wrong_sum_is_no_network_problem(scene: Scene) -> None:
 
 
 def test_a_shorter_file_of_unknown_size_is_refused(scene: Scene) -> None:
-    assert "other bytes" in refusal(scene, fake.length(70_000), size=0).message
+    assert "wrong content" in refusal(scene, fake.length(70_000), size=0).message
 
 
 def test_what_never_stops_failing_is_given_up(scene: Scene) -> None:
@@ -88,7 +88,7 @@ def test_what_never_stops_failing_is_given_up(scene: Scene) -> None:
     assert len(scene.site.asked) == 3
     assert scene.slept == [0.1, 0.2]
     assert (found.exit_code, found.reason) == (5, "KB_DOWNLOAD")
-    assert "answers 503 Service Unavailable" in found.message
+    assert "returned 503 Service Unavailable" in found.message
 
 
 def test_a_slow_line_that_breaks_often_gets_there(scene: Scene) -> None:

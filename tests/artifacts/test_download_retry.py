@@ -20,7 +20,7 @@ def test_progress_is_told_now_and_then_and_of_all_together() -> None:
     assert said == []
     now[0] = 5.0
     watch.on_progress("a layer", 3 << 20, 0)
-    assert said == ["downloaded 13 MiB so far; now kubelet 25%, a layer 3 MiB"]
+    assert said == ["downloaded 13 MiB so far; in progress: kubelet 25%, a layer 3 MiB"]
     watch.on_progress("https://h/kubelet", 40 << 20, 40 << 20)
     now[0] = 10.0
     watch.on_progress("a layer", 4 << 20, 4 << 20)
@@ -90,7 +90,7 @@ def test_who_wants_hours_is_not_asked_again_and_says_until_when() -> None:
     assert (
         failure is not None and not failure.retryable and "log in for a higher limit" in (failure.hint or "")
     )
-    found = re.search(r"answers 429 Too Many Requests, and accepts no request before (.*) UTC", failure.why)
+    found = re.search(r"returned 429 Too Many Requests, and accepts no request before (.*) UTC", failure.why)
     assert found is not None
     until = datetime.datetime.strptime(found[1], "%Y-%m-%d %H:%M").replace(tzinfo=datetime.UTC)
     assert abs(until - now - datetime.timedelta(hours=6)) < datetime.timedelta(minutes=2)
@@ -99,6 +99,6 @@ def test_who_wants_hours_is_not_asked_again_and_says_until_when() -> None:
 def test_a_long_pause_is_told() -> None:
     said: list[str] = []
     patience = RetryPolicy(sleep=lambda seconds: None, on_message=said.append)
-    patience.wait(DownloadError("answers 503", retry_after=90.0), 0)
+    patience.wait(DownloadError("returned 503", retry_after=90.0), 0)
     patience.wait(DownloadError("hung up"), 0)
-    assert said == ["waiting 90 s for a server that answers 503"]
+    assert said == ["waiting 90 s for a server that returned 503"]

@@ -49,7 +49,7 @@ def test_a_registry_whose_digest_does_not_fit_is_refused(user: User) -> None:
     user.internet.registry.stated = f"sha256:{'0' * 64}"
     with pytest.raises(errors.ConfigInvalid) as caught:
         user.stock().catalog()
-    assert "sends other bytes" in str(caught.value.output)
+    assert "sent the wrong content" in str(caught.value.output)
 
 
 def test_a_manifest_that_is_another_one_is_refused(user: User) -> None:
@@ -80,7 +80,7 @@ def test_an_image_without_our_architecture_is_refused(user: User) -> None:
 )
 def test_a_manifest_that_is_none_is_refused(user: User, body: bytes) -> None:
     user.internet.registry.manifests["registry.k8s.io/pause", "3.10.2"] = (oci.MANIFEST, body)
-    with pytest.raises(errors.Unreachable, match="returns an answer that is not a registry's"):
+    with pytest.raises(errors.Unreachable, match="did not respond like a container registry"):
         user.stock().catalog()
 
 
@@ -127,7 +127,7 @@ def test_an_image_is_found_by_its_digest_though_its_tag_has_moved() -> None:
 def test_a_tag_with_another_image_than_the_package_knows_is_refused() -> None:
     web, other = Web(), f"sha256:{'0' * 64}"
     assert resolve(web, web.index) == resolve(web, "")
-    with pytest.raises(errors.KubebootError, match="has another image at v1"):
+    with pytest.raises(errors.KubebootError, match="has a different image at v1"):
         resolve(web, other)
     mirror = Mirrors({"https://registry.example.org": ("https://mirror.example.org",)})
     assert resolve(web, other, mirror) == resolve(web, ""), "its index is its own"

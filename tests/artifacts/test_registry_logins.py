@@ -165,7 +165,7 @@ HTTP = BLOB.replace("https://", "http://")
         (BLOB, None, "none are configured"),
         (BLOB, Login(store="ecr-login"), "in the credential store `ecr-login`"),
         (BLOB, ALICE, "does not accept the configured credentials"),
-        (HTTP, ALICE, "not sent without https"),
+        (HTTP, ALICE, "only over https"),
     ],
 )
 @pytest.mark.parametrize("challenge", ['Basic realm="r"', f'Bearer realm="{C}/token"'])

@@ -116,7 +116,7 @@ def test_a_file_that_is_no_longer_what_it_was_is_refused(user: User) -> None:
     user.stock().catalog()
     url = user.internet.release.executables[0].url
     user.internet.files[f"/{url.partition('://')[2]}"] += b"changed"
-    with pytest.raises(errors.ConfigInvalid, match="sends other bytes") as caught:
+    with pytest.raises(errors.ConfigInvalid, match="sent the wrong content") as caught:
         user.stock().verify()
     assert url in caught.value.message
 
@@ -125,7 +125,7 @@ def test_a_published_sum_that_does_not_fit_is_refused(user: User) -> None:
     """Upstream's sum and upstream's file disagree: somebody is wrong, and nothing is used."""
     url = user.internet.release.executables[0].url
     user.internet.files[f"/{url.partition('://')[2]}.sha256"] = b"0" * 64
-    with pytest.raises(errors.ConfigInvalid, match="sends other bytes"):
+    with pytest.raises(errors.ConfigInvalid, match="sent the wrong content"):
         user.stock().verify()
     assert not user.cache.has("0" * 64)
 
@@ -135,7 +135,7 @@ def test_a_sum_that_is_none_is_not_believed(user: User, text: bytes) -> None:
     for path in user.internet.files:
         if path.endswith("kubectl.sha256"):
             user.internet.files[path] = text
-    with pytest.raises(errors.Unreachable, match="has no checksum of the file"):
+    with pytest.raises(errors.Unreachable, match="does not list a checksum for the file"):
         user.stock().catalog()
 
 

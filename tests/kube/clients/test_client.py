@@ -35,7 +35,7 @@ def test_not_ready_names_what_failed() -> None:
     body = b"[+]ping ok\n[-]etcd failed: reason withheld\n[-]poststarthook/rbac failed\nreadyz check failed\n"
     with talking(always(Reply(500, body))) as (api, _):
         last = api.readiness_problem()
-    assert last is not None and last.endswith("answers 500: etcd, poststarthook/rbac")
+    assert last is not None and last.endswith("responds with status 500: etcd, poststarthook/rbac")
 
 
 def test_get_asks_by_path_and_gives_the_object() -> None:
@@ -209,7 +209,7 @@ def test_a_kind_that_the_api_does_not_know() -> None:
         assert api.get("a.example/v1", "Thing", "t") is None
         assert api.list("a.example/v1", "Thing") == []
         assert not api.delete("a.example/v1", "Thing", "t")
-        with pytest.raises(ApiError, match=r"has no Thing in a\.example/v1"):
+        with pytest.raises(ApiError, match=r"does not serve the kind Thing in a\.example/v1"):
             api.apply(thing)
 
 

@@ -35,18 +35,18 @@ def test_readiness_is_asked_on_a_connection_that_is_closed_then() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, concurrent.futures.ThreadPoolExecutor(1) as pool:
         asked = pool.submit(serve, server)
         url = f"http://127.0.0.1:{server.getsockname()[1]}"
-        assert client.readiness_problem(Endpoint(url)) == f"{url}/readyz answers 503"
+        assert client.readiness_problem(Endpoint(url)) == f"{url}/readyz responds with status 503"
         assert asked.result() == b"GET /readyz HTTP/1.1"
 
 
 def test_a_server_that_has_not_read_its_clients_rights_yet_is_said_to_start() -> None:
     forbidden = b'{"kind":"Status","message":"forbidden: User \\"kubernetes-admin\\" cannot get path"}'
     assert answers.readyz_failure("https://a/readyz", 403, forbidden) == (
-        "https://a/readyz answers 403: it is starting: RBAC is not loaded yet"
+        "https://a/readyz responds with status 403: it is starting: RBAC is not loaded yet"
     )
     assert answers.readyz_failure(
         "https://a/readyz", 500, b"[+]ping ok\n[-]etcd failed: reason withheld\n"
-    ) == ("https://a/readyz answers 500: etcd")
+    ) == ("https://a/readyz responds with status 500: etcd")
 
 
 def test_ready_never_raises_when_nobody_listens() -> None:
@@ -135,7 +135,7 @@ def test_a_server_that_speaks_something_else() -> None:
 
 @pytest.mark.parametrize(
     ("sent", "problem"),
-    [(b"0" * (1 << 17), "sends more than 64 KiB as one answer"), (b"0", "too slow, only")],
+    [(b"0" * (1 << 17), "sent more than 64 KiB in one response"), (b"0", "too slow, only")],
 )
 def test_an_answer_without_end(sent: bytes, problem: str) -> None:
     """`/readyz` of something that is no API server."""
@@ -313,7 +313,7 @@ def test_an_endpoint_does_not_print_its_secrets() -> None:
     [
         ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "it requires a client certificate, as etcd does"),
         ("SSLV3_ALERT_BAD_CERTIFICATE", "it requires a client certificate, as etcd does"),
-        ("WRONG_VERSION_NUMBER", "it does not speak TLS"),
+        ("WRONG_VERSION_NUMBER", "it does not use TLS"),
     ],
 )
 def test_who_joins_at_etcds_port_is_told_what_listens_there(reason: str, why: str) -> None:

@@ -133,7 +133,9 @@ def test_a_proxy_that_refuses_is_named(server: Server) -> None:
     with proxy(server.port, b"403 Forbidden") as (port, _):
         data = written({"server": server.url, "proxy-url": f"http://me:secret@127.0.0.1:{port}"}, ME)
         with contextlib.closing(client.from_kubeconfig(data)) as api:
-            assert api.readiness_problem() == f"{server.url} does not answer: the proxy 127.0.0.1 answers 403"
+            assert (
+                api.readiness_problem() == f"{server.url} does not answer: the proxy 127.0.0.1 returned 403"
+            )
 
 
 CLUSTER = {"server": "https://192.0.2.1:6443"}
