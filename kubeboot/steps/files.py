@@ -126,28 +126,6 @@ class EnsureDir(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureLink(Step):
-    """A symbolic link."""
-
-    path: str
-    target: str
-
-    def check(self, view: View, values: Values) -> Check:
-        stat = view.host.stat(self.path)
-        if stat is None:
-            return Drift(f"link {self.path} → {self.target}", "create")
-        if stat.kind == "dir":
-            return Blocked(f"{self.path} is a directory", f"rename it: mv {self.path} {self.path}.old")
-        return Ok() if stat.target == self.target else Drift(f"link {self.path} → {self.target}", "change")
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return undo_path(view, self.path)
-
-    def apply(self, target: Target, values: Values) -> None:
-        target.host.symlink(self.path, self.target)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureUnitFile(EnsureFile):
     """The file of a systemd unit. `reset` starts and enables a unit of that name that existed before.
 

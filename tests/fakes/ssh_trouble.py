@@ -111,7 +111,7 @@ class Scene:
         wanted = self.wanted()
         outcome = self.work(host, wanted)
         outcome.raise_for_failure()
-        assert (self.work(host, wanted).changed, outcome.changed) == (0, len(wanted) + 1)
+        assert (self.work(host, wanted).changed, outcome.changed) == (0, len(wanted))
         self.finished(wanted)
 
     def ends(self, host: SshHost, wanted: dict[str, bytes], reason: str) -> None:
@@ -136,8 +136,6 @@ def a_plan(wanted: dict[str, bytes]) -> Plan:
                 binary=binary,
                 source=Bytes(data),  # type: ignore[arg-type]
             )
-            link = f"{path}-link"
-            steps.append(files.EnsureLink(id="tool/link", title=link, on="machine", path=link, target=path))
         else:
             step = files.EnsureFile(
                 id=f"files/{path[-1]}", title=path, on="machine", path=path, data=data, mode=0o600

@@ -32,10 +32,6 @@ def directory(**more: object) -> files.EnsureDir:
     return files.EnsureDir(**{"id": "d", "title": "Make d", "on": "cp-1", "path": "/srv/a/d", **more})  # type: ignore[arg-type]
 
 
-def link() -> files.EnsureLink:
-    return files.EnsureLink(id="l", title="Link l", on="cp-1", path="/etc/k/l", target="f-2.pem")
-
-
 def view(host: FakeHost) -> View:
     return View(host, NoApi())
 
@@ -53,7 +49,6 @@ def with_file(data: bytes = NEW, mode: int = 0o644, owner: str = "root:root") ->
 
 def with_link(target: str) -> FakeHost:
     host = with_file()
-    host.symlinks["/etc/k/l"] = target
     del host.files["/etc/k/f.yaml"]
     host.symlinks["/etc/k/f.yaml"] = target
     return host
@@ -116,12 +111,8 @@ def test_a_secret_is_shown_nowhere() -> None:
     assert "hunter" not in f"{step!r} {found!r}"
 
 
-IN_THE_WAY = (file(path="/etc"), files.EnsureLink(id="l", title="l", on="cp-1", path="/etc", target="x"))
-
-
-@pytest.mark.parametrize("step", IN_THE_WAY, ids=["file", "link"])
-def test_a_directory_in_the_way_blocks(step: Step) -> None:
-    assert isinstance(check(step, FakeHost()), Blocked)
+def test_a_directory_in_the_way_blocks() -> None:
+    assert isinstance(check(file(path="/etc"), FakeHost()), Blocked)
 
 
 def test_a_file_in_a_directorys_way_blocks() -> None:
@@ -174,24 +165,6 @@ def test_a_directory_of_ours_stays_when_somebody_else_uses_it() -> None:
     assert "/etc/k/f.yaml" not in host.files
     del host.files["/etc/k/theirs"], host.dirs["/etc/k"]
     assert host.snapshot() == before
-
-
-LINKS = {
-    "absent": (FakeHost, "create"),
-    "another": (lambda: with_link("f-1.pem"), "change"),
-}
-
-
-@pytest.mark.parametrize("case", LINKS)
-def test_a_link_converges_and_is_put_back(case: str) -> None:
-    made, change = LINKS[case]
-    assert converges(link(), made()).change == change
-
-
-def test_a_file_in_a_links_place_is_kept() -> None:
-    host = with_file()
-    host.files["/etc/k/l"] = File(b"key", 0o600)
-    converges(link(), host)
 
 
 @pytest.mark.parametrize("after", [False, True])

@@ -252,8 +252,8 @@ def test_a_machine_that_does_not_return_is_waited_for_once(
     with scene.stack:
         sshd = scene.sshd()
         host = scene.host(sshd, deadlines=dataclasses.replace(DEADLINES, connect=1.0, absence=absence))
-        link, tool = a_plan({f"{scene.home}/bin/tool": b"x" * scene.size}).steps
-        plan = Plan("up", "", (dataclasses.replace(tool, source=Ending(sshd)), link), {"machine": "worker"})  # type: ignore[arg-type]
+        tool, file = a_plan({f"{scene.home}/bin/tool": b"x" * scene.size, f"{scene.home}/f": b""}).steps
+        plan = Plan("up", "", (dataclasses.replace(tool, source=Ending(sshd)), file), {"machine": "worker"})  # type: ignore[arg-type]
         who = ConnectedMachine(Machine("machine", frozenset({"worker"})), host, Facts("machine"))
         told: list[Event] = []
         began = time.monotonic()
