@@ -1,4 +1,4 @@
-"""The pages for users say what the program does: fields, reasons, commands, examples."""
+"""The manual matches the program: its fields, reasons, commands, examples, units and versions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import click
 import pytest
 
 from kubeboot.cli import app
-from kubeboot.config import loader, reference
+from kubeboot.config import loader, reference, versions
 from kubeboot.config import schema as config_schema
 from kubeboot.config.loader import Sources
 from tests.cli.support import run
@@ -23,7 +23,8 @@ ALL = sorted([ROOT / "README.md", *DOCS.glob("*.md")])
 SAID = re.compile(r"`(?:sudo )?(kubeboot [^`\n{]*)`")
 """A command within a sentence."""
 TYPED = re.compile(r"^(?:[\w-]*\$ +)?(?:sudo )?(kubeboot .*)$", re.MULTILINE)
-"""One on a line of its own, perhaps behind a prompt."""
+"""A command on its own line, possibly after a prompt."""
+MAX_WORDS = 30_000
 
 
 def reasons_in_the_code() -> set[str]:
@@ -31,7 +32,7 @@ def reasons_in_the_code() -> set[str]:
 
 
 def rows(page: str) -> dict[str, list[str]]:
-    """The page's table rows that begin with a reason."""
+    """Return the page's table rows that begin with a reason."""
     found = {}
     for line in (DOCS / page).read_text().splitlines():
         if line.startswith("| `KB_"):
@@ -42,7 +43,7 @@ def rows(page: str) -> dict[str, list[str]]:
 
 
 def test_every_reason_is_on_the_page_with_its_meaning() -> None:
-    found = rows("troubleshooting.md")
+    found = rows("errors.md")
     assert set(found) == reasons_in_the_code()
     assert all(len(cells) == 1 and len(cells[0]) > 10 for cells in found.values())
 
@@ -77,7 +78,7 @@ def test_the_reference_names_every_field() -> None:
 
 @pytest.mark.parametrize("page", ALL, ids=lambda page: page.name)
 def test_examples_of_configuration_are_valid(page: pathlib.Path, tmp_path: pathlib.Path) -> None:
-    """A part of a Cluster file is valid as one."""
+    """Every YAML example is a valid Cluster file, once it has a header."""
     for text in re.findall(r"```yaml\n(.*?)```", page.read_text(), re.DOTALL):
         path = tmp_path / "cluster.yaml"
         text = textwrap.dedent(text)
@@ -86,7 +87,7 @@ def test_examples_of_configuration_are_valid(page: pathlib.Path, tmp_path: pathl
 
 
 def commands(text: str) -> list[str]:
-    """Each up to its comment, its pipe or its redirection."""
+    """Return the kubeboot commands in a text, without comments, pipes and redirections."""
     blocks = re.findall(r"^ *```\w*\n(.*?)^ *```", text, re.DOTALL | re.MULTILINE)
     found = [
         *SAID.findall(text),
@@ -99,13 +100,13 @@ def commands(text: str) -> list[str]:
 def test_commands_and_options_exist(page: pathlib.Path) -> None:
     """Every `kubeboot …` on a page is a command with options that it has."""
     found = commands(page.read_text())
-    assert found
+    assert found or "`kubeboot " not in page.read_text()
     for line in found:
         exists(line)
 
 
 def test_commands_in_hints_exist() -> None:
-    """What a message says to run can be run."""
+    """Every command that a message recommends exists."""
     texts = [path.read_text() for path in (ROOT / "kubeboot").rglob("*.py")]
     found = [line for text in texts for line in SAID.findall(text)]
     assert len(found) > 50
@@ -114,7 +115,7 @@ def test_commands_in_hints_exist() -> None:
 
 
 def exists(line: str) -> None:
-    """The command that a line names, and its options."""
+    """Assert that the command and its options exist."""
     found = _command(line.split())
     known = {name for p in found.params for name in (*p.opts, *p.secondary_opts)}
     assert set(re.findall(r" (--[a-z][a-z-]+)", line.partition(" -- ")[0])) <= {*known, "--help"}, line
@@ -145,6 +146,31 @@ def test_links_lead_somewhere(page: pathlib.Path) -> None:
 
 
 def anchors(page: pathlib.Path) -> set[str]:
-    """The names that a page's headings have in links."""
+    """Return the link anchors of a page's headings."""
     headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def test_the_manual_stays_short() -> None:
+    """Words are counted as `wc -w` counts them, without the generated reference."""
+    pages = [page for page in ALL if page.name != "configuration.md"]
+    assert sum(len(page.read_text().split()) for page in pages) <= MAX_WORDS
+
+
+def test_every_page_is_in_the_navigation() -> None:
+    listed = re.findall(r"^ +- (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
+    assert sorted(listed) == sorted(page.name for page in DOCS.glob("*.md"))
+
+
+def test_every_unit_is_documented() -> None:
+    """A timer stands for its service too."""
+    unit = re.compile(r"(kubeboot-[a-z-]+)\.(?:service|timer|path)")
+    templates = " ".join(path.name for path in (ROOT / "templates").rglob("*"))
+    installed = set(unit.findall(templates))
+    assert installed
+    assert installed <= set(unit.findall((DOCS / "node.md").read_text()))
+
+
+def test_the_supported_versions_are_documented() -> None:
+    listed = re.findall(r"^\| (v\S+).*?\| (\d+\.\d+)", (DOCS / "versions.md").read_text(), re.MULTILINE)
+    assert set(listed) == {(release.version, release.etcd) for release in versions.RELEASES.values()}

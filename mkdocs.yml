@@ -1,0 +1,67 @@
+# Build the site with .ci/docs, which copies docs/ to build/docs and adds the README as the home page.
+site_name: kubeboot
+docs_dir: build/docs
+site_dir: build/site
+strict: true
+use_directory_urls: false
+
+theme:
+  name: material
+  font: false # The site loads nothing from other hosts.
+  features: [content.code.copy, navigation.footer, navigation.sections, search.highlight]
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - tables
+  - toc: {permalink: true}
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Overview: index.md
+  - Create a cluster:
+      - install.md
+      - quick-start.md
+      - fleet.md
+      - adopt.md
+      - offline.md
+  - Plan:
+      - ha.md
+      - addresses.md
+      - pod-network.md
+      - runtimes.md
+      - security.md
+  - Operate:
+      - changing.md
+      - upgrade.md
+      - os.md
+      - certificates.md
+      - backup.md
+  - Repair:
+      - troubleshooting.md
+      - doctor.md
+      - errors.md
+  - Extend:
+      - addons.md
+      - addon-catalogue.md
+      - writing-addons.md
+      - charts.md
+  - Reference:
+      - configuration.md
+      - kubeadm-files.md
+      - preflight.md
+      - node.md
+      - versions.md
+      - platforms.md
+      - performance.md
+      - glossary.md
+  - Contribute:
+      - contributing.md
+      - architecture.md
+      - testing.md
+      - vulnerabilities.md
