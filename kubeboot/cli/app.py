@@ -23,23 +23,32 @@ COMMANDS = {
     "join": (f"{_COMMANDS}.join:join", "make this machine a node of an existing cluster"),
     "reset": (f"{_COMMANDS}.reset:reset", "undo everything that kubeboot did to this machine"),
     "up": (f"{_COMMANDS}.up:up", "create or update a whole cluster over SSH"),
-    "plan": (f"{_COMMANDS}.up:plan", "show what `up` would do on each machine, and change nothing"),
+    "plan": (f"{_COMMANDS}.up:plan", "show what `up` would do on each machine, without changing anything"),
     "down": (f"{_COMMANDS}.up:down", "remove a whole cluster from its machines"),
-    "upgrade": (f"{_COMMANDS}.upgrade:upgrade", "move a cluster to another Kubernetes version, and back"),
+    "upgrade": (
+        f"{_COMMANDS}.upgrade:upgrade",
+        "upgrade a cluster to another Kubernetes version, or roll it back",
+    ),
     "os": (
         f"{_COMMANDS}.operating_system:operating_system",
         "update and reboot the machines' operating systems, a few at a time",
     ),
-    "adopt": (f"{_COMMANDS}.adopt:adopt", "take over a cluster that kubeadm made, under running pods"),
+    "adopt": (f"{_COMMANDS}.adopt:adopt", "take over a kubeadm cluster while its pods keep running"),
     "backup": (f"{_COMMANDS}.backup:backup", "save everything that a restore needs in one encrypted file"),
-    "restore": (f"{_COMMANDS}.restore:restore", "bring a backup's cluster back on empty control planes"),
-    "exec": (f"{_COMMANDS}.exec:exec_", "run a command on machines of a fleet"),
-    "ssh": (f"{_COMMANDS}.ssh:ssh", "open a shell on a machine of a fleet, or run a command there"),
-    "cp": (f"{_COMMANDS}.ssh:cp", "copy files to or from a machine of a fleet"),
+    "restore": (
+        f"{_COMMANDS}.restore:restore",
+        "restore a cluster from a backup onto empty control plane machines",
+    ),
+    "exec": (f"{_COMMANDS}.exec:exec_", "run a command on the machines of an inventory"),
+    "ssh": (f"{_COMMANDS}.ssh:ssh", "open a shell on a machine of an inventory, or run a command there"),
+    "cp": (f"{_COMMANDS}.ssh:cp", "copy files to or from a machine of an inventory"),
     "status": (f"{_COMMANDS}.status:status", "show nodes, components, versions and certificates"),
-    "doctor": (f"{_COMMANDS}.doctor:doctor", "find what is wrong with this machine and its cluster"),
+    "doctor": (f"{_COMMANDS}.doctor:doctor", "diagnose problems with this machine and its cluster"),
     "preflight": (f"{_COMMANDS}.preflight:preflight", "check whether this machine can become a node"),
-    "token": (f"{_COMMANDS}.token:token", "create, list and delete the tokens that machines join with"),
+    "token": (
+        f"{_COMMANDS}.token:token",
+        "create, list and delete the bootstrap tokens that machines join with",
+    ),
     "certs": (f"{_COMMANDS}.certs:certs", "show and renew certificates; share them with new control planes"),
     "node": (f"{_COMMANDS}.node:node", "remove machines from the cluster"),
     "etcd": (f"{_COMMANDS}.etcd:etcd", "show, save, restore and recover etcd; run it on dedicated machines"),
@@ -48,18 +57,18 @@ COMMANDS = {
         "print the administrator's kubeconfig, or add it to your own",
     ),
     "config": (f"{_COMMANDS}.config:config", "print, validate and describe the configuration"),
-    "addon": (f"{_COMMANDS}.addon:addon", "give the cluster metrics, storage and more"),
-    "open": (f"{_COMMANDS}.open:open_", "show an addon's page in the browser, until Ctrl-C"),
+    "addon": (f"{_COMMANDS}.addon:addon", "manage addons such as metrics, storage and logging"),
+    "open": (f"{_COMMANDS}.open:open_", "open an addon's web page in the browser, until you press Ctrl-C"),
     "artifacts": (f"{_COMMANDS}.artifacts:artifacts", "list, lock and download binaries and images"),
     "bundle": (f"{_COMMANDS}.bundle:bundle", "create, check and push bundles for offline sites"),
     "support": (
         f"{_COMMANDS}.support:support",
-        "collect logs, versions and states in a file, without secrets",
+        "collect logs, versions and state in a support archive, without secrets",
     ),
     "completion": (f"{_COMMANDS}.completion:completion", "print a completion script for your shell"),
     "version": (f"{_COMMANDS}.version:version", "print the version"),
 }
-"""Name, `module:attribute` and line in the help, so that help imports no command."""
+"""The `module:attribute` and help line of each command, so that --help does not import any command."""
 
 
 def _version(ctx: click.Context, _param: click.Parameter, value: bool) -> None:
@@ -74,21 +83,21 @@ def _version(ctx: click.Context, _param: click.Parameter, value: bool) -> None:
     lazy=COMMANDS,
     help="a Kubernetes cluster in two commands: `kubeboot init` and `kubeboot join`",
     examples=(
-        "sudo kubeboot init                      # the first machine",
-        "sudo kubeboot join 10.0.0.11:8443 ...     # every other one; init prints the whole line",
-        "kubeboot init --dry-run                 # what would be done",
+        "sudo kubeboot init                      # on the first machine",
+        "sudo kubeboot join 10.0.0.11:8443 ...   # on every other machine; init prints the full command",
+        "kubeboot init --dry-run                 # show what would be done",
     ),
-    epilog="every option can be given in the environment too: --service-cidr as KUBEBOOT_SERVICE_CIDR",
+    epilog="options can also be set in the environment, such as KUBEBOOT_SERVICE_CIDR for --service-cidr",
 )
 @click.option(
     "--version", is_flag=True, is_eager=True, expose_value=False, callback=_version, help="print the version"
 )
 def cli() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 def main(arguments: Sequence[str], runtime: Runtime) -> int:
-    """Run a command line; the exit code."""
+    """Run a command line, and return its exit code."""
     try:
         exit_code = _invoke(arguments, runtime)
         _require_output(runtime)
@@ -151,7 +160,7 @@ _INTERRUPTED_HINT = "run the same command again; finished steps are kept"
 
 
 def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
-    """Print an error on stderr, with `-o json` on stdout too; its exit code."""
+    """Print an error on stderr, and with `-o json` also on stdout. Return its exit code."""
     log = str(runtime.log.path) if runtime.log is not None and runtime.log.path else None
     clean = runtime.redactor.redact
     runtime.console.say(format_error(error, log, runtime.stderr, clean))
@@ -165,7 +174,7 @@ def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
 def format_error(
     error: errors.KubebootError, log: str | None, terminal: Terminal, clean: Callable[[str], str] = str
 ) -> str:
-    """An error as text. `clean` removes secrets from sentences; names of machines and steps stay."""
+    """Format an error. `clean` removes secrets from its text, but not from machine and step names."""
     from kubeboot.log import escape_control_characters
 
     lines = [f"{terminal.paint('bad', 'error:')} {escape_control_characters(clean(error.message))}"]
@@ -194,7 +203,7 @@ def _last_lines(error: errors.KubebootError, output: str) -> list[str]:
 def _error_data(
     error: errors.KubebootError, log: str | None, clean: Callable[[str], str] = str
 ) -> dict[str, Any]:
-    """An error as JSON, without the fields that it does not have."""
+    """Return an error as JSON data, omitting the fields that are not set."""
     data = {
         "message": clean(error.message),
         "hint": clean(error.hint) if error.hint is not None else None,
@@ -209,7 +218,7 @@ def _error_data(
 
 
 def convert_click_error(error: click.ClickException) -> errors.KubebootError:
-    """A usage error of click as one of kubeboot, with a hint."""
+    """Convert a click usage error into a kubeboot error with a hint."""
     message = _rephrase(error.message if hasattr(error, "possibilities") else error.format_message())
     context = getattr(error, "ctx", None)
     path = context.command_path if context is not None else "kubeboot"
@@ -223,7 +232,7 @@ def convert_click_error(error: click.ClickException) -> errors.KubebootError:
 
 
 def _closest(error: click.ClickException) -> str | None:
-    """The closest of click's suggestions, compared without dashes: they are half of a short option."""
+    """Return the closest of click's suggestions. Dashes are ignored, as they would dominate short options."""
     suggested: Sequence[str] = getattr(error, "possibilities", None) or ()
     if not isinstance(error, click.NoSuchOption):
         return suggested[0] if suggested else None
@@ -235,7 +244,7 @@ def _closest(error: click.ClickException) -> str | None:
 
 
 def _environment_variable(error: click.ClickException) -> str | None:
-    """The environment variable that a bad value comes from, if it does."""
+    """Return the environment variable that an invalid value comes from, if any."""
     if not isinstance(error, click.BadParameter) or error.ctx is None or error.param is None:
         return None
     if error.ctx.get_parameter_source(error.param.name or "") is not ParameterSource.ENVIRONMENT:
@@ -244,7 +253,7 @@ def _environment_variable(error: click.ClickException) -> str | None:
 
 
 def _rephrase(message: str) -> str:
-    """click's message in the form of kubeboot's: lower case, options in backquotes, no full stop."""
+    """Rewrite a click message in kubeboot's style: lower case, options in backquotes, no full stop."""
     text = re.sub(r"'(-{1,2}[\w-]+)'", r"`\1`", message.strip())
     text = re.sub(r"is not a valid boolean.*", "is not true or false", text)
     text = text[:1].lower() + text[1:]
@@ -252,10 +261,10 @@ def _rephrase(message: str) -> str:
 
 
 def unexpected_error(error: BaseException, *, logged: bool) -> errors.KubebootError:
-    """An exception that nobody handled: a limit of the system, or else a bug."""
+    """Convert an unhandled exception into an error about a system limit, or else about a bug."""
     if limit := _exceeded_limit(error):
         return errors.KubebootError(
-            f"kubeboot has reached the system's limit: no more {limit}",
+            f"kubeboot has reached the system limit for {limit}",
             hint="raise the limit (`ulimit -a` shows it), then run the same command again",
             reason="KB_LIMIT",
         )
@@ -277,5 +286,5 @@ def _exceeded_limit(error: BaseException) -> str | None:
 
 
 def interrupted_error() -> errors.KubebootError:
-    """The error after Ctrl-C."""
+    """Return the error that is reported after Ctrl-C."""
     return errors.Interrupted("interrupted", hint=_INTERRUPTED_HINT)

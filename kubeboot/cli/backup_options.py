@@ -22,7 +22,7 @@ _VARIABLE = "KUBEBOOT_PASSPHRASE"
 passphrase_option = click.option(
     "--passphrase-file",
     metavar="FILE",
-    help=f"read the passphrase from this file's first line; - for stdin; or set {_VARIABLE}",
+    help=f"read the passphrase from the first line of this file (- for stdin), or set {_VARIABLE}",
 )
 _identity_option = click.option(
     "--identity", multiple=True, metavar="FILE", help="decrypt with this age or SSH private key; repeatable"
@@ -30,7 +30,7 @@ _identity_option = click.option(
 
 
 def decryption_options(command: F) -> F:
-    """The options of every command that reads a backup."""
+    """Add the options of every command that reads a backup."""
     return passphrase_option(_identity_option(command))
 
 
@@ -45,7 +45,7 @@ def _read_text(path: str, option: str) -> str:
 
 
 def read_passphrase(runtime: Runtime, params: Mapping[str, Any]) -> str:
-    """The passphrase from the file or the environment, if there is one. No child process inherits it."""
+    """Return the passphrase from the file or the environment, if any. No child process inherits it."""
     path, passphrase = params["passphrase_file"], runtime.environ.pop(_VARIABLE, "")
     others = (*params.get("identity", ()), *params.get("recipients_file", ()))
     secret_options.require_one_stdin_reader(path, params.get("config", ()), *others)
@@ -53,34 +53,37 @@ def read_passphrase(runtime: Runtime, params: Mapping[str, Any]) -> str:
         passphrase = _read_text(path, "--passphrase-file").partition("\n")[0].removesuffix("\r")
         if not passphrase:
             raise errors.UsageProblem(
-                f"the first line of --passphrase-file {path} is empty", hint="write the passphrase there"
+                f"the first line of --passphrase-file {path} is empty", hint="put the passphrase on that line"
             )
     runtime.redactor.add_secret(passphrase)
     return passphrase
 
 
 def _ask(runtime: Runtime, question: str, alternative: str = "") -> str:
-    hint = f"give --passphrase-file FILE, or set {_VARIABLE}{alternative}"
+    hint = f"pass --passphrase-file FILE, or set {_VARIABLE}{alternative}"
     if not prompt.is_interactive(runtime):
-        raise errors.UsageProblem(f"{question} is needed, and there is no terminal to ask on", hint=hint)
+        raise errors.UsageProblem(f"{question} is required, but there is no terminal to prompt on", hint=hint)
     with runtime.pause_output():
         answer = getpass.getpass(f"{question}: ")
     if not answer:
-        raise errors.UsageProblem("the passphrase is empty", hint=f"type one, or {hint}")
+        raise errors.UsageProblem("the passphrase is empty", hint=f"enter a passphrase, or {hint}")
     runtime.redactor.add_secret(answer)
     return answer
 
 
 def ask_new_passphrase(runtime: Runtime) -> str:
-    """Ask twice, because a typing error would make the backup useless."""
+    """Prompt for a new passphrase twice, because a typing error would make the backup useless."""
     answer = _ask(runtime, "a passphrase for the backup", "; or encrypt to a public key with --recipient")
     if _ask(runtime, "the same passphrase again") != answer:
-        raise errors.UsageProblem("the two passphrases differ", hint="run the same command again")
+        raise errors.UsageProblem("the two passphrases do not match", hint="run the same command again")
     return answer
 
 
 def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
-    """The public keys of --recipient and --recipients-file. No error repeats one: it may be a private key."""
+    """Return the public keys from --recipient and --recipients-file.
+
+    Errors never quote a key, because the user may have passed a private key by mistake.
+    """
     from kubeboot.pki import age
 
     keys = [("a value of --recipient", key.strip()) for key in params["recipient"]]
@@ -96,7 +99,7 @@ def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials:
-    """What the options give to decrypt with. With --identity, the passphrase is that of an SSH key."""
+    """Return the credentials for decryption. With --identity, the passphrase unlocks the SSH key."""
     from kubeboot.actions.backup.backup_file import Credentials
     from kubeboot.pki import age
 
@@ -114,7 +117,7 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
         except age.WrongKey as error:
             raise errors.KubebootError(
                 f"--identity {path} cannot be used: {error}",
-                hint="name the private key file that age-keygen or ssh-keygen wrote",
+                hint="specify a private key file that was created by age-keygen or ssh-keygen",
                 reason="KB_BACKUP_KEY",
             ) from None
     return Credentials(tuple(identities), functools.partial(passphrase_of, params["file"]))

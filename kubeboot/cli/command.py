@@ -138,7 +138,7 @@ class FileName(click.ParamType[str]):
 
 
 class Command(_WithHelp):
-    """A command. `outputs` are the values of its -o option; without any it has no such option."""
+    """A command. `outputs` lists the values of its -o option, which is omitted if there are none."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""What flags say about the cluster and the run, merged with configuration files and the environment."""
+"""Cluster and run settings from flags, merged with configuration files and the environment."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def load_config(
 ) -> LoadedConfig:
     """Load the configuration from all its sources, and print its warnings.
 
-    `default_file`: the file in /etc is one of the sources. `extra_flags`: settings that count as flags.
-    `inventory`: settings of an inventory, which take precedence over the file in /etc alone.
+    With `default_file`, the file in /etc is one of the sources. `extra_flags` are treated like flags.
+    `inventory` holds the settings of an inventory, which override only the file in /etc.
     """
     from kubeboot.config import loader
     from kubeboot.config.kubeadm import combine
@@ -59,7 +59,7 @@ def load_config(
 
 
 def _settings(ctx: click.Context) -> tuple[list[Setting], list[Setting]]:
-    """Settings from flags, and from KUBEBOOT_* variables: --config files override the latter."""
+    """Return the settings from flags and from KUBEBOOT_* variables. --config files override the variables."""
     flags: list[Setting] = []
     environment: list[Setting] = []
     for option in ctx.command.params:
@@ -81,16 +81,16 @@ def _absolute(path: str) -> str:
     return str(Path(path).absolute())
 
 
-def flag_setting(path: tuple[str | int, ...], value: object, said: str) -> Setting:
-    """A value of the configuration, with the flag or variable that it comes from."""
+def flag_setting(path: tuple[str | int, ...], value: object, source: str) -> Setting:
+    """Return a configuration setting that records the flag or variable that it comes from."""
     from kubeboot.config.layers import Setting
     from kubeboot.config.problems import Origin
 
-    return Setting(path, value, Origin(said, field=said, command_line=True))
+    return Setting(path, value, Origin(source, field=source, command_line=True))
 
 
 class RunFields(TypedDict):
-    """The fields that the options of every command that runs a plan have."""
+    """The option fields that are shared by all commands that run a plan."""
 
     skip: frozenset[str]
     ignore_preflight: frozenset[str]
@@ -112,7 +112,7 @@ def run_fields(params: Mapping[str, Any], configured: RunSettings) -> RunFields:
 
 
 def skipped_phases(names: tuple[str, ...]) -> frozenset[str]:
-    """The phases to skip, by kubeboot's own names; UsageProblem for an unknown one."""
+    """Return the phases to skip under kubeboot's names. Raise UsageProblem for an unknown phase."""
     if not names:
         return frozenset()
     from kubeboot.components.cluster import addons

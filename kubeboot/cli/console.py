@@ -1,4 +1,4 @@
-"""Writes results to stdout and messages to stderr; no state of either may end in a traceback."""
+"""Writes results to stdout and messages to stderr, without a traceback if either is closed or full."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def _encodable(text: str, raw: TextIO) -> str:
 
 
 class Console:
-    """stdout and stderr of one run. Commands in their text get full paths where sudo needs them."""
+    """The stdout and stderr of one run. Printed commands get full paths where sudo needs them."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         self._environ = environ
@@ -66,7 +66,7 @@ class Console:
         self.print_verbatim(self.sudo_paths.complete(text))
 
     def print_verbatim(self, text: str) -> None:
-        """The same for text that is not kubeboot's own, such as a configuration or a command's output."""
+        """Write text to stdout unchanged, such as a configuration or the output of another command."""
         self.out.write(text if text.endswith("\n") else f"{text}\n")
 
     def say(self, text: str) -> None:
@@ -74,11 +74,11 @@ class Console:
         self.err.write(f"{self.sudo_paths.complete(text)}\n")
 
     def stderr(self, color: ColorChoice) -> Terminal:
-        """The capabilities of stderr."""
+        """Return the capabilities of stderr."""
         return detect_terminal(sys.stderr, self._environ, color)
 
     def stdout(self, color: ColorChoice) -> Terminal:
-        """The capabilities of stdout."""
+        """Return the capabilities of stdout."""
         return detect_terminal(sys.stdout, self._environ, color)
 
 
@@ -99,7 +99,7 @@ _CODES: Mapping[Style, str] = {
 
 @dataclasses.dataclass(frozen=True)
 class Symbols:
-    """Symbols in front of lines, because colour may not be the only signal."""
+    """The symbols in front of lines, so that colour is never the only signal."""
 
     done: str
     failed: str
@@ -115,7 +115,7 @@ ASCII = Symbols(done="*", failed="x", waiting=".", up_to="up to ", separator="-"
 
 @dataclasses.dataclass(frozen=True)
 class Terminal:
-    """What a stream can show. `supports_live`: a live display. `width` 0: no limit (a pipe, a file)."""
+    """The display capabilities of a stream. A `width` of 0 means no limit, as for a pipe or a file."""
 
     color: bool = False
     supports_live: bool = False
@@ -127,14 +127,14 @@ class Terminal:
         return UNICODE if self.utf8 else ASCII
 
     def paint(self, how: Style, text: str) -> str:
-        """The text in a colour, or unchanged where the stream has none."""
+        """Return the text in a colour, or unchanged if the stream does not use colour."""
         return f"\x1b[{_CODES[how]}m{text}\x1b[0m" if self.color and text else text
 
 
 def detect_terminal(
     stream: TextIO | None, environ: Mapping[str, str], color: ColorChoice = "auto"
 ) -> Terminal:
-    """Detect the capabilities of a stream from itself, the environment and --color."""
+    """Detect the capabilities of a stream, taking the environment and --color into account."""
     tty = stream is not None and _is_tty(stream)
     dumb = environ.get("TERM", "dumb") == "dumb"
     return Terminal(

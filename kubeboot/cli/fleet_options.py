@@ -1,4 +1,4 @@
-"""The options of commands for a whole fleet, and what is built from them: inventory, spec and logins."""
+"""The options of fleet commands, and the inventory, configuration and logins that are built from them."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ inventory_option = click.option(
     "-i",
     "--inventory",
     metavar="PATH",
-    help="an Ansible inventory: file, directory or script; default: `hosts` of the configuration",
+    help="an Ansible inventory (file, directory or script); default: `hosts` in the configuration",
 )
-_LIMIT = "only these machines, groups or roles"
+_LIMIT = "restrict the run to these machines, groups or roles"
 limit_option = cli_options.list_option("--limit", help=_LIMIT, metavar="NAME")
 
 
@@ -47,15 +47,15 @@ from_option = click.option(
     "--from",
     envvar="KUBEBOOT_ORIGIN",  # its earlier name
     metavar="[USER@]HOST[:PORT]",
-    help="use the inventory and configuration that the cluster stores: a control plane, over SSH",
+    help="use the inventory and configuration stored in the cluster, read from this control plane over SSH",
 )
 
 _PRELOADED = ("kubeboot.fleet.up.apply", "kubeboot.config.loader", "kubeboot.kube.clients.http_backend")
-"""Slow imports of fleet commands, made while Ansible reads the inventory."""
+"""Slow imports of fleet commands, which are loaded while Ansible reads the inventory."""
 
 
 def fleet_options(command: F) -> F:
-    """The options of `up`, `plan` and `down`: which machines, and their cluster's configuration."""
+    """Add the options of `up`, `plan` and `down` that select the machines and the configuration."""
     command = login_options(command)
     limit = cli_options.list_option(
         "--limit", help=f"{_LIMIT}; control planes are always contacted", metavar="NAME"
@@ -67,7 +67,7 @@ def fleet_options(command: F) -> F:
 
 
 def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
-    """The options of a fleet's run, and its login prompter; checked before the first connection."""
+    """Build the options and the login prompter of a fleet run, and validate them before connecting."""
     with _reading_inventory(params) as read_inventory:
         from kubeboot.fleet.options import FleetOptions
 
@@ -76,7 +76,9 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         if params["from"] is None:
             inventory, loaded = _load(ctx, params, read_inventory)
         elif params["inventory"] is not None:
-            raise errors.UsageProblem("--from and --inventory exclude each other", hint="give one of them")
+            raise errors.UsageProblem(
+                "--from and --inventory cannot be used together", hint="use only one of them"
+            )
         else:
             from kubeboot.fleet.discovery import from_cluster
 
@@ -109,8 +111,11 @@ def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConf
     warning = runtime.stderr.paint("warn", "warning:")
     translated = tuple(kubespray_settings.describe(inventory, loaded.spec))
     for headline, lines in (
-        ("note: these variables of kubespray count when the cluster is created:", translated),
-        (f"{warning} these variables are ignored; fields belong in kubeboot_cluster:", inventory.ignored),
+        ("note: these kubespray variables are applied when the cluster is created:", translated),
+        (
+            f"{warning} these variables are ignored; put cluster settings in kubeboot_cluster:",
+            inventory.ignored,
+        ),
     ):
         for line in (headline, *(f"  {each}" for each in lines)) if lines else ():
             runtime.say(line)
@@ -119,9 +124,9 @@ def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConf
 def build_cluster_options(
     ctx: click.Context, params: Mapping[str, Any]
 ) -> tuple[FleetOptions, LoginPrompter, bool]:
-    """The options of a run on a whole cluster, its login prompter, and whether that is this machine alone.
+    """Return the options of a run on a whole cluster, its login prompter, and whether the run is local.
 
-    It is, if neither an inventory nor the configuration names machines.
+    The run is local if neither an inventory nor the configuration lists any machines.
     """
     given = {"from": None, "limit": (), "skip_phases": (), **params}
     names_machines = given["inventory"] is not None or given["from"] is not None
@@ -130,7 +135,7 @@ def build_cluster_options(
 
 
 def _build_local_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
-    """The options of a run on this machine alone, as if an inventory had only this control plane."""
+    """Build the options of a local run, as if an inventory listed only this machine as a control plane."""
     import platform
 
     from kubeboot.fleet.options import FleetOptions
@@ -148,7 +153,7 @@ def _build_local_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple
 
 
 def load_inventory(ctx: click.Context, params: Mapping[str, Any]) -> tuple[Inventory, LoginPrompter]:
-    """The machines of --inventory or --config, and the login prompter for them."""
+    """Load the machines from --inventory or --config, and return them with their login prompter."""
     with _reading_inventory(params) as read_inventory:
         inventory, loaded = _load(ctx, params, read_inventory)
     prompter = _login_prompter(ctx, params)
@@ -158,7 +163,7 @@ def load_inventory(ctx: click.Context, params: Mapping[str, Any]) -> tuple[Inven
 
 @contextlib.contextmanager
 def _reading_inventory(params: Mapping[str, Any]) -> Iterator[ReadInventory | None]:
-    """Start reading --inventory in the background: Ansible takes a second, in a process of its own."""
+    """Start reading --inventory in the background, because Ansible takes a second in a separate process."""
     if not params["inventory"] or params.get("from") is not None:
         yield None
         return
@@ -173,27 +178,27 @@ def _reading_inventory(params: Mapping[str, Any]) -> Iterator[ReadInventory | No
 def _load(
     ctx: click.Context, params: Mapping[str, Any], read_inventory: ReadInventory | None
 ) -> tuple[Inventory, LoadedConfig]:
-    """The inventory, and the configuration, whose `hosts` are the inventory where there is no other."""
+    """Load the inventory and the configuration. Without --inventory, `hosts` serves as the inventory."""
     if read_inventory is not None:
         for module in _PRELOADED:
             importlib.import_module(module)
         inventory = read_inventory()
         return inventory, _load_over_inventory(ctx, params, inventory)
     if params["inventory"] is not None:
-        raise errors.UsageProblem("--inventory is empty", hint="name a file, a directory or a script")
+        raise errors.UsageProblem("--inventory is empty", hint="specify a file, a directory or a script")
     from kubeboot.inventory import model
 
     loaded = config_flags.load_config(ctx, params["config"], layers.CREATE)
     if not loaded.spec.hosts:
         raise errors.UsageProblem(
-            "no machines: there is no --inventory, and the configuration lists no `hosts`",
-            hint="give -i PATH; the project's inventories/ has samples",
+            "no machines were specified: there is no --inventory, and the configuration lists no `hosts`",
+            hint="pass -i PATH; the inventories/ directory of the project has examples",
         )
     return model.from_cluster_file(loaded.spec, ", ".join(loaded.sources)), loaded
 
 
 def _load_over_inventory(ctx: click.Context, params: Mapping[str, Any], inventory: Inventory) -> LoadedConfig:
-    """The configuration; --config files and flags override what the inventory says about the cluster."""
+    """Load the configuration. --config files and flags override the cluster settings of the inventory."""
     from kubeboot.config.layers import Setting
     from kubeboot.config.problems import Origin
     from kubeboot.inventory.ansible import CLUSTER_VARIABLE
@@ -206,32 +211,32 @@ def _load_over_inventory(ctx: click.Context, params: Mapping[str, Any], inventor
 
 
 def _with_tuples(value: Any) -> Any:  # noqa: ANN401 - YAML's
-    """Lists as tuples, as documents have them."""
+    """Convert lists to tuples, which is how configuration documents store them."""
     if isinstance(value, Mapping):
         return {key: _with_tuples(inner) for key, inner in value.items()}
     return tuple(map(_with_tuples, value)) if isinstance(value, list) else value
 
 
 def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...]], bool]:
-    """Asks before machines are removed; without a terminal the answer is no."""
+    """Return a prompt that confirms the removal of machines. Without a terminal the answer is no."""
 
     def ask(names: tuple[str, ...]) -> bool:
         if yes:
             return True
-        question = f"remove {', '.join(names)}: drain, leave etcd, reset?"
+        question = f"remove {', '.join(names)} from the cluster (drain, remove from etcd, and reset)?"
         return prompt.is_interactive(runtime) and prompt.confirm(runtime, question)
 
     return ask
 
 
 def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[], bool]:
-    """Asks before an IPv4 cluster gets IPv6; without a terminal the answer is no."""
-    question = "add IPv6 to this cluster, for good?"
+    """Return a prompt that confirms adding IPv6 to a cluster. Without a terminal the answer is no."""
+    question = "add IPv6 to this cluster permanently?"
     return lambda: yes or (prompt.is_interactive(runtime) and prompt.confirm(runtime, question))
 
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult) -> int:
-    """Print which machines are not finished; the exit code."""
+    """Print which machines did not finish, and return the exit code."""
     if runtime.settings.json:
         hosts = [dataclasses.asdict(host) for host in result.hosts]
         data = {"seconds": round(result.seconds, 3), "hosts": hosts}
@@ -247,17 +252,17 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult) -> int:
     return 1 if result.failed else 0
 
 
-# Options for logins, and the questions that come up during a login.
+# Login options, and the prompts that can appear during a login.
 
 _SECRETS = {
     "ask_sudo_password": ("sudo_password", "the password for sudo"),
     "ask_key_passphrase": ("passphrase", "the private key's passphrase"),
 }
-"""For each option the parameter that it sets and its question, in the order of lines on standard input."""
+"""The parameter and the prompt of each option, in the order in which they are read from standard input."""
 
 
 def login_options(command: F) -> F:
-    """The options for logins."""
+    """Add the login options."""
     for option in (
         click.option("--ask-key-passphrase", is_flag=True,
                      help="ask for the private key's passphrase, or read it from a line of stdin"),
@@ -271,12 +276,12 @@ def login_options(command: F) -> F:
 
 
 def _login_prompter(ctx: click.Context, params: Mapping[str, Any]) -> LoginPrompter:
-    """Opens connections, and asks for passwords and unknown host keys; the answers are in no log."""
+    """Return the prompter that connects and asks for passwords and host keys. Answers are never logged."""
     from kubeboot.fleet.access.login import LoginPrompter
 
     runtime = current_runtime(ctx)
     if "-" in params["config"] and any(params.get(option) for option in _SECRETS):
-        raise errors.UsageProblem("standard input can be read only once, and --config reads it")
+        raise errors.UsageProblem("standard input can be read only once, and --config already reads it")
     answers = {
         name: _ask_secret(runtime, question)
         for option, (name, question) in _SECRETS.items()
@@ -302,20 +307,20 @@ def _use_inventory(ctx: click.Context, prompter: LoginPrompter, inventory: Inven
 
 
 def _known_hosts(runtime: Runtime, cluster: str = "") -> Path:
-    """The known_hosts file of a cluster, or of machines whose cluster is not known yet."""
+    """Return the known_hosts file of a cluster, or the one for machines whose cluster is not known yet."""
     state = runtime.environ.get("XDG_STATE_HOME") or Path("~/.local/state").expanduser()
     return Path(state) / "kubeboot" / cluster / "known_hosts"
 
 
 @dataclasses.dataclass
 class _HostKeyPrompt:
-    """Asks whether to trust an unknown host key. `trust_all`: only prints the key."""
+    """Asks whether to trust an unknown host key. With `trust_all`, it only prints the key."""
 
     runtime: Runtime
     trust_all: bool
 
     def __call__(self, key: UnknownHostKey, file: Path) -> bool:
-        shown = f"{key.host}: {key.known_hosts_name} shows the host key {key.fingerprint}"
+        shown = f"{key.host}: {key.known_hosts_name} presents the host key {key.fingerprint}"
         if self.trust_all:
             with self.runtime.pause_output():
                 self.runtime.console.say(f"{shown}; trusted from now on")

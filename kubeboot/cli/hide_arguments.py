@@ -1,8 +1,8 @@
 """Remove secrets from this process's arguments and environment, which other users can read in /proc.
 
-Linux serves /proc/PID/cmdline and environ from the memory in which the kernel put them, and tells a process
-where that is. Python has its own copies, so overwriting it is safe. The write goes through /proc/self/mem:
-the kernel checks the address, so a wrong one is an error and not a crash.
+Linux serves /proc/PID/cmdline and environ from the process's memory, and reports the addresses in
+/proc/self/stat. Python has its own copies, so overwriting that memory is safe. The write goes through
+/proc/self/mem, where the kernel checks the address, so a wrong address causes an error and not a crash.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import Iterable
 _TOKEN = re.compile(rb"(?<![a-z0-9])[a-z0-9]{6}\.[a-z0-9]{16}(?![a-z0-9])")
 _OPTION = re.compile(rb"(?:--(?:token|certificate-key)[=\0]|KUBEBOOT_(?:TOKEN|CERTIFICATE_KEY)=)([^\0]+)")
 _ARGUMENTS = 48
-"""Field of /proc/self/stat that begins arg_start, arg_end, env_start, env_end (proc(5))."""
+"""The number of the arg_start field in /proc/self/stat; arg_end, env_start and env_end follow (proc(5))."""
 
 
 def blank() -> bool:
-    """Overwrite every token and key in this process's arguments and environment; False if that failed."""
+    """Overwrite every token and key in this process's arguments and environment. Return False on failure."""
     try:
         with open("/proc/self/stat", encoding="latin-1") as stat:  # noqa: PTH123 - pathlib would slow --help
             areas = _areas(stat.read())
@@ -29,7 +29,7 @@ def blank() -> bool:
 
 
 def _find_secrets(memory: bytes) -> Iterable[tuple[int, int]]:
-    """The positions of secrets in a NUL-separated list of arguments or variables."""
+    """Yield the positions of secrets in a NUL-separated list of arguments or variables."""
     yield from (m.span() for m in _TOKEN.finditer(memory))
     yield from (m.span(1) for m in _OPTION.finditer(memory))
 

@@ -18,7 +18,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Duration(click.ParamType[datetime.timedelta]):
-    """`24h`, `1h30m`, `0`."""
+    """A duration such as `24h`, `1h30m` or `0`."""
 
     name = "duration"
 
@@ -34,7 +34,7 @@ class Duration(click.ParamType[datetime.timedelta]):
 
         duration = syntax.parse_duration(str(value))
         if duration is None:
-            self.fail(f"`{value}` is not a duration; write it like 24h, 90m or 0", param, ctx)
+            self.fail(f"`{value}` is not a duration; use a value like 24h, 90m or 0", param, ctx)
         return duration
 
 
@@ -59,10 +59,10 @@ class Factor(click.ParamType[float]):
 
 
 class SpecOption(click.Option):
-    """An option that sets a field of the configuration; `config_flags.load` reads it from the context.
+    """An option that sets a configuration field. `config_flags.load_config` reads it from the context.
 
-    `field` is written as in a file: `networking.podSubnet`. `local_path`: the value is a path, which becomes
-    an absolute one.
+    `field` is written as in a file, such as `networking.podSubnet`. With `local_path`, the value is a path
+    and is made absolute.
     """
 
     def __init__(
@@ -78,22 +78,22 @@ class SpecOption(click.Option):
 
 
 def spec_option(*names: str, field: str, **attributes: Any) -> Callable[[F], F]:  # noqa: ANN401 - click's
-    """An option that sets this field of the configuration."""
+    """Return an option that sets the given configuration field."""
     return click.option(*names, cls=SpecOption, field=field, **attributes)
 
 
 def split_commas(_ctx: click.Context, _param: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
-    """A click callback: `a,b` is the same as giving the option twice."""
+    """Split values at commas, so that `a,b` is the same as passing the option twice (a click callback)."""
     return tuple(part.strip() for text in value for part in text.split(",") if part.strip())
 
 
 def list_option(*names: str, help: str, metavar: str) -> Callable[[F], F]:
-    """An option that takes several values."""
+    """Return an option that takes several values."""
     return click.option(
         *names,
         multiple=True,
         callback=split_commas,
-        help=f"{help}; repeatable, or with commas",
+        help=f"{help}; repeatable or comma-separated",
         metavar=metavar,
     )
 
@@ -117,29 +117,31 @@ config_option = click.option(
     "--config",
     multiple=True,
     metavar="FILE",
-    help="configuration: file, directory, or - for stdin; repeatable",
+    help="a configuration file or directory (- for stdin); repeatable",
 )
-skip_phases_option = list_option("--skip-phases", help="leave out these groups of steps", metavar="PHASE")
+skip_phases_option = list_option("--skip-phases", help="skip these phases", metavar="PHASE")
 ignore_preflight_errors_option = list_option(
-    "--ignore-preflight-errors", help="continue despite these findings, or `all`", metavar="NAME"
+    "--ignore-preflight-errors", help="ignore these preflight errors, or `all`", metavar="NAME"
 )
 install_packages_option = click.option(
     "--install-packages",
     is_flag=True,
-    help="install missing tools and kernel modules with apt, dnf or zypper; reset leaves them",
+    help="install missing tools and kernel modules with apt, dnf or zypper; reset does not remove them",
 )
-dry_run_option = click.option("--dry-run", is_flag=True, help="print what would be done, and change nothing")
+dry_run_option = click.option(
+    "--dry-run", is_flag=True, help="print what would be done, without changing anything"
+)
 timeout_scale_option = click.option(
     "--timeout-scale",
     type=Factor(),
     default=1.0,
     metavar="FACTOR",
-    help="multiply every time limit by this, for slow machines; default 1",
+    help="multiply every timeout by this factor, for slow machines; default 1",
 )
 token_option = click.option(
     "--token",
     metavar="TOKEN",
-    help="bootstrap token; --token-file and KUBEBOOT_TOKEN keep it out of shell histories",
+    help="the bootstrap token; use --token-file or KUBEBOOT_TOKEN to keep it out of the shell history",
 )
 token_file_option = click.option(
     "--token-file", metavar="FILE", help="file to read the token from; - for stdin"
@@ -148,7 +150,7 @@ advertise_address_option = spec_option(
     "--apiserver-advertise-address",
     field="node.advertiseAddress",
     metavar="IP",
-    help="the address by which other machines reach this one",
+    help="the address at which other machines reach this one",
 )
 node_name_option = spec_option(
     "--node-name",
@@ -160,12 +162,12 @@ cri_socket_option = spec_option(
     "--cri-socket",
     field="node.criSocket",
     metavar="PATH",
-    help="use your own container runtime; default: install containerd",
+    help="use your own container runtime at this socket; default: install containerd",
 )
 certificate_key_option = click.option(
     "--certificate-key",
     metavar="KEY",
-    help="decrypts the uploaded certificates; KUBEBOOT_CERTIFICATE_KEY too",
+    help="the key for the uploaded certificates; can also be set in KUBEBOOT_CERTIFICATE_KEY",
 )
 certificate_key_file_option = click.option(
     "--certificate-key-file", metavar="FILE", help="file to read the certificate key from; - for stdin"
@@ -175,7 +177,7 @@ open_firewall_option = spec_option(
     "--open-firewall",
     field="openFirewall",
     is_flag=True,
-    help="let the cluster's traffic through this machine's firewalls; reset undoes it",
+    help="allow cluster traffic through this machine's firewalls; reset undoes this",
 )
 drain_timeout_option = click.option(
     "--drain-timeout",
@@ -183,19 +185,19 @@ drain_timeout_option = click.option(
     default="5m",
     show_default=True,
     metavar="DURATION",
-    help="how long budgets may hold the pods of a node; each then has its own time to end",
+    help="how long PodDisruptionBudgets may block a drain; each pod then gets its own grace period",
 )
 kubeconfig_option = click.option(
     "--kubeconfig",
     default="/etc/kubernetes/admin.conf",
     show_default=True,
     metavar="FILE",
-    help="the API server to ask, and the credentials for it",
+    help="the kubeconfig with the API server address and credentials",
 )
 
 
 def run_options(command: F) -> F:
-    """The options of every command that runs a plan."""
+    """Add the options of every command that runs a plan."""
     for option in (
         timeout_scale_option,
         dry_run_option,
@@ -209,16 +211,16 @@ def run_options(command: F) -> F:
 
 
 def certificate_key_options(command: F) -> F:
-    """The certificate key, as an argument or from a file."""
+    """Add the options that pass the certificate key as an argument or in a file."""
     return certificate_key_option(certificate_key_file_option(command))
 
 
 def token_options(command: F) -> F:
-    """The bootstrap token, as an argument or from a file."""
+    """Add the options that pass the bootstrap token as an argument or in a file."""
     return token_option(token_file_option(command))
 
 
-# What the commands about artifacts share: options, progress, tables.
+# Options, progress output and tables that the artifact commands share.
 
 _ARCHITECTURES = ("amd64", "arm64")
 
@@ -226,22 +228,22 @@ kubernetes_version_option = spec_option(
     "--kubernetes-version",
     field="kubernetesVersion",
     metavar="VERSION",
-    help="which Kubernetes; default v1.37.3",
+    help="the Kubernetes version; default v1.37.3",
 )
 architecture_option = click.option(
-    "--arch", type=click.Choice(_ARCHITECTURES), help="for which machines; default: this one's architecture"
+    "--arch", type=click.Choice(_ARCHITECTURES), help="the target architecture; default: that of this machine"
 )
 architectures_option = click.option(
     "--arch",
     type=click.Choice(_ARCHITECTURES),
     multiple=True,
-    help="for which machines; repeatable; default: this one's architecture",
+    help="the target architecture; repeatable; default: that of this machine",
 )
 profile_option = spec_option(
     "--profile",
     field="profile",
     metavar="PROFILE",
-    help="security settings: default, hardened or kubeadm; an existing cluster keeps its own",
+    help="the security profile: default, hardened or kubeadm; an existing cluster keeps its profile",
 )
 network_policies_option = spec_option(
     "--network-policies",
@@ -254,7 +256,7 @@ pod_network_option = spec_option(
     "--pod-network",
     field="networking.podNetwork",
     metavar="NAME",
-    help="what connects pods: flannel, or none if you install another network yourself",
+    help="the pod network: flannel, or none if you install another one yourself",
 )
 kube_proxy_option = spec_option(
     "--kube-proxy",
@@ -278,18 +280,18 @@ cache_option = spec_option(
     field="artifacts.cacheDir",
     local_path=True,
     metavar="DIR",
-    help="where downloads are kept; default /var/cache/kubeboot, or in ~/.cache",
+    help="the download cache directory; default /var/cache/kubeboot, or in ~/.cache",
 )
 image_repository_option = spec_option(
     "--image-repository",
     field="artifacts.imageRepository",
     metavar="PREFIX",
-    help="where images come from; default registry.k8s.io",
+    help="the registry to pull images from; default registry.k8s.io",
 )
 
 
 def download_options(command: F) -> F:
-    """The options of every command that may download."""
+    """Add the options of every command that may download artifacts."""
     for option in (
         config_option,
         cache_option,
@@ -303,26 +305,26 @@ def download_options(command: F) -> F:
 
 
 def progress_printer(runtime: Runtime, done: str = "downloaded") -> ProgressCallbacks:
-    """Print what is resolved, and every now and then the progress of the downloads."""
+    """Return callbacks that print resolved artifacts and periodic download progress."""
     from kubeboot.artifacts import download
 
     return download.text_progress(runtime.say, done)
 
 
 def resolve_architecture(selected: str | None) -> str:
-    """The selected architecture, or this machine's."""
+    """Return the selected architecture, or that of this machine."""
     from kubeboot.artifacts import commands
 
     return selected or commands.this_arch()
 
 
 def resolve_architectures(selected: tuple[str, ...]) -> tuple[str, ...]:
-    """The selected architectures, each once, or this machine's."""
+    """Return the selected architectures without duplicates, or the architecture of this machine."""
     return tuple(dict.fromkeys(selected)) or (resolve_architecture(None),)
 
 
 def catalog_table(catalog: Catalog, places: Mapping[str, str]) -> str:
-    """A catalog as a table; `places`: where each binary comes from."""
+    """Format a catalog as a table. `places` maps each binary to its source."""
     from kubeboot.cli.output import results
 
     rows = [
@@ -341,7 +343,7 @@ def _short_sum(checksum: str) -> str:
 
 
 def catalog_data(catalog: Catalog, places: Mapping[str, str]) -> dict[str, Any]:
-    """A catalog as JSON; null where a value is not known."""
+    """Return a catalog as JSON data, with null for unknown values."""
     binaries = [
         {
             "name": binary.name,

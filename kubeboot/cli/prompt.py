@@ -1,4 +1,4 @@
-"""Questions on the terminal."""
+"""Interactive prompts on the terminal."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from kubeboot.cli.runtime import Runtime
 if TYPE_CHECKING:
     from kubeboot.cli.output.reporters import EventFeed
 
-_USE_YES = "give --yes to continue without a question"
+_USE_YES = "pass --yes to continue without confirmation"
 
 
 def is_interactive(runtime: Runtime) -> bool:
-    """Whether a question can be asked."""
+    """Return whether the user can be prompted."""
     return sys.stdin is not None and sys.stdin.isatty() and not runtime.settings.json
 
 
 def ask(runtime: Runtime, question: str) -> str:
-    """Ask a question; the answer in lower case."""
+    """Ask a question, and return the answer in lower case."""
     with runtime.pause_output():
         runtime.console.err.write(question)
         return sys.stdin.readline().strip().lower()
 
 
 def confirm(runtime: Runtime, question: str) -> bool:
-    """Ask a question; whether the answer is yes."""
+    """Ask a question, and return whether the answer is yes."""
     return ask(runtime, f"{question} type `yes`: ") in ("yes", "y")
 
 
@@ -38,10 +38,10 @@ def confirm_data_loss(
     question: str,
     show_plan: Callable[[EventFeed], object] | None = None,
 ) -> bool:
-    """Print the plan, if there is one, and ask whether to lose data; UsageProblem without a terminal."""
+    """Print the plan, if any, and ask to confirm the data loss. Raise UsageProblem without a terminal."""
     if not is_interactive(runtime):
         hint = _USE_YES if show_plan is None else f"{_USE_YES}, or --dry-run to see the plan"
-        raise errors.UsageProblem(f"{consequence}, and there is no terminal to ask on", hint=hint)
+        raise errors.UsageProblem(f"{consequence}, and there is no terminal to confirm this on", hint=hint)
     if show_plan is not None:
         from kubeboot.cli.output import reporters
 

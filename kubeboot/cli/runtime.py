@@ -35,10 +35,9 @@ class Settings:
 
 
 class Runtime:
-    """One invocation. The log is opened by commands that do something, or by a crash.
+    """One invocation. The log is opened by commands that need it, or after a crash.
 
-    `pause_output` pauses all other output while a question is asked; a live display returns with the next
-    event.
+    `pause_output` pauses all other output during a prompt. The live display resumes with the next event.
     """
 
     def __init__(self) -> None:
@@ -72,7 +71,7 @@ class Runtime:
             self.console.say(text)
 
     def open_log(self, *, to_disk: bool = True) -> None:
-        """Start the DEBUG log; `to_disk=False` for dry runs, which leave no file behind."""
+        """Start the DEBUG log. Dry runs pass `to_disk=False`, so that they leave no file behind."""
         from kubeboot import log
 
         if self.log is None:
@@ -86,5 +85,5 @@ class Runtime:
 
 
 def current_runtime(ctx: click.Context) -> Runtime:
-    """The invocation that a click context belongs to."""
+    """Return the invocation that a click context belongs to."""
     return ctx.ensure_object(Runtime)

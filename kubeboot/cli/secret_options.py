@@ -1,4 +1,7 @@
-"""Tokens and keys from flags, files, variables and the configuration; no log or child process gets them."""
+"""Reads tokens and keys from flags, files, variables and the configuration.
+
+They are kept out of the log and out of the environment of child processes.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ def require_one_stdin_reader(token_file: str | None, config: tuple[str, ...], *o
 def read_token(
     ctx: click.Context, text: str | None, path: str | None, configured: ConfiguredSecret | None = None
 ) -> Secret[str] | None:
-    """The bootstrap token, if there is one; UsageProblem when it is not valid."""
+    """Return the bootstrap token, if there is one. Raise UsageProblem if it is invalid."""
     from kubeboot.engine.values import Secret
     from kubeboot.pki import tokens
 
@@ -43,7 +46,7 @@ def read_token(
 def read_certificate_key(
     ctx: click.Context, text: str | None, path: str | None, configured: ConfiguredSecret | None = None
 ) -> Secret[str] | None:
-    """The certificate key, if there is one; UsageProblem when it is not valid."""
+    """Return the certificate key, if there is one. Raise UsageProblem if it is invalid."""
     from kubeboot.engine.values import Secret
     from kubeboot.pki import sealed
 
@@ -58,13 +61,13 @@ def read_certificate_key(
 def _value(
     ctx: click.Context, name: str, text: str | None, path: str | None, configured: ConfiguredSecret | None
 ) -> str | None:
-    """The value of the first source that has one: argument, file, environment, configuration."""
+    """Return the value from the first source that has one: argument, file, environment, configuration."""
     runtime = current_runtime(ctx)
     runtime.environ.pop(f"KUBEBOOT_{name.upper()}", None)
     option = f"--{name.replace('_', '-')}"
     if text is not None and path is not None:
         if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise errors.UsageProblem(f"give either {option} or {option}-file, not both")
+            raise errors.UsageProblem(f"use either {option} or {option}-file, not both")
         text = None
     if path is not None:
         text = read_file(path, f"{option}-file", _MAX_SECRET_BYTES).decode("ascii", "replace")
@@ -76,7 +79,7 @@ def _value(
 
 
 def read_file(path: str, option: str, max_bytes: int = _MAX_FILE_BYTES) -> bytes:
-    """Read a file that holds keys, or standard input; UsageProblem when it cannot be read."""
+    """Read a file that contains keys, or standard input. Raise UsageProblem if it cannot be read."""
     from kubeboot import user_files
 
     try:
@@ -85,5 +88,5 @@ def read_file(path: str, option: str, max_bytes: int = _MAX_FILE_BYTES) -> bytes
         return user_files.read(path, max_bytes)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
-        hint = "name a file that this user may read, or `-` for standard input"
+        hint = "specify a file that the current user can read, or `-` for standard input"
         raise errors.UsageProblem(f"{option} {path} cannot be read: {reason}", hint=hint) from None

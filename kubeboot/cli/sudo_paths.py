@@ -1,7 +1,7 @@
 """Full paths in the commands that kubeboot prints, where sudo would not find them.
 
-On the families of RHEL and SUSE, sudo's secure_path lacks /usr/local/bin, which holds kubeboot and the
-programs that it installs. Messages name commands without a path, and the console completes them.
+On RHEL and SUSE distributions, sudo's secure_path lacks /usr/local/bin, which contains kubeboot and the
+programs that it installs. Messages refer to commands without a path, and the console adds the path.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _COMMAND = re.compile(
     r"(?<=\bsudo )(?:kubeboot|kubectl|ctr|crictl|containerd|runc)(?![\w./-])"
     r"|(?<![\w./-])(?:ctr(?= -n )|kubeboot(?= join \S+:\d+ --token ))"
 )
-"""A program after `sudo`; and `ctr` and the join command, which only root can run."""
+"""Matches a program after `sudo`, and also `ctr` and the join command, which only root can run."""
 _SECURE_PATH = re.compile(r"""^\s*Defaults\s[^#\n]*\bsecure_path\s*=\s*"?([^"\s,]+)""", re.MULTILINE)
 _PLAIN_PATH = re.compile(r"[\w./+-]+", re.ASCII)
 
@@ -39,7 +39,7 @@ class SudoPaths:
             self._is_needed_elsewhere = True
 
     def complete(self, text: str) -> str:
-        """The text with the full paths of programs; the same text where sudo finds them."""
+        """Return the text with full paths for programs, or unchanged if sudo can find them."""
         return _COMMAND.sub(lambda match: self._path(match[0]), text)
 
     def _path(self, program: str) -> str:
@@ -50,7 +50,10 @@ class SudoPaths:
         return _installed_path(program) if self._is_needed_here else program
 
     def _lacks_directory(self) -> bool:
-        """Only root can read sudoers, so the distribution counts too: a full path is never wrong."""
+        """Return whether sudo's path may lack /usr/local/bin.
+
+        Only root can read sudoers, so the distribution is considered too. A full path is never wrong.
+        """
         from kubeboot.host import distributions
 
         paths = _SECURE_PATH.findall(_read_sudoers())[-1:]
@@ -68,7 +71,7 @@ def _has_short_path(os_ids: Iterable[str]) -> bool:
 
 
 def _installed_path(program: str) -> str:
-    """Where the program is on this machine; /usr/local/bin if it is nowhere yet."""
+    """Return the path of the program on this machine, or its path in /usr/local/bin if it is missing."""
     started = Path(sys.argv[0])
     own = [str(started.absolute())] if started.name == program else []
     candidates = [f"{DIRECTORY}/{program}", f"/usr/bin/{program}", *own]
@@ -77,7 +80,7 @@ def _installed_path(program: str) -> str:
 
 
 def _read_sudoers() -> str:
-    """The files of sudo in the order in which it reads them, as far as this user may."""
+    """Return the sudoers files that the current user can read, in the order in which sudo reads them."""
     try:
         names = sorted(path.name for path in Path(f"{ROOT}/etc/sudoers.d").iterdir())
     except OSError:

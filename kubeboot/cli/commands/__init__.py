@@ -1,1 +1,1 @@
-"""One module per command: parse, load the configuration, call one action, show its result."""
+"""The commands. Each parses its options, loads the configuration, calls an action and prints the result."""

@@ -23,13 +23,13 @@ _templates_option = options.spec_option(
     field="addonTemplates.directory",
     local_path=True,
     metavar="DIR",
-    help="a directory with addons of your own",
+    help="a directory that contains your custom addons",
 )
 
 
 @click.group(
     cls=Group,
-    help="give the cluster metrics, storage and more",
+    help="manage addons such as metrics, storage and logging",
     examples=(
         "kubeboot addon list",
         "kubeboot addon show metrics-server",
@@ -38,12 +38,12 @@ _templates_option = options.spec_option(
     ),
 )
 def addon() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @addon.command(
     name="list",
-    help="show all addons, and which of them are enabled",
+    help="list all addons and show which ones are enabled",
     outputs=("text", "json"),
     examples=("kubeboot addon list", "kubeboot addon list --templates ./addons"),
 )
@@ -64,7 +64,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     ]
     data = {"addons": [_data(each) for each in states]}
     command_output.print_output(
-        runtime, "Addons", data, lambda: results.format_table(("NAME", "STATE", "GIVES"), rows)
+        runtime, "Addons", data, lambda: results.format_table(("NAME", "STATE", "DESCRIPTION"), rows)
     )
     return 0
 
@@ -80,7 +80,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.kubeconfig_option
 @click.pass_context
 def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print one addon on stdout; exit code 1 when it is enabled and does not work."""
+    """Print one addon on stdout. The exit code is 1 if it is enabled but fails its health check."""
     from kubeboot.actions.addons import addon as action
 
     spec = config_flags.load_config(ctx, params["config"]).spec
@@ -109,9 +109,9 @@ def _describe(state: AddonState) -> str:
     addon, record = state.addon, state.record
     status = "not enabled"
     if record is not None:
-        status = f"enabled, and does not work: {state.problem}" if state.problem else "enabled, and works"
+        status = f"enabled, but not working: {state.problem}" if state.problem else "enabled and working"
     lines = [f"{addon.name}: {addon.description.title}", "", f"state:    {status}"]
-    lines += [f"question: {addon.description.question.ask}"]
+    lines += [f"check:    {addon.description.question.ask}"]
     lines += [f"needs:    {name}" for name in addon.description.needs]
     lines += [f"address:  {address}" for address in state.addresses]
     lines += [f"image:    {image}" for image in addon.images.values()]
@@ -126,7 +126,7 @@ def _describe(state: AddonState) -> str:
 
 
 def _change_options(command: F) -> F:
-    """The options of the commands that change the cluster."""
+    """Add the options of the commands that change the cluster."""
     for option in (
         options.timeout_scale_option,
         options.dry_run_option,
@@ -138,7 +138,7 @@ def _change_options(command: F) -> F:
 
 
 @addon.command(
-    help="give the cluster an addon, or change its options",
+    help="install an addon in the cluster, or change its options",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot addon enable metrics-server",
@@ -148,9 +148,9 @@ def _change_options(command: F) -> F:
     ),
 )
 @click.argument("name", metavar="NAME")
-@click.option("--set", multiple=True, metavar="OPTION=VALUE", help="an option of it; repeatable")
+@click.option("--set", multiple=True, metavar="OPTION=VALUE", help="set an addon option; repeatable")
 @_templates_option
-@options.make_bundle_option("take its images from this bundle")
+@options.make_bundle_option("load the addon's images from this bundle")
 @_change_options
 @click.pass_context
 def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -165,7 +165,7 @@ def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN
         data = {"name": result.name, "enabled": True, "changed": result.changed, "ok": result.ok}
         data |= {"addresses": list(result.addresses)}
         place = f" at {shortened(result.addresses)}" if result.addresses else ""
-        text = f"{result.name} is enabled, and works{place}"
+        text = f"{result.name} is enabled and working{place}"
         command_output.print_result(current_runtime(ctx), "AddonChange", data, text)
     return 0
 
@@ -176,7 +176,7 @@ def _read_options(
     params: dict[str, Any],
     **own: Any,  # noqa: ANN401 - fields of AddonOptions
 ) -> AddonOptions:
-    """The options that both commands have, and a command's `own`."""
+    """Combine the options that `enable` and `disable` share with the command-specific ones in `own`."""
     from kubeboot.actions.addons import addon as action
 
     return action.AddonOptions(
@@ -195,21 +195,21 @@ def _parse_value(text: str) -> tuple[str, Any]:
     name, equals, value = text.partition("=")
     try:
         if not (name and equals):
-            raise ValueError("it has no name and value")
+            raise ValueError("expected the form OPTION=VALUE")
         return name, render.load_untrusted(value)
     except ValueError as error:
         raise errors.UsageProblem(
             f"--set {name or text}: {error}",
-            hint="write it like --set replicas=2, or --set 'names=[one, two]'",
+            hint="for example, use --set replicas=2 or --set 'names=[one, two]'",
         ) from None
 
 
 _SET_FLAGS = {
-    "--set": "a value of the chart, as with Helm; repeatable",
-    "--set-string": "like --set, but always a string",
-    "--set-json": "like --set, but in JSON",
-    "--set-file": "like --set, but the content of this file",
-    "--set-literal": "like --set, but exactly this string",
+    "--set": "set a chart value, as with Helm; repeatable",
+    "--set-string": "like --set, but the value is always a string",
+    "--set-json": "like --set, but the value is JSON",
+    "--set-file": "like --set, but the value is read from a file",
+    "--set-literal": "like --set, but the value is used literally",
 }
 
 
@@ -221,7 +221,7 @@ def _set_options(command: F) -> F:
 
 @addon.command(
     name="import",
-    help="make an addon of a Helm chart",
+    help="convert a Helm chart into an addon",
     outputs=("text", "json"),
     examples=(
         "kubeboot addon import podinfo-6.9.2.tgz",
@@ -235,7 +235,7 @@ def _set_options(command: F) -> F:
     "-f",
     multiple=True,
     metavar="FILE",
-    help="the chart's values; repeatable; `-` is standard input",
+    help="a values file for the chart (- for stdin); repeatable",
 )
 @_set_options
 @click.option(
@@ -244,17 +244,26 @@ def _set_options(command: F) -> F:
     metavar="GROUP/VERSION",
     help="an API that the cluster serves; repeatable",
 )
-@click.option("--kubernetes-version", metavar="VERSION", help="the cluster's version; default: the newest")
+@click.option(
+    "--kubernetes-version", metavar="VERSION", help="the cluster's Kubernetes version; default: the newest"
+)
 @click.option(
     "--option",
     multiple=True,
     metavar="[NAME=]VALUE",
-    help="this value of the chart, such as ui.message, becomes an option of the addon; repeatable",
+    help="expose this chart value, such as ui.message, as an addon option; repeatable",
 )
-@click.option("--name", metavar="NAME", help="the addon's name; default: the chart's")
-@click.option("--namespace", "-n", metavar="NAME", help="where its objects are; default: the addon's name")
-@click.option("--templates", metavar="DIR", default="addons", help="the directory of your addons")
-@click.option("--replace", is_flag=True, help="write over the addon of this name")
+@click.option("--name", metavar="NAME", help="the addon's name; default: the chart's name")
+@click.option(
+    "--namespace",
+    "-n",
+    metavar="NAME",
+    help="the namespace of the addon's objects; default: the addon's name",
+)
+@click.option(
+    "--templates", metavar="DIR", default="addons", help="the directory that contains your custom addons"
+)
+@click.option("--replace", is_flag=True, help="overwrite an existing addon of the same name")
 @click.pass_context
 def import_(
     ctx: click.Context,
@@ -263,7 +272,7 @@ def import_(
     option: tuple[str, ...],
     **params: Any,  # noqa: ANN401 - click's parameters
 ) -> int:
-    """Write the addon's directory, and say what of the chart it does not have."""
+    """Write the addon's directory, and report which parts of the chart were left out."""
     from kubeboot.actions.charts import import_chart as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
@@ -273,13 +282,15 @@ def import_(
     wanted = action.ImportOptions(directory=templates, options=option, assignments=assignments, **params)
     done = action.import_chart(wanted, runtime.say)
     for hook in done.hooks:
-        runtime.say(f"{hook} is a hook, which only Helm runs: the addon does not have it")
+        runtime.say(f"{hook} is a hook that only Helm can run, so it is not included in the addon")
     for job in done.jobs:
-        runtime.say(f"{job} runs when the addon is enabled, and again when it has changed")
+        runtime.say(f"{job} runs when the addon is enabled, and again whenever its definition changes")
     for secret in done.secrets:
-        runtime.say(f"{secret} is in the addon with its content: do not commit objects.yaml.j2 unencrypted")
+        runtime.say(f"the addon contains {secret} with its data: do not commit objects.yaml.j2 unencrypted")
     for image in done.possible_images:
-        runtime.say(f"{image} may be an image too: for bundles, add it with a version to addon.yaml")
+        runtime.say(
+            f"{image} may also be an image: to include it in bundles, add it with a version to addon.yaml"
+        )
     for note in done.notes:
         runtime.say(note)
     name = done.addon.name
@@ -287,26 +298,27 @@ def import_(
     data |= {"hooks": list(done.hooks), "jobs": list(done.jobs), "secrets": list(done.secrets)}
     data |= {"foreignKinds": list(done.foreign_kinds), "possibleImages": list(done.possible_images)}
     data |= {"notes": list(done.notes)}
-    text = f"{done.directory} is an addon: sudo kubeboot addon enable {name} --templates {templates}"
+    command = f"sudo kubeboot addon enable {name} --templates {templates}"
+    text = f"created the addon in {done.directory}; to install it, run: {command}"
     command_output.print_result(runtime, "AddonImport", data, text)
     return 0
 
 
 @addon.command(
-    help="take an addon out of the cluster, with everything that it has there",
+    help="remove an addon and all of its objects from the cluster",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot addon disable metrics-server",
-        "sudo kubeboot addon disable local-path                    # its volumes stay",
+        "sudo kubeboot addon disable local-path                    # keeps the volumes",
         "sudo kubeboot addon disable local-path --delete-volumes",
     ),
 )
 @click.argument("name", metavar="NAME")
-@click.option("--delete-volumes", is_flag=True, help="also delete its volumes with their data")
+@click.option("--delete-volumes", is_flag=True, help="also delete the addon's volumes and their data")
 @_change_options
 @click.pass_context
 def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Disable the addon, and say which volumes stay."""
+    """Disable the addon, and report how many volumes are kept."""
     from kubeboot.actions.addons import addon as action
 
     change = _read_options(ctx, name, params, delete_volumes=params["delete_volumes"])
@@ -314,7 +326,7 @@ def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: AN
         result = action.disable(change, emit)
     if not change.dry_run:
         data = {"name": result.name, "enabled": False, "changed": result.changed, "ok": result.ok}
-        stays = f"; {result.volumes} volumes stay with their data" if result.volumes else ""
+        stays = f"; {result.volumes} volumes are kept with their data" if result.volumes else ""
         data |= {"volumes": result.volumes}
         command_output.print_result(
             current_runtime(ctx), "AddonChange", data, f"{result.name} is disabled{stays}"

@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 @click.command(
     cls=Command,
-    help="take over a cluster that kubeadm made, under running pods",
+    help="take over a kubeadm cluster while its pods keep running",
     outputs=("text", "json"),
     examples=(
-        "kubeboot adopt -i hosts.ini --dry-run           # its configuration, the stages, every finding",
+        "kubeboot adopt -i hosts.ini --dry-run           # show the configuration, stages and findings",
         "kubeboot adopt -i hosts.ini",
-        "kubeboot adopt -i hosts.ini --undo              # gives the cluster back to kubeadm",
-        "sudo kubeboot adopt                             # a cluster of this machine alone",
+        "kubeboot adopt -i hosts.ini --undo              # return the cluster to kubeadm",
+        "sudo kubeboot adopt                             # for a single-machine cluster",
     ),
 )
 @fleet_options.inventory_option
@@ -36,12 +36,12 @@ if TYPE_CHECKING:
 @options.bundle_option
 @fleet_options.login_options
 @options.dry_run_option
-@click.option("--undo", is_flag=True, help="give the cluster back to kubeadm, until it was upgraded")
+@click.option("--undo", is_flag=True, help="return the cluster to kubeadm; not possible after an upgrade")
 @options.timeout_scale_option
 @options.ignore_preflight_errors_option
 @click.pass_context
 def adopt(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run; exit code 1 when a machine is not finished."""
+    """Adopt the cluster. The exit code is 1 if any machine did not finish."""
     run_options, prompter, _ = fleet_options.build_cluster_options(ctx, params)
     if params["dry_run"]:
         return _print_plan(ctx, run_options, prompter)
@@ -76,30 +76,32 @@ def _plan_data(found: AdoptionPlan) -> dict[str, Any]:
 
 
 def _plan_text(found: AdoptionPlan) -> str:
-    """A Cluster file, in which everything else is a comment."""
+    """Format the plan as a Cluster file, with everything except the configuration in comments."""
     from kubeboot import render
 
     lines = [
-        "what `kubeboot adopt` does, in this order:" if found.stages else "this cluster is adopted already"
+        "`kubeboot adopt` will run these stages in order:"
+        if found.stages
+        else "this cluster is already adopted"
     ]
     lines += [f"  {n}. {s.title}: {', '.join(s.machines)}" for n, s in enumerate(found.stages, 1)]
     if found.changes:
         lines += [
             "",
-            "what it changes on purpose, and why (`-o json` lists every field):",
+            "intentional changes, grouped by reason (`-o json` lists every field):",
             *_change_lines(found.changes),
         ]
     for finding in found.findings:
         lines += ["", f"{finding.host + ': ' if finding.host else ''}{finding}", f"    fix: {finding.hint}"]
     if any(finding.level == "error" for finding in found.findings):
-        lines += ["", "`kubeboot adopt` would refuse this: fix the errors above first"]
-    lines += ["", "the cluster's configuration, where it differs from kubeboot's defaults:"]
+        lines += ["", "`kubeboot adopt` would refuse to run: fix the errors above first"]
+    lines += ["", "the cluster's settings that differ from kubeboot's defaults:"]
     comments = "".join(f"# {line}".rstrip() + "\n" for line in lines)
     return comments + render.dump(found.configuration).rstrip()
 
 
 def _change_lines(changes: Iterable[Change]) -> Iterator[str]:
-    """Each reason, and below it a line for each thing that changes for that reason."""
+    """Yield each reason, followed by a line for each subject that changes for that reason."""
     from kubeboot.kube.objects.names import shortened
 
     grouped: dict[str, dict[str, list[Change]]] = {}

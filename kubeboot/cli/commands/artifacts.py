@@ -23,12 +23,12 @@ from kubeboot.cli.runtime import current_runtime
     ),
 )
 def artifacts() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @artifacts.command(
     "list",
-    help="show every binary and image with what is known about it, without asking upstream",
+    help="list every binary and image with its known version and checksum, without network access",
     outputs=("text", "json"),
     examples=(
         "kubeboot artifacts list --kubernetes-version 1.36",
@@ -59,7 +59,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 
 @artifacts.command(
-    help="ask upstream for every version and checksum, and record them in your own lock file",
+    help="look up every version and checksum upstream, and record them in your lock file",
     outputs=("text", "json"),
     examples=(
         "kubeboot artifacts lock",
@@ -71,7 +71,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.download_options
 @click.pass_context
 def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Write the lock file, and print its path alone on stdout."""
+    """Write the lock file, and print only its path on stdout."""
     from kubeboot.artifacts import commands
 
     spec = config_flags.load_config(ctx, params["config"]).spec
@@ -85,19 +85,19 @@ def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 
 @artifacts.command(
-    help="download and verify everything: into the cache, or into a directory for an offline site",
+    help="download and verify all artifacts, into the cache or into a directory for an offline site",
     outputs=("text", "json"),
     examples=(
-        "kubeboot artifacts pull                          # ahead of `kubeboot init`",
+        "kubeboot artifacts pull                          # download before `kubeboot init`",
         "kubeboot artifacts pull --to /media/usb/kubeboot --arch amd64 --arch arm64",
     ),
 )
-@click.option("--to", metavar="DIR", help="a directory to fill, in addition to the cache")
+@click.option("--to", metavar="DIR", help="also copy the artifacts to this directory")
 @options.architectures_option
 @options.download_options
 @click.pass_context
 def pull(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Download, and print the directory alone on stdout."""
+    """Download the artifacts, and print only the directory on stdout."""
     from kubeboot.artifacts import commands
 
     spec = config_flags.load_config(ctx, params["config"]).spec

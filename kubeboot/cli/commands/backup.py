@@ -15,7 +15,7 @@ from kubeboot.cli.runtime import current_runtime
 if TYPE_CHECKING:
     from kubeboot.actions.backup.contents import Backup
 
-_force_option = click.option("--force", is_flag=True, help="overwrite the file")
+_force_option = click.option("--force", is_flag=True, help="overwrite the file if it exists")
 
 
 @click.group(
@@ -24,11 +24,11 @@ _force_option = click.option("--force", is_flag=True, help="overwrite the file")
     examples=("sudo kubeboot backup create prod.backup", "kubeboot backup verify prod.backup"),
 )
 def backup() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @backup.command(
-    help="write etcd's snapshot, the keys and the configuration to one encrypted file",
+    help="write an etcd snapshot, the keys and the configuration to one encrypted file",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot backup create prod.backup         # on a control plane",
@@ -57,7 +57,7 @@ def backup() -> None:
 @fleet_options.login_options
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Write the backup, and print what it holds."""
+    """Write the backup, and print a summary of it."""
     runtime = current_runtime(ctx)
     passphrase = backup_options.read_passphrase(runtime, params)
     recipients = backup_options.read_recipients(params)
@@ -90,7 +90,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 @backup_options.decryption_options
 @click.pass_context
 def show(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print what the backup holds, without any key."""
+    """Print the contents of the backup, without any keys."""
     with _open(ctx, params) as opened:
         data = _data(params["file"], opened)
     command_output.print_output(current_runtime(ctx), "Backup", data, lambda: _details(data))
@@ -98,7 +98,7 @@ def show(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 
 @backup.command(
-    help="check that a backup is intact, and that its keys fit its snapshot; exit code 1 if not",
+    help="check that a backup is intact and that its keys match its snapshot; exit code 1 if not",
     outputs=("text", "json"),
     examples=("kubeboot backup verify prod.backup", "kubeboot backup verify prod.backup --identity key.txt"),
 )

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from kubeboot.actions.health.status import CertificateStatus
 
 
-_ROTATE = "change an authority or a key of the cluster, in stages; the same command continues"
+_ROTATE = "rotate a CA or a cluster key in stages; run the same command again to resume"
 
 
 @click.group(
@@ -28,11 +28,11 @@ _ROTATE = "change an authority or a key of the cluster, in stages; the same comm
     examples=("sudo kubeboot certs status", "sudo kubeboot certs renew", "sudo kubeboot certs upload"),
 )
 def certs() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @certs.command(
-    help="store the shared certificates, encrypted, in the cluster for two hours; prints the key",
+    help="store the shared certificates in the cluster, encrypted, for two hours, and print the key",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot certs upload",
@@ -44,7 +44,7 @@ def certs() -> None:
 @options.kubeconfig_option
 @click.pass_context
 def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Upload the certificates, and print the key alone on stdout."""
+    """Upload the certificates, and print only the key on stdout."""
     from kubeboot.actions.machine import cluster_access
     from kubeboot.engine.values import Secret
     from kubeboot.host.local import LocalView
@@ -57,22 +57,20 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     cluster_access.upload_shared_files(
         cluster_access.connect_with_kubeconfig(params["kubeconfig"]), LocalView(), key.reveal()
     )
-    runtime.say(
-        "a control plane joins with --control-plane and this key; it is secret, and valid for two hours"
-    )
+    runtime.say("use this key to join with --control-plane; keep it secret, it is valid for two hours")
     command_output.print_output(runtime, "CertificateKey", {"certificateKey": key.reveal()}, key.reveal)
     return 0
 
 
 @certs.command(
-    help="show this machine's certificates, when they expire and who renews them; exit code 1 if one is "
+    help="show this machine's certificates, when they expire and how they are renewed; exit code 1 if any is "
     "damaged or about to expire",
     outputs=("text", "json"),
     examples=("sudo kubeboot certs status", "sudo kubeboot certs status -o json | jq .certificates"),
 )
 @click.pass_context
 def status(ctx: click.Context) -> int:
-    """Print the certificates, and kubelets that wait for one if the API answers."""
+    """Print the certificates and, if the API is reachable, the kubelets that are waiting for one."""
     from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
@@ -81,7 +79,7 @@ def status(ctx: click.Context) -> int:
 
     runtime = command_output.open_log(ctx)
     host = LocalView()
-    with contextlib.suppress(errors.KubebootError):  # others than root see certificates, but no keys
+    with contextlib.suppress(errors.KubebootError):  # non-root users can read certificates, but not keys
         if foreign := foreign_cluster.find(host):
             runtime.say(f"this machine is {foreign}, not kubeboot")
     found = status_action.read_certificates(host, datetime.datetime.now(datetime.UTC))
@@ -104,7 +102,7 @@ def status(ctx: click.Context) -> int:
 
 def _table(found: tuple[CertificateStatus, ...]) -> str:
     if not found:
-        return "there are no certificates of a cluster on this machine"
+        return "this machine has no cluster certificates"
     rows = [
         (
             certificate.name,
@@ -116,32 +114,32 @@ def _table(found: tuple[CertificateStatus, ...]) -> str:
         )
         for certificate in found
     ]
-    return results.format_table(("CERTIFICATE", "EXPIRES", "DAYS LEFT", "AUTHORITY", "RENEWED BY", ""), rows)
+    return results.format_table(("CERTIFICATE", "EXPIRES", "DAYS LEFT", "CA", "RENEWED BY", ""), rows)
 
 
 _RENEWERS = {"timer": "this machine", "kubelet": "the kubelet", "nobody": "you"}
 
 
 @certs.command(
-    help="renew certificates on this machine now, by name or all of them; nothing is restarted",
+    help="renew the named certificates on this machine now, or all of them; nothing is restarted",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot certs renew",
         "sudo kubeboot certs renew apiserver admin.conf",
-        "sudo kubeboot certs renew --ca-keys /media/keys    # with ca.key, which is kept elsewhere",
+        "sudo kubeboot certs renew --ca-keys /media/keys    # if ca.key is stored off the machine",
     ),
 )
 @click.argument("names", metavar="[NAME]...", nargs=-1)
 @click.option(
     "--ca-keys",
     metavar="DIR",
-    help="a directory with the authorities' keys, if they are not on this machine: ca.key, "
+    help="a directory with the CA keys, if they are not on this machine: ca.key, "
     "front-proxy-ca.key, etcd/ca.key",
 )
 @options.dry_run_option
 @click.pass_context
 def renew(ctx: click.Context, names: tuple[str, ...], ca_keys: str | None, dry_run: bool) -> int:
-    """Renew them, and print their paths."""
+    """Renew the certificates, and print the result."""
     from kubeboot.actions import renew_certificates as renew_action
     from kubeboot.actions.options import RenewOptions
 

@@ -20,12 +20,12 @@ from kubeboot.cli.runtime import current_runtime
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(ctx: click.Context, shell: str) -> int:
-    """Print click's own script, which asks kubeboot for the completions."""
+    """Print click's completion script, which calls kubeboot to get the completions."""
     from click import shell_completion
 
     completer_class = shell_completion.get_completion_class(shell)
     if completer_class is None:
-        raise click.UsageError(f"there is no completion for {shell}", ctx)
+        raise click.UsageError(f"completion is not available for {shell}", ctx)
     completer = completer_class(ctx.find_root().command, {}, "kubeboot", "_KUBEBOOT_COMPLETE")
     current_runtime(ctx).console.print_data(completer.source_template % completer.source_vars())
     return 0

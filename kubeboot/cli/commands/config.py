@@ -20,7 +20,7 @@ from kubeboot.config import layers
     examples=("kubeboot config print --defaults > cluster.yaml", "kubeboot config validate cluster.yaml"),
 )
 def config() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @config.command(
@@ -29,12 +29,14 @@ def config() -> None:
     outputs=("yaml", "json"),
     examples=(
         "kubeboot config print --defaults > cluster.yaml",
-        "kubeboot config print cluster.yaml                 # with the defaults for what it leaves out",
-        "kubeboot config print --effective                  # and with the files that it names",
+        "kubeboot config print cluster.yaml                 # fill in the defaults for omitted fields",
+        "kubeboot config print --effective                  # also include the files that it refers to",
     ),
 )
-@click.option("--defaults", is_flag=True, help="the defaults alone")
-@click.option("--effective", is_flag=True, help="with the contents of the files that it names")
+@click.option("--defaults", is_flag=True, help="print only the defaults")
+@click.option(
+    "--effective", is_flag=True, help="include the contents of the files that the configuration refers to"
+)
 @click.argument("files", metavar="[FILE]...", nargs=-1)
 @options.config_option
 @click.pass_context
@@ -50,8 +52,8 @@ def print_(
     files = (*config, *files)
     if defaults and files:
         raise errors.UsageProblem(
-            "--defaults prints the configuration without any file, and a file is given",
-            hint="leave out one of them",
+            "--defaults cannot be combined with a configuration file",
+            hint="omit either --defaults or the file",
         )
     purpose = layers.INSPECT if effective else layers.PRINT
     spec = ClusterSpec() if defaults else config_flags.load_config(ctx, files, purpose).spec
@@ -60,7 +62,7 @@ def print_(
 
 
 @config.command(
-    help="convert kubeadm's documents to a Cluster document",
+    help="convert a kubeadm configuration to a kubeboot Cluster document",
     outputs=("yaml", "json"),
     examples=(
         "kubeboot config migrate kubeadm.yaml > cluster.yaml",
@@ -72,7 +74,7 @@ def print_(
 @options.config_option
 @click.pass_context
 def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]) -> int:
-    """Print the document, and on stderr the flags for settings that it cannot hold."""
+    """Print the document. For settings that it cannot express, print the equivalent flags on stderr."""
     from kubeboot.config import removals
     from kubeboot.config import schema as config_schema
     from kubeboot.config.kubeadm import combine, convert
@@ -86,7 +88,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
     ttl = None if run.token_ttl == convert.DEFAULT_TOKEN_TTL else run.token_ttl
     for line in config_schema.suggest_flags(dataclasses.replace(run, token=None, token_ttl=ttl)):
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {line}")
-    # kubeadm writes a random token into every file that it converts, so this is no warning.
+    # kubeadm writes a random token into every file that it converts, so this is only a note.
     for line in config_schema.suggest_flags(layers.RunSettings(token=run.token)):
         runtime.say(f"note: {line}")
     if loaded.implies_flannel:
@@ -104,7 +106,7 @@ def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
 
 
 @config.command(
-    help="report everything that is wrong with a configuration",
+    help="check a configuration and report all of its errors",
     examples=(
         "kubeboot config validate cluster.yaml",
         "kubectl get ... -o yaml | kubeboot config validate -",
@@ -115,7 +117,7 @@ def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
 @options.config_option
 @click.pass_context
 def validate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]) -> int:
-    """Print which files are valid; exit code 4 when one is not."""
+    """Print which files are valid. The exit code is 4 if any file is invalid."""
     from kubeboot.cli.output import command_output
 
     loaded = config_flags.load_config(ctx, (*config, *files))
@@ -134,7 +136,7 @@ def validate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]
         "kubeboot config schema --markdown               # as Markdown, for reading",
     ),
 )
-@click.option("--markdown", is_flag=True, help="the reference as Markdown instead")
+@click.option("--markdown", is_flag=True, help="print the configuration reference as Markdown instead")
 @click.pass_context
 def schema(ctx: click.Context, markdown: bool) -> int:
     """Print the schema, with which an editor completes and checks cluster.yaml."""

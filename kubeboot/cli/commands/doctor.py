@@ -13,7 +13,7 @@ from kubeboot.cli.output import command_output
 
 @click.command(
     cls=Command,
-    help="find what is wrong with this machine and its cluster",
+    help="diagnose problems with this machine and its cluster",
     outputs=("text", "json"),
     examples=("sudo kubeboot doctor", "sudo kubeboot doctor -o json | jq '.findings[].name'"),
 )
@@ -23,7 +23,7 @@ from kubeboot.cli.output import command_output
 @options.config_option
 @click.pass_context
 def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print all findings; exit code 1 when one of them is an error."""
+    """Print all findings. The exit code is 1 if any of them is an error."""
     from kubeboot.actions.doctor import examination
     from kubeboot.cli.output import results
 

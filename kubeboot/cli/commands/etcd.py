@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 _MEMBER = "kubeboot.cli.commands.etcd_member"
 _MEMBER_COMMANDS = {
-    "init": (f"{_MEMBER}:init", "make this machine the first member of an etcd on dedicated machines"),
-    "join": (f"{_MEMBER}:join", "make this machine another member of that etcd"),
-    "export": (f"{_MEMBER}:export", "write the file with which control planes or new members join"),
-    "remove": (f"{_MEMBER}:remove", "remove the member of a machine that no longer exists"),
+    "init": (f"{_MEMBER}:init", "make this machine the first member of a dedicated etcd cluster"),
+    "join": (f"{_MEMBER}:join", "add this machine to a dedicated etcd cluster"),
+    "export": (f"{_MEMBER}:export", "write the file that control planes or new members need to join"),
+    "remove": (f"{_MEMBER}:remove", "remove the etcd member of a machine that no longer exists"),
 }
 
-_yes_option = click.option("-y", "--yes", is_flag=True, help="do not ask")
+_yes_option = click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 
 
 @click.group(
@@ -41,17 +41,17 @@ _yes_option = click.option("-y", "--yes", is_flag=True, help="do not ask")
     ),
 )
 def etcd() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @etcd.command(
-    help="show every member of etcd, and how many of them it could lose; exit code 1 when one is unhealthy",
+    help="show every etcd member and how many failures etcd can tolerate; exit code 1 if any is unhealthy",
     outputs=("text", "json"),
     examples=("sudo kubeboot etcd status", "sudo kubeboot etcd status -o json | jq .survivesLossOf"),
 )
 @click.pass_context
 def status(ctx: click.Context) -> int:
-    """Print the members; exit code 1 when one is unhealthy, 5 when none answers."""
+    """Print the members. The exit code is 1 if any is unhealthy, and 5 if none responds."""
     from kubeboot.actions.etcd import status as etcd_status
 
     runtime = command_output.open_log(ctx)
@@ -62,30 +62,30 @@ def status(ctx: click.Context) -> int:
 
 @etcd.group(
     cls=Group,
-    help="save, list, check and restore snapshots of etcd",
+    help="save, list, check and restore etcd snapshots",
     examples=(
         "sudo kubeboot etcd snapshot save /backup/etcd.db",
         "kubeboot etcd snapshot status /backup/etcd.db",
     ),
 )
 def snapshot() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @snapshot.command(
-    help="save all of etcd's data to a file, or without one as the schedule does it; as secret as Secrets",
+    help="save an etcd snapshot to FILE, or with the scheduled snapshots; it contains the cluster's Secrets",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd snapshot save /backup/etcd-$(date +%F).db",
         "sudo kubeboot etcd snapshot save /backup/latest.db --force",
-        "sudo kubeboot etcd snapshot save            # now, where the scheduled ones are",
+        "sudo kubeboot etcd snapshot save            # save next to the scheduled snapshots",
     ),
 )
 @click.argument("file", metavar="FILE", required=False)
-@click.option("--force", is_flag=True, help="overwrite the file")
+@click.option("--force", is_flag=True, help="overwrite the file if it exists")
 @click.pass_context
 def save(ctx: click.Context, file: str | None, force: bool) -> int:
-    """Save the snapshot, and print what it holds."""
+    """Save the snapshot, and print its details."""
     from kubeboot.actions.etcd import scheduled
     from kubeboot.actions.etcd import snapshot as etcd_snapshot
     from kubeboot.actions.options import EtcdSnapshotSaveOptions
@@ -103,7 +103,7 @@ def save(ctx: click.Context, file: str | None, force: bool) -> int:
 
 @snapshot.command(
     name="list",
-    help="list the snapshots that this machine has made by schedule, newest first",
+    help="list the scheduled snapshots on this machine, newest first",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd snapshot list",
@@ -133,7 +133,7 @@ def snapshot_list(ctx: click.Context) -> int:
 @click.argument("file", metavar="FILE")
 @click.pass_context
 def snapshot_status(ctx: click.Context, file: str) -> int:
-    """Print what the snapshot holds; exit code 1 when it is not complete."""
+    """Print the details of the snapshot. The exit code is 1 if it is incomplete."""
     from kubeboot.actions.etcd import scheduled
     from kubeboot.actions.etcd import snapshot as etcd_snapshot
     from kubeboot.host.local import LocalView
@@ -147,7 +147,7 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
 
 
 @snapshot.command(
-    help="return the cluster to a snapshot: etcd runs on this machine alone, and the others join again",
+    help="restore the cluster from a snapshot; etcd then runs only on this machine, and others must rejoin",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd snapshot restore /backup/etcd.db --dry-run",
@@ -161,7 +161,7 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
 @options.timeout_scale_option
 @click.pass_context
 def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_scale: float) -> int:
-    """Print the plan, ask, restore, and print what to do on the other machines."""
+    """Print the plan, ask for confirmation, restore, and print what to do on the other machines."""
     from kubeboot.actions.etcd import restore as etcd_restore
     from kubeboot.actions.options import EtcdRestoreOptions
 
@@ -183,7 +183,7 @@ def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_sca
 
 
 @etcd.command(
-    help="when quorum is lost for good: continue with this machine's data alone; the others join again",
+    help="recover from a permanent loss of quorum with this machine's data; the other machines must rejoin",
     outputs=("text", "json"),
     examples=("sudo kubeboot etcd recover --dry-run", "sudo kubeboot etcd recover"),
 )
@@ -192,7 +192,7 @@ def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_sca
 @options.timeout_scale_option
 @click.pass_context
 def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) -> int:
-    """Print the plan, ask, recover, and print what to do with the other machines."""
+    """Print the plan, ask for confirmation, recover, and print what to do with the other machines."""
     from kubeboot.actions.etcd import repair
     from kubeboot.actions.options import EtcdRecoverOptions
 
@@ -213,25 +213,25 @@ def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) 
     return 0
 
 
-# etcd's members and snapshots as text and as JSON.
+# etcd members and snapshots as text and as JSON.
 
-_RESTORE_LOSES = "this returns the whole cluster to the snapshot: everything written since is lost"
-_RECOVER_LOSES = "this continues with this machine's data: writes that only the lost machines have are lost"
+_RESTORE_LOSES = "this restores the whole cluster from the snapshot: everything written since then is lost"
+_RECOVER_LOSES = "this keeps only this machine's data: writes that reached only the lost machines are lost"
 _JOIN_CONTROL_PLANE = (
-    "to make a machine a control plane (again): `sudo kubeboot reset --yes` on it, if it was one; then here",
+    "to add or rejoin a control plane, run `sudo kubeboot reset --yes` on it if it was one before; then run",
     "  sudo kubeboot certs upload | sudo kubeboot token create --print-join-command --certificate-key-file -",
-    "prints the command to run on it",
+    "on this machine, and run the join command that it prints on the other machine",
 )
 _JOIN_MEMBER = (
-    "to make a machine a member (again): `sudo kubeboot reset --yes` on it, if it was one; then",
-    "  `sudo kubeboot etcd export --for members FILE` here, and `sudo kubeboot etcd join FILE` on it;",
-    "then update the control planes: `sudo kubeboot etcd export FILE` here, and on the first of them",
+    "to add or rejoin an etcd member, run `sudo kubeboot reset --yes` on it if it was one before; then run",
+    "  `sudo kubeboot etcd export --for members FILE` here, and `sudo kubeboot etcd join FILE` there;",
+    "then update the control planes: run `sudo kubeboot etcd export FILE` here, and on the first one run",
     "  `sudo kubeboot init --external-etcd FILE`; run the join command that it prints on the others",
 )
 
 
 def _status_data(status: EtcdStatus) -> dict[str, Any]:
-    """etcd's status as JSON."""
+    """Return the etcd status as JSON data."""
     return {
         "healthy": status.healthy,
         "leader": status.leader,
@@ -277,7 +277,7 @@ def _member_data(member: MemberStatus) -> dict[str, Any]:
 
 
 def _status_text(status: EtcdStatus) -> str:
-    """A table of members, their problems, and how many more may fail."""
+    """Format a table of the members, their problems, and how many more of them may fail."""
     from kubeboot.actions.etcd import space
 
     head = ("MEMBER", "ENDPOINT", "ROLE", "VERSION", "DB", "IN USE", "TERM", "INDEX", "HEALTH")
@@ -312,10 +312,10 @@ def _mebibytes(size: int) -> str:
 
 
 def _fault_tolerance(status: EtcdStatus) -> str:
-    needed = f"{status.quorum} of {status.voters} voters are needed"
+    needed = f"{status.quorum} of {status.voters} voting members are needed"
     if status.tolerated_losses < 0:
         return (
-            f"no quorum: {needed}; start one again or, if they are gone for good, run "
+            f"no quorum: {needed}; restart a stopped member or, if the members are permanently lost, run "
             "`sudo kubeboot etcd recover` on one of the remaining machines"
         )
     members = "member" if status.tolerated_losses == 1 else "members"
@@ -323,12 +323,12 @@ def _fault_tolerance(status: EtcdStatus) -> str:
 
 
 def _snapshot_data(snapshot: EtcdSnapshot) -> dict[str, Any]:
-    """A snapshot as JSON."""
+    """Return a snapshot as JSON data."""
     return {**dataclasses.asdict(snapshot), "members": list(snapshot.members)}
 
 
 def _snapshot_text(snapshot: EtcdSnapshot) -> str:
-    """A snapshot as text, one value on each line."""
+    """Format a snapshot with one value on each line."""
     lines = (
         ("file", snapshot.path),
         ("sha256", snapshot.sha256),
@@ -341,13 +341,13 @@ def _snapshot_text(snapshot: EtcdSnapshot) -> str:
 
 
 def _list_data(found: SnapshotList) -> dict[str, Any]:
-    """The scheduled snapshots as JSON."""
+    """Return the scheduled snapshots as JSON data."""
     snapshots = [{**dataclasses.asdict(saved), "time": saved.time.isoformat()} for saved in found.snapshots]
     return {"directory": found.directory, "snapshots": snapshots}
 
 
 def _list_text(found: SnapshotList) -> str:
-    """The scheduled snapshots as a table."""
+    """Format the scheduled snapshots as a table."""
     from kubeboot.actions.etcd import scheduled
 
     if not found.snapshots:
@@ -366,7 +366,7 @@ def _list_text(found: SnapshotList) -> str:
 
 
 def _repair_data(result: EtcdRepairResult) -> dict[str, Any]:
-    """The result of a restore or a recovery as JSON."""
+    """Return the result of a restore or a recovery as JSON data."""
     return {
         "changed": result.changed,
         "ok": result.ok,
@@ -379,8 +379,8 @@ def _repair_data(result: EtcdRepairResult) -> dict[str, Any]:
 
 
 def _restored_text(result: EtcdRepairResult) -> str:
-    """The result of a restore, and what to do on the other machines."""
-    headline = "the cluster is in the state of the snapshot; etcd runs on this machine alone"
+    """Format the result of a restore, and what to do on the other machines."""
+    headline = "the cluster has been restored from the snapshot; etcd now runs only on this machine"
     has_others = result.removed_members or result.lost
     return "\n".join(
         [
@@ -398,9 +398,9 @@ def _join_workers(names: tuple[str, ...]) -> tuple[str, ...]:
     if not names:
         return ()
     return (
-        f"the workers do not know this machine. On {', '.join(names)}, and any that joined later, run what",
+        f"the workers must rejoin through this machine: {', '.join(names)}, and any that joined later. Run",
         "  sudo kubeboot token create --print-join-command",
-        "prints here",
+        "on this machine, and run the join command that it prints on each of those workers",
     )
 
 
@@ -414,8 +414,8 @@ def _remove_lost(names: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _recovered_text(result: EtcdRepairResult) -> str:
-    """The result of a recovery, and how to remove and replace the lost machines."""
-    lines = ["", "etcd runs on this machine alone, and cannot lose any member: let others join soon"]
+    """Format the result of a recovery, and how to remove and replace the lost machines."""
+    lines = ["", "etcd now runs only on this machine and cannot tolerate a failure: add more members soon"]
     lines += _previous_data(result)
     return "\n".join([*lines, *_remove_lost(result.removed_members), *_join_again(result)])
 

@@ -26,19 +26,19 @@ _address_option = options.spec_option(
     "apiserver_advertise_address",
     field="node.advertiseAddress",
     metavar="IP",
-    help="the address by which other machines reach this one",
+    help="the address at which other machines reach this one",
 )
 
 
 @click.command(
     cls=Command,
-    help="make this machine the first member of an etcd on dedicated machines",
+    help="make this machine the first member of a dedicated etcd cluster",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd init                     # on the first machine",
         "sudo kubeboot etcd export --for members etcd.join",
-        "sudo kubeboot etcd join etcd.join           # on each other one, with that file",
-        "sudo kubeboot etcd export etcd.access       # on any of them",
+        "sudo kubeboot etcd join etcd.join           # on each other etcd machine, with that file",
+        "sudo kubeboot etcd export etcd.access       # on any etcd machine",
         "sudo kubeboot init --external-etcd etcd.access    # on the first control plane, with that file",
     ),
 )
@@ -56,7 +56,7 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 @click.command(
     cls=Command,
-    help="make this machine another member; FILE is what `kubeboot etcd export --for members` wrote",
+    help="add this machine to a dedicated etcd cluster; FILE comes from `kubeboot etcd export --for members`",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd join etcd.join",
@@ -86,7 +86,9 @@ def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation 
 
     loaded = config_flags.load_config(ctx, params["config"], layers.ETCD_MACHINE)
     if loaded.spec.etcd.external is not None:
-        raise errors.UsageProblem("etcd.external is for control planes; this machine will run etcd itself")
+        raise errors.UsageProblem(
+            "etcd.external applies only to control planes; this machine will run etcd itself"
+        )
     member_options = EtcdMachineOptions(
         loaded.spec, invitation, **config_flags.run_fields(params, loaded.run)
     )
@@ -116,19 +118,19 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
         "",
         runtime.stderr.paint("bold", f"{result.name} is a member of etcd, which has {count}"),
         "",
-        "to add a member (the file holds etcd's own key: keep it secret, and delete it afterwards):",
-        f"  {'sudo kubeboot etcd export --for members etcd.join':<64}# here",
-        f"  {'sudo kubeboot etcd join etcd.join':<64}# there",
+        "to add a member (the file contains the etcd CA key: keep it secret, and delete it afterwards):",
+        f"  {'sudo kubeboot etcd export --for members etcd.join':<64}# on this machine",
+        f"  {'sudo kubeboot etcd join etcd.join':<64}# on the new member",
         "to add control planes:",
-        f"  {'sudo kubeboot etcd export etcd.access':<64}# here",
-        f"  {'sudo kubeboot init --external-etcd etcd.access':<64}# there",
+        f"  {'sudo kubeboot etcd export etcd.access':<64}# on this machine",
+        f"  {'sudo kubeboot init --external-etcd etcd.access':<64}# on the first control plane",
     )
     return "\n".join(lines)
 
 
 @click.command(
     cls=Command,
-    help="write the file with which control planes or a new member join; it holds a private key",
+    help="write the file that control planes or new members need to join; it contains a private key",
     examples=(
         "sudo kubeboot etcd export etcd.access                  # for `kubeboot init --external-etcd`",
         "sudo kubeboot etcd export --for members etcd.join      # for `kubeboot etcd join`",
@@ -142,7 +144,7 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
     type=click.Choice(_EXPORT_FOR),
     default=_EXPORT_FOR[0],
     show_default=True,
-    help="for whom",
+    help="the kind of machine that will use the file",
 )
 @click.pass_context
 def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -154,13 +156,13 @@ def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     runtime = command_output.open_log(ctx)
     file, joining = params["file"], params["for"]
     if file == "-" and sys.stdout is not None and sys.stdout.isatty():
-        raise errors.UsageProblem("this would show a private key on the terminal", hint="name a file")
+        raise errors.UsageProblem("this would show a private key on the terminal", hint="specify a file name")
     data = etcd_access.encode(member.export(LocalView(), for_members=joining == "members"))
     if file == "-":
         runtime.console.print_data(data.decode().rstrip("\n"))
         return 0
     _write(file, data)
-    runtime.say(f"wrote {file}, for {joining.replace('-', ' ')}: it holds a private key")
+    runtime.say(f"wrote {file} for {joining.replace('-', ' ')}; it contains a private key")
     return 0
 
 
@@ -174,14 +176,14 @@ def _write(path: str, data: bytes) -> None:
     except OSError as error:
         raise errors.KubebootError(
             f"{path} cannot be written: {(error.strerror or str(error)).lower()}",
-            hint="name a file in a directory that this user may write to",
+            hint="specify a file in a directory that the current user can write to",
             reason="KB_OUTPUT",
         ) from None
 
 
 @click.command(
     cls=Command,
-    help="remove the member of a machine that no longer exists; run it on any remaining etcd machine",
+    help="remove the etcd member of a machine that no longer exists; run this on any remaining etcd machine",
     outputs=("text", "json"),
     examples=("sudo kubeboot etcd remove etcd-1", "sudo kubeboot etcd remove etcd-1 --dry-run"),
 )

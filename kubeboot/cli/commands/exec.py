@@ -15,7 +15,7 @@ from kubeboot.cli.output import command_output
 @click.command(
     cls=Command,
     name="exec",
-    help="run a command on machines of a fleet",
+    help="run a command on the machines of an inventory",
     examples=(
         "kubeboot exec -i hosts.ini -- uptime",
         "kubeboot exec -i hosts.ini --limit kube_node --sudo -- journalctl -u kubelet -n 5",
@@ -29,9 +29,9 @@ from kubeboot.cli.output import command_output
 @click.argument("argv", metavar="-- COMMAND [ARGUMENT]...", nargs=-1, type=click.UNPROCESSED)
 @click.pass_context
 def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print each line with its machine's name; exit code 1 when the command failed on one of them."""
+    """Prefix each output line with its machine. The exit code is 1 if the command failed on any machine."""
     if not params["argv"]:
-        raise errors.UsageProblem("no command: write it after `--`")
+        raise errors.UsageProblem("no command was given: put it after `--`")
     inventory, prompter = fleet_options.load_inventory(ctx, params)
     runtime = command_output.open_log(ctx)
     width = max(len(machine.name) for machine in inventory.machines)

@@ -27,12 +27,12 @@ if TYPE_CHECKING:
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot init                                       # all defaults",
-        "sudo kubeboot init --single                              # a cluster of one machine that runs pods",
+        "sudo kubeboot init --single                              # one machine that also runs workloads",
         "sudo kubeboot init --control-plane-endpoint k8s.example.org:8443",
         "sudo kubeboot init --upload-certs                        # other control planes can join",
-        "sudo kubeboot init --external-etcd etcd.access            # etcd on dedicated machines",
+        "sudo kubeboot init --external-etcd etcd.access           # etcd on dedicated machines",
         "sudo kubeboot init --config cluster.yaml",
-        "sudo kubeboot init --dry-run -v                          # what would be done, with diffs",
+        "sudo kubeboot init --dry-run -v                          # show what would be done, with diffs",
     ),
 )
 @options.advertise_address_option
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     field="apiServer.bindPort",
     type=int,
     metavar="PORT",
-    help="where the API server listens; default 6443",
+    help="the port that the API server listens on; default 6443",
 )
 @options.spec_option(
     "--apiserver-cert-extra-sans",
@@ -49,37 +49,38 @@ if TYPE_CHECKING:
     multiple=True,
     callback=options.split_commas,
     metavar="NAME",
-    help="additional names for the API server's certificate; repeatable, or with commas",
+    help="additional names for the API server certificate; repeatable or comma-separated",
 )
 @options.spec_option(
     "--control-plane-endpoint",
     field="controlPlaneEndpoint",
     metavar="HOST:PORT",
-    help="a stable address for all control planes together",
+    help="a stable address that is shared by all control planes",
 )
 @options.spec_option(
     "--load-balancer",
     field="loadBalancer.mode",
     metavar="MODE",
-    help="where haproxy runs: on every machine (`local`), on its own (`machines`), nowhere (`external`)",
+    help="where haproxy runs: on every machine (`local`), on dedicated machines (`machines`), or nowhere "
+    "(`external`)",
 )
 @options.spec_option(
     "--virtual-ip",
     field="loadBalancer.virtualIP.address",
     metavar="IP",
-    help="an address that moves between control planes by VRRP",
+    help="a virtual IP address that fails over between control planes using VRRP",
 )
 @options.spec_option(
     "--pod-network-cidr",
     field="networking.podSubnet",
     metavar="CIDR",
-    help="addresses of pods; default 10.244.0.0/16; dual-stack: 10.244.0.0/16,fd00:244::/56",
+    help="the pod address range; default 10.244.0.0/16; dual-stack: 10.244.0.0/16,fd00:244::/56",
 )
 @options.spec_option(
     "--service-cidr",
     field="networking.serviceSubnet",
     metavar="CIDR",
-    help="addresses of services; default 10.96.0.0/12; dual-stack: 10.96.0.0/12,fd00:96::/112",
+    help="the Service address range; default 10.96.0.0/12; dual-stack: 10.96.0.0/12,fd00:96::/112",
 )
 @options.spec_option(
     "--service-dns-domain",
@@ -92,7 +93,7 @@ if TYPE_CHECKING:
 @options.node_name_option
 @options.cri_socket_option
 @options.spec_option(
-    "--single", field="single", is_flag=True, help="one machine that is control plane and worker"
+    "--single", field="single", is_flag=True, help="use this machine as both control plane and worker"
 )
 @options.profile_option
 @options.pod_network_option
@@ -105,16 +106,18 @@ if TYPE_CHECKING:
     "--token-ttl",
     type=options.Duration(),
     metavar="DURATION",
-    help="how long the token is valid; 0: forever; default 24h",
+    help="how long the token is valid; 0 means that it never expires; default 24h",
 )
 @click.option(
     "--upload-certs",
     is_flag=True,
-    help="store the encrypted certificates for other control planes, for two hours",
+    help="store the encrypted certificates in the cluster for two hours, so that control planes can join",
 )
 @options.certificate_key_options
 @click.option(
-    "--external-etcd", metavar="FILE", help="use the etcd machines whose `kubeboot etcd export` wrote FILE"
+    "--external-etcd",
+    metavar="FILE",
+    help="use dedicated etcd machines; FILE comes from `kubeboot etcd export`",
 )
 @options.run_options
 @click.pass_context
@@ -160,7 +163,7 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
 
 
 def _etcd_access(file: str | None) -> EtcdAccess | None:
-    """The endpoints and certificates in the file of --external-etcd."""
+    """Read the endpoints and certificates from the --external-etcd file."""
     if file is None:
         return None
     from kubeboot.config import etcd_access
@@ -171,14 +174,14 @@ def _etcd_access(file: str | None) -> EtcdAccess | None:
 def _certificate_key(
     ctx: click.Context, params: dict[str, Any], configured: ConfiguredSecret | None
 ) -> Secret[str] | None:
-    """The key that encrypts the uploaded certificates; None without --upload-certs."""
+    """Return the key that encrypts the uploaded certificates, or None without --upload-certs."""
     from kubeboot.engine.values import Secret
     from kubeboot.pki import sealed
 
     key = secret_options.read_certificate_key(ctx, params["certificate_key"], params["certificate_key_file"])
     if not params["upload_certs"]:
         if key is not None:
-            raise errors.UsageProblem("a certificate key is only useful with --upload-certs")
+            raise errors.UsageProblem("a certificate key can only be used with --upload-certs")
         if configured is not None:
             current_runtime(ctx).say("warning: certificateKey has no effect without --upload-certs")
         return None

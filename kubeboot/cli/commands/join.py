@@ -28,22 +28,22 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
         "sudo kubeboot join 10.0.0.11:8443 --token-file token --discovery-token-ca-cert-hash sha256:1f2e...",
         "sudo kubeboot join 10.0.0.11:8443 --token TOKEN --discovery-token-ca-cert-hash sha256:1f2e...",
         "sudo kubeboot join 10.0.0.11:8443 ... --control-plane --certificate-key-file key",
-        "sudo kubeboot join 10.0.0.11:6443 ... --role lb            # haproxy alone, for the others",
-        "sudo kubeboot join k8s.example.org:8443 ... --dry-run      # what would be done",
+        "sudo kubeboot join 10.0.0.11:6443 ... --role lb            # a dedicated haproxy load balancer",
+        "sudo kubeboot join k8s.example.org:8443 ... --dry-run      # show what would be done",
     ),
 )
 @click.argument("endpoint", metavar="HOST:PORT", required=False)
 @options.token_options
 @options.list_option(
     "--discovery-token-ca-cert-hash",
-    help="the cluster's CA, as `sha256:...`; required",
+    help="the hash of the cluster CA, as `sha256:...`; required",
     metavar="HASH",
 )
-@click.option("--control-plane", is_flag=True, help="join as another control plane, with etcd")
+@click.option("--control-plane", is_flag=True, help="join as an additional control plane, with etcd")
 @click.option(
     "--role",
     type=click.Choice(("worker", "control-plane", "lb")),
-    help="what to join as; `lb` is a load balancer only, not a node; default worker",
+    help="the role of this machine; `lb` is a load balancer only, not a node; default worker",
 )
 @options.certificate_key_options
 @options.node_name_option
@@ -53,7 +53,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 @options.run_options
 @click.pass_context
 def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Join the cluster, and print what this machine is now."""
+    """Join the cluster, and print the machine's new role."""
     join_options = _join_options(ctx, params)
     from kubeboot.actions.setup import join as join_action
     from kubeboot.cli.output import results
@@ -68,7 +68,7 @@ def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 
 def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
-    """The options, checked completely before the first connection."""
+    """Build the options, and validate all of them before the first connection."""
     from kubeboot.actions.options import JoinOptions
 
     secret_options.require_one_stdin_reader(
@@ -83,18 +83,22 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
     role = _role(params["role"], params["control_plane"] or run.control_plane)
     key = key or secret_options.read_certificate_key(ctx, None, None, run.certificate_key)
     if key is not None and role != "control_plane":
-        raise errors.UsageProblem("a certificate key is only useful with --control-plane")
+        raise errors.UsageProblem("a certificate key can only be used with --control-plane")
     if address is None:
         if run.endpoint is None:
-            raise errors.UsageProblem("no cluster to join: give HOST:PORT of a control plane", hint=_HINT)
+            raise errors.UsageProblem(
+                "no cluster was specified: pass the HOST:PORT of a control plane", hint=_HINT
+            )
         address = _address(run.endpoint)
     token = token or secret_options.read_token(ctx, None, None, run.token)
     if token is None:
-        raise errors.UsageProblem("no token: give --token-file, --token or KUBEBOOT_TOKEN", hint=_HINT)
+        raise errors.UsageProblem(
+            "no token was given: use --token-file, --token or KUBEBOOT_TOKEN", hint=_HINT
+        )
     pins = pins or _ca_pins(run.ca_pins)
     if not pins:
         raise errors.UsageProblem(
-            "no --discovery-token-ca-cert-hash: without it, the cluster cannot be verified", hint=_HINT
+            "--discovery-token-ca-cert-hash is required to verify the identity of the cluster", hint=_HINT
         )
     host, port = address
     return JoinOptions(
@@ -124,10 +128,10 @@ def _address(text: str) -> tuple[str, int]:
         host, port = syntax.split_endpoint(text)
     except ValueError as error:
         raise errors.UsageProblem(
-            f"`{text}` {error}", hint="write it like 10.0.0.11:8443", reason="KB_ENDPOINT"
+            f"`{text}` {error}", hint="use the form 10.0.0.11:8443", reason="KB_ENDPOINT"
         ) from None
     if port is None:
-        hint = f"write it like {text}:8443; `kubeboot init` printed the complete command"
+        hint = f"add the port, for example {text}:8443; `kubeboot init` printed the complete command"
         raise errors.UsageProblem(f"`{text}` has no port", hint=hint, reason="KB_ENDPOINT")
     if problem := syntax.check_machine_address(host):
         raise errors.UsageProblem(f"`{text}` {problem}", hint=_HINT, reason="KB_ENDPOINT")

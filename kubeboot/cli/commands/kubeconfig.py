@@ -23,15 +23,17 @@ from kubeboot.cli.output import command_output
         "sudo kubeboot kubeconfig --server https://k8s.example.org:8443",
     ),
 )
-@click.option("--server", metavar="URL", help="write this address of the API into it")
-@click.option("--merge", is_flag=True, help="add it to ~/.kube/config, or to the file that KUBECONFIG names")
-@click.option("--context", metavar="NAME", help="with --merge: the context's name; default: the cluster's")
+@click.option("--server", metavar="URL", help="use this API server address in the kubeconfig")
+@click.option(
+    "--merge", is_flag=True, help="merge the kubeconfig into ~/.kube/config, or into the file in KUBECONFIG"
+)
+@click.option("--context", metavar="NAME", help="the context name for --merge; default: the cluster name")
 @fleet_options.inventory_option
 @options.config_option
 @fleet_options.login_options
 @click.pass_context
 def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Write it to stdout or into one file, and nowhere else: it gives full access to the cluster."""
+    """Write the kubeconfig only to stdout or to one file, because it gives full access to the cluster."""
     runtime = command_output.open_log(ctx)
     server = _server_url(params["server"])
     if params["merge"]:
@@ -47,7 +49,7 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
 
 
 def _merge(ctx: click.Context, params: Mapping[str, Any], file: str, server: str | None) -> str:
-    """Add the kubeconfig of this machine, or of a fleet's control plane, to a file; the context's name."""
+    """Merge the kubeconfig of this machine or a remote control plane into a file. Return the context name."""
     from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
     from kubeboot.fleet.options import MergeOptions
 
@@ -59,13 +61,13 @@ def _merge(ctx: click.Context, params: Mapping[str, Any], file: str, server: str
 
 
 def user_kubeconfig(variable: str) -> str:
-    """The file that `kubectl config` writes to: of those in KUBECONFIG the first that exists, or the last."""
+    """Return the file that `kubectl config` writes to: the first existing one in KUBECONFIG, or the last."""
     files = [path for path in variable.split(os.pathsep) if path]
     return next((path for path in files if Path(path).exists()), files[-1] if files else "~/.kube/config")
 
 
 def _server_url(text: str | None) -> str | None:
-    """--server without a slash at its end; UsageProblem if it is not an https URL."""
+    """Return --server without a trailing slash. Raise UsageProblem if it is not an https URL."""
     if text is None:
         return None
     from kubeboot import errors
@@ -77,6 +79,6 @@ def _server_url(text: str | None) -> str | None:
         syntax.split_endpoint(text.removeprefix("https://").rstrip("/"))
     except ValueError as error:
         raise errors.UsageProblem(
-            f"--server `{text}` {error}", hint="write it like https://k8s.example.org:8443"
+            f"--server `{text}` {error}", hint="use the form https://k8s.example.org:8443"
         ) from None
     return text.rstrip("/")

@@ -18,20 +18,22 @@ from kubeboot.cli.runtime import current_runtime
     examples=("sudo kubeboot node remove cp-1",),
 )
 def node() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @node.command(
-    help="remove a machine from the cluster: its pods if it is alive, its etcd member, its Node",
+    help="remove a machine from the cluster: drain it if it is running, then delete its etcd member and Node",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot node remove cp-1",
         "sudo kubeboot node remove worker-7 --dry-run",
-        "sudo kubeboot node remove 10.0.0.14          # after a failed join, which left no name",
+        "sudo kubeboot node remove 10.0.0.14          # by address, if a failed join left no name",
     ),
 )
 @click.argument("name", metavar="NAME|ADDRESS")
-@click.option("--force", is_flag=True, help="do not drain it: it is gone, or its pods do not matter")
+@click.option(
+    "--force", is_flag=True, help="skip the drain, because the machine is gone or its pods do not matter"
+)
 @options.drain_timeout_option
 @options.kubeconfig_option
 @options.dry_run_option

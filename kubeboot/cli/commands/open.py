@@ -15,7 +15,7 @@ from kubeboot.cli.runtime import current_runtime
 @click.command(
     cls=Command,
     name="open",
-    help="show an addon's page in the browser, until Ctrl-C",
+    help="open an addon's web page in the browser, until you press Ctrl-C",
     examples=(
         "kubeboot open monitoring --kubeconfig ~/.kube/config",
         "kubeboot open logs --kubeconfig ~/.kube/config --no-browser   # only print the address",
@@ -23,7 +23,7 @@ from kubeboot.cli.runtime import current_runtime
 )
 @click.argument("name", metavar="ADDON")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="the local port; default: a free one")
-@click.option("--no-browser", is_flag=True, help="print the address, and start no browser")
+@click.option("--no-browser", is_flag=True, help="print the address without starting a browser")
 @options.config_option
 @options.kubeconfig_option
 @click.pass_context
@@ -40,7 +40,9 @@ def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN4
         if token:
             runtime.console.print_data(token)
             runtime.say(f"log in with this token, which is valid for {open_page.LOGIN_HOURS} hours")
-        runtime.say(f"{name} is open for this computer's user who has this address, until Ctrl-C")
+        runtime.say(
+            f"{name} is available to your user on this computer at this address; press Ctrl-C to stop"
+        )
         if not params["no_browser"]:
             import webbrowser
 

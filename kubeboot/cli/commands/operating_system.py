@@ -28,17 +28,17 @@ def _shared_options(command: F) -> F:
         options.config_option,
         fleet_options.limit_option,
         options.dry_run_option,
-        click.option("-y", "--yes", is_flag=True, help="do not ask"),
+        click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation"),
         click.option(
             "--max-unavailable",
             type=Share(),
             default="10%",
             show_default=True,
             metavar="NUMBER|PERCENT",
-            help="workers to change at once, after the first one",
+            help="how many workers to process at once, after the first one has succeeded",
         ),
         click.option(
-            "--no-drain", is_flag=True, help="leave the pods on their Nodes, where a reboot ends them"
+            "--no-drain", is_flag=True, help="do not drain the Nodes; a reboot then terminates their pods"
         ),
         options.drain_timeout_option,
         click.option(
@@ -47,7 +47,7 @@ def _shared_options(command: F) -> F:
             default="10m",
             show_default=True,
             metavar="DURATION",
-            help="how long a machine may take to answer again",
+            help="how long to wait for a machine to come back after a reboot",
         ),
         options.ignore_preflight_errors_option,
         options.timeout_scale_option,
@@ -65,14 +65,14 @@ def _shared_options(command: F) -> F:
     examples=("kubeboot os upgrade -i hosts.ini", "kubeboot os reboot -i hosts.ini --limit worker-1"),
 )
 def operating_system() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @operating_system.command(
-    help="update packages, and reboot where that is needed; after an interruption the same command continues",
+    help="update packages and reboot where needed; after an interruption, run it again to resume",
     outputs=("text", "json"),
     examples=(
-        "kubeboot os upgrade -i hosts.ini --dry-run    # updates, reboots and problems; changes nothing",
+        "kubeboot os upgrade -i hosts.ini --dry-run    # only show updates, reboots and problems",
         "kubeboot os upgrade -i hosts.ini --max-unavailable 3",
     ),
 )
@@ -81,28 +81,28 @@ def operating_system() -> None:
     type=click.Choice(["if-needed", "always", "never"]),
     default="if-needed",
     show_default=True,
-    help="when a machine is rebooted",
+    help="when to reboot a machine",
 )
 @_shared_options
 @click.pass_context
 def upgrade(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run; exit code 1 when a machine is not finished."""
+    """Update the machines. The exit code is 1 if any machine did not finish."""
     return _run(ctx, params, updates_packages=True)
 
 
 @operating_system.command(
-    help="reboot machines; after an interruption the same command continues",
+    help="reboot machines; run the same command again to resume after an interruption",
     outputs=("text", "json"),
     examples=(
         "kubeboot os reboot -i hosts.ini --limit kube_node",
-        "kubeboot os reboot -i hosts.ini --if-needed --dry-run    # which machines need one, and why",
+        "kubeboot os reboot -i hosts.ini --if-needed --dry-run    # show which machines need it, and why",
     ),
 )
-@click.option("--if-needed", is_flag=True, help="only the machines that need a reboot")
+@click.option("--if-needed", is_flag=True, help="reboot only the machines that need it")
 @_shared_options
 @click.pass_context
 def reboot(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run; exit code 1 when a machine is not finished."""
+    """Reboot the machines. The exit code is 1 if any machine did not finish."""
     return _run(
         ctx, {**params, "reboot": "if-needed" if params["if_needed"] else "always"}, updates_packages=False
     )

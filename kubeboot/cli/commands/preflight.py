@@ -22,12 +22,12 @@ _EXIT_CODE = 3
 @options.advertise_address_option
 @options.node_name_option
 @options.cri_socket_option
-@options.make_bundle_option("check for what this bundle installs")
+@options.make_bundle_option("check the machine against what this bundle installs")
 @options.config_option
 @options.ignore_preflight_errors_option
 @click.pass_context
 def preflight(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print all findings; exit code 3 when one of them is an error."""
+    """Print all findings. The exit code is 3 if any of them is an error."""
     from kubeboot.actions.setup.preflight import run_preflight
     from kubeboot.cli.output import results
 

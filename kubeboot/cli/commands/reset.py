@@ -15,23 +15,23 @@ from kubeboot.cli.runtime import current_runtime
     help="undo everything that kubeboot did to this machine",
     outputs=("text", "json"),
     examples=(
-        "sudo kubeboot reset --dry-run            # what would be removed and restored",
-        "sudo kubeboot reset                      # shows that, asks, does it",
-        "sudo kubeboot reset --yes                # does not ask",
+        "sudo kubeboot reset --dry-run            # show what would be removed and restored",
+        "sudo kubeboot reset                      # show the plan, ask for confirmation, then reset",
+        "sudo kubeboot reset --yes                # do not ask for confirmation",
     ),
 )
-@click.option("-y", "--yes", is_flag=True, help="do not ask")
+@click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 @click.option(
     "-f",
     "--force",
     is_flag=True,
-    help="do not ask; continue even if the cluster is unreachable or would lose quorum",
+    help="do not ask for confirmation, and continue even if the cluster is unreachable or would lose quorum",
 )
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
 def reset(ctx: click.Context, yes: bool, force: bool, dry_run: bool, timeout_scale: float) -> int:
-    """Print the plan, ask, reset; exit code 1 when something could not be removed."""
+    """Print the plan, ask for confirmation, and reset. The exit code is 1 if anything was not removed."""
     from kubeboot.actions.options import ResetOptions
     from kubeboot.actions.removal import reset as reset_action
     from kubeboot.cli.output import results

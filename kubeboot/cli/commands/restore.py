@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @click.command(
     cls=Command,
-    help="bring a backup's cluster back on empty control planes",
+    help="restore a cluster from a backup onto empty control plane machines",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot restore prod.backup               # this machine becomes the control plane",
@@ -40,13 +40,13 @@ if TYPE_CHECKING:
 @options.ignore_preflight_errors_option
 @options.dry_run_option
 @click.option(
-    "-y", "--yes", is_flag=True, help="has no effect: a restore overwrites no data, and asks nothing"
+    "-y", "--yes", is_flag=True, help="has no effect: a restore overwrites no data and needs no confirmation"
 )
 @options.timeout_scale_option
 @fleet_options.login_options
 @click.pass_context
 def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Verify the backup, then restore it; exit code 1 when a machine is not finished."""
+    """Verify the backup, then restore it. The exit code is 1 if any machine did not finish."""
     runtime, dry_run = current_runtime(ctx), params["dry_run"]
     credentials = backup_options.read_credentials(runtime, params)
     fleet, prompter, is_local = fleet_options.build_cluster_options(ctx, params)
@@ -94,7 +94,7 @@ def _print_result(runtime: Runtime, result: RestoreResult) -> int:
     if result.absent_workers:
         runtime.say(
             f"these workers were not reconnected: {', '.join(result.absent_workers)}\n"
-            "  run `kubeboot up` with an inventory that has them, or run on each of them the command that\n"
+            "  run `kubeboot up` with an inventory that lists them, or run on each of them the command that\n"
             "  `sudo kubeboot token create --print-join-command` prints; Kubernetes may evict their pods\n"
             "  after five minutes. `sudo kubeboot node remove NAME` removes a worker that is gone"
         )

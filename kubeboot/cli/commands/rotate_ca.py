@@ -22,15 +22,15 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 @click.command(
     cls=Command,
     name="rotate-ca",
-    help="change an authority or a key of the cluster, in stages; the same command continues",
+    help="rotate a CA or a cluster key in stages; run the same command again to resume",
     outputs=("text", "json"),
     examples=(
-        "kubeboot certs rotate-ca sa -i hosts.ini --dry-run    # the stages, what restarts, how long",
+        "kubeboot certs rotate-ca sa -i hosts.ini --dry-run    # show the stages, restarts and duration",
         "kubeboot certs rotate-ca sa -i hosts.ini              # the key that signs ServiceAccount tokens",
         "kubeboot certs rotate-ca encryption -i hosts.ini      # the key that encrypts Secrets",
         "kubeboot certs rotate-ca front-proxy-ca -i hosts.ini --until sign",
         "kubeboot certs rotate-ca front-proxy-ca -i hosts.ini --undo",
-        "sudo kubeboot certs rotate-ca sa                      # a cluster with this control plane alone",
+        "sudo kubeboot certs rotate-ca sa                      # if this is the only control plane",
     ),
 )
 @click.argument("name", type=click.Choice(SUBJECTS))
@@ -39,9 +39,11 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
     type=click.Choice(["create", "trust", "sign", "distrust"]),
     default="distrust",
     show_default=True,
-    help="stop after this stage; without the option a later run goes on",
+    help="stop after this stage; run the command again without this option to resume",
 )
-@click.option("--undo", is_flag=True, help="return to the old one; possible until the stage distrust")
+@click.option(
+    "--undo", is_flag=True, help="roll back to the old CA or key; possible until the `distrust` stage"
+)
 @options.dry_run_option
 @fleet_options.inventory_option
 @fleet_options.from_option
@@ -51,7 +53,7 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 @fleet_options.login_options
 @click.pass_context
 def rotate_ca(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run, or print the plan; exit code 1 when a machine is not finished."""
+    """Run the rotation, or print its plan. The exit code is 1 if any machine did not finish."""
     from kubeboot.fleet.options import RotateOptions
 
     run_options, prompter, _ = fleet_options.build_cluster_options(ctx, params)
@@ -81,8 +83,8 @@ def _plan_text(found: RotationPlan) -> str:
     ]
     blocks = [
         f"{found.subject}, {found.description}",
-        results.format_table(("STAGE", "WHAT HAPPENS", "RESTARTS, ONE AT A TIME", "ABOUT"), rows),
-        f"on {', '.join(found.machines)}; pods of workloads go on running",
+        results.format_table(("STAGE", "WHAT HAPPENS", "RESTARTS, ONE AT A TIME", "ESTIMATED TIME"), rows),
+        f"the rotation runs on {', '.join(found.machines)}; workload pods keep running",
         *(f"note: {note}" for note in found.notes),
     ]
     return "\n\n".join(blocks)

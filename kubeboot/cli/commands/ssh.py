@@ -27,7 +27,7 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
 
 @click.command(
     cls=Command,
-    help="open a shell on a machine of a fleet, or run a command there",
+    help="open a shell on a machine of an inventory, or run a command there",
     examples=(
         "kubeboot ssh -i hosts.ini cp-1",
         "kubeboot ssh -i hosts.ini --sudo worker-1 -- journalctl -fu kubelet",
@@ -42,14 +42,14 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
     "-t/-T",
     "--tty/--no-tty",
     default=None,
-    help="use a terminal on the machine; default: if input and output are terminals here",
+    help="allocate a terminal on the machine; default: only if local input and output are terminals",
 )
 @click.option("-y", "--yes", is_flag=True, help="has no effect: there is nothing to confirm")
 @click.argument("machine")
 @click.argument("argv", metavar="[-- COMMAND [ARGUMENT]...]", nargs=-1, type=click.UNPROCESSED)
 @click.pass_context
 def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """The exit code is that of the shell or the command."""
+    """Run the shell or the command, and return its exit code."""
     from kubeboot.fleet.access import ssh_and_cp
 
     if isinstance(sys.stdin, io.TextIOWrapper):
@@ -65,7 +65,7 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
 
 @click.command(
     cls=Command,
-    help="copy files to or from a machine of a fleet",
+    help="copy files to or from a machine of an inventory",
     examples=(
         "kubeboot cp -i hosts.ini site.bundle worker-1:/var/tmp/",
         "kubeboot cp -i hosts.ini --sudo -r cp-1:/etc/kubernetes/manifests .",
@@ -76,20 +76,20 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
 @options.config_option
 @fleet_options.login_options
 @click.option("--sudo", is_flag=True, help="read and write as root on the machine")
-@click.option("-r", "--recursive", is_flag=True, help="copy directories with their content")
-@click.option("-y", "--yes", is_flag=True, help="has no effect: files are replaced without a question")
+@click.option("-r", "--recursive", is_flag=True, help="copy directories recursively")
+@click.option("-y", "--yes", is_flag=True, help="has no effect: files are replaced without confirmation")
 @click.argument("sources", metavar="[MACHINE:]SOURCE...", nargs=-1, required=True)
 @click.argument("destination", metavar="[MACHINE:]DESTINATION")
 @click.pass_context
 def cp(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Either all sources or the destination are on the machine."""
+    """Copy files. Either all sources or the destination must be on the remote machine."""
     origins, sources = zip(*map(_split, params["sources"]), strict=True)
     machine, destination = _split(params["destination"])
     if len(set(origins)) > 1 or bool(origins[0]) == bool(machine):
         raise errors.UsageProblem(
-            "files are copied between this computer and one machine",
-            hint="write MACHINE: before every source or before the destination, and ./ before a local name"
-            " that has a colon",
+            "files can only be copied between this computer and exactly one remote machine",
+            hint="put MACHINE: before every source or before the destination, and ./ before a local name"
+            " that contains a colon",
         )
     from kubeboot.host.ssh.interactive import copy
 
@@ -102,15 +102,15 @@ def cp(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 
 
 def _split(argument: str) -> tuple[str, str]:
-    """The machine, which is empty for this computer, and the path."""
+    """Split an argument into the machine, which is empty for this computer, and the path."""
     if not argument:
-        raise errors.UsageProblem("a path is empty", hint="write `.` for the current directory")
+        raise errors.UsageProblem("a path is empty", hint="use `.` for the current directory")
     remote = _REMOTE_PATH.fullmatch(argument)
     return (remote[1].strip("[]"), remote[2] or ".") if remote else ("", argument)
 
 
 def _binary(ctx: click.Context, stream: TextIO | None) -> BinaryIO:
-    """A standard stream is None if the caller has closed it."""
+    """Return the binary form of a standard stream, or /dev/null if the caller has closed the stream."""
     return ctx.with_resource(Path(os.devnull).open("r+b", buffering=0)) if stream is None else stream.buffer
 
 

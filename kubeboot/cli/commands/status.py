@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 @options.kubeconfig_option
 @click.pass_context
 def status(ctx: click.Context, kubeconfig: str) -> int:
-    """Print the status; exit code 1 when something is not healthy."""
+    """Print the status. The exit code is 1 if anything is unhealthy."""
     from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
     from kubeboot.host.local import LocalView
@@ -97,7 +97,8 @@ def _text(cluster: Status) -> str:
     blocks += [f"{cluster.change.sentence}: {cluster.change.hint}"] if cluster.change else []
     blocks += [results.format_table(head, rows) for head, rows in tables if rows]
     blocks += [
-        f"{node.name} has {node.version}, the cluster {node.behind}: run `sudo kubeboot upgrade node` there"
+        f"{node.name} runs {node.version}, but the cluster runs {node.behind}: "
+        "run `sudo kubeboot upgrade node` on that machine"
         for node in cluster.nodes
         if node.behind
     ]
@@ -109,7 +110,7 @@ def _text(cluster: Status) -> str:
 def _reboots(cluster: Status) -> str:
     machines = (("this machine", cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
     lines = [f"{name} needs a reboot: {'; '.join(reasons)}" for name, reasons in machines if reasons]
-    return "\n".join((*lines, "hint: `kubeboot os reboot --if-needed -i HOSTS` does it")) if lines else ""
+    return "\n".join((*lines, "hint: run `kubeboot os reboot --if-needed -i HOSTS`")) if lines else ""
 
 
 def _missing_parts(cluster: Status) -> str:
@@ -117,7 +118,7 @@ def _missing_parts(cluster: Status) -> str:
     return "\n".join((*(part.problem for part in cluster.missing), *hints))
 
 
-_BY_KUBEADM = "kubeadm made this cluster, not kubeboot, which shows it and changes nothing there"
+_BY_KUBEADM = "this cluster was created by kubeadm; kubeboot shows its status, but does not change it"
 
 
 def _snapshot_row(snapshot: SnapshotStatus) -> tuple[str, str, str]:

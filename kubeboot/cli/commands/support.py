@@ -12,7 +12,7 @@ from kubeboot.cli.output import command_output
 
 @click.command(
     cls=Command,
-    help="collect logs, versions and states in a file, without secrets",
+    help="collect logs, versions and state in a support archive, without secrets",
     examples=(
         "sudo kubeboot support                        # kubeboot-support-<machine>-<time>.tar.gz",
         "sudo kubeboot support -o /tmp/cp-1.tar.gz",
@@ -21,7 +21,7 @@ from kubeboot.cli.output import command_output
 @click.option("-o", "--output", "file", metavar="FILE", help="write this file, which must not exist yet")
 @click.pass_context
 def support(ctx: click.Context, file: str | None) -> int:
-    """Write the file, and print its name alone on stdout."""
+    """Write the archive, and print only its name on stdout."""
     from kubeboot.actions.health import status
     from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
@@ -35,7 +35,7 @@ def support(ctx: click.Context, file: str | None) -> int:
     for problem in packed.problems:
         runtime.say(f"{runtime.stderr.paint('warn', 'left out:')} {problem}")
     runtime.say(
-        f"{len(packed.parts)} files, without keys, tokens and passwords; check them before you share the file"
+        f"collected {len(packed.parts)} files without keys, tokens or passwords; review them before sharing"
     )
     runtime.console.print_data(packed.path)
     return 0

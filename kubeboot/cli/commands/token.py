@@ -19,15 +19,15 @@ if TYPE_CHECKING:
 
 @click.group(
     cls=Group,
-    help="create, list and delete the tokens that machines join with",
+    help="create, list and delete the bootstrap tokens that machines join with",
     examples=("sudo kubeboot token create --print-join-command", "sudo kubeboot token list"),
 )
 def token() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @token.command(
-    help="create a token, and return once machines can join with it",
+    help="create a token, and wait until machines can join with it",
     outputs=("text", "json"),
     examples=(
         "sudo kubeboot token create --print-join-command",
@@ -43,17 +43,19 @@ def token() -> None:
     default="24h",
     show_default=True,
     metavar="DURATION",
-    help="0: it does not expire",
+    help="how long the token is valid; 0 means that it never expires",
 )
-@click.option("--description", default="", metavar="TEXT", help="what it is for")
-@options.list_option("--usages", help="signing, authentication; default: both", metavar="USAGE")
-@options.list_option("--groups", help="groups that its bearer belongs to", metavar="GROUP")
+@click.option("--description", default="", metavar="TEXT", help="a note on what the token is for")
+@options.list_option(
+    "--usages", help="how the token may be used: signing, authentication; default: both", metavar="USAGE"
+)
+@options.list_option("--groups", help="groups that the token authenticates as", metavar="GROUP")
 @click.option("--print-join-command", is_flag=True, help="print the complete join command, not the token")
 @options.certificate_key_options
 @options.kubeconfig_option
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Create the token, and print it or the join command alone on stdout."""
+    """Create the token, and print only the token or the join command on stdout."""
     from kubeboot.actions.options import TokenCreateOptions
     from kubeboot.config import syntax
 
@@ -61,7 +63,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     secret_options.require_one_stdin_reader(params["token_file"], (), params["certificate_key_file"])
     key = secret_options.read_certificate_key(ctx, params["certificate_key"], params["certificate_key_file"])
     if key is not None and not params["print_join_command"]:
-        raise errors.UsageProblem("a certificate key is only useful with --print-join-command")
+        raise errors.UsageProblem("a certificate key can only be used with --print-join-command")
     token_options = TokenCreateOptions(
         token=secret_options.read_token(ctx, params["token"], params["token_file"]),
         ttl=params["ttl"],
@@ -79,7 +81,9 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     result = cluster_access.create_token(api, token_options)
     if result.expires is not None:
         left = result.expires - datetime.datetime.now(datetime.UTC)
-        runtime.say(f"it expires in {syntax.format_duration(left)}, at {results.format_time(result.expires)}")
+        runtime.say(
+            f"the token expires in {syntax.format_duration(left)}, at {results.format_time(result.expires)}"
+        )
     data = {
         "token": result.token.reveal(),
         "expires": results.to_rfc3339(result.expires),
@@ -96,19 +100,21 @@ def _check(params: dict[str, Any]) -> None:
     import re
 
     if not params["description"].isprintable():
-        raise errors.UsageProblem("--description holds a line break or a control character")
+        raise errors.UsageProblem("--description contains a line break or a control character")
     for usage in params["usages"]:
         if usage not in ("signing", "authentication"):
-            raise errors.UsageProblem(f"there is no usage `{usage}`", hint="known: signing, authentication")
+            raise errors.UsageProblem(
+                f"`{usage}` is not a valid token usage", hint="use signing or authentication"
+            )
     for group in params["groups"]:
         if not re.fullmatch(r"system:bootstrappers:[a-z0-9:-]{0,255}[a-z0-9]", group):
-            hint = "write it like system:bootstrappers:rack-7"
-            raise errors.UsageProblem(f"`{group}` is not a group of bootstrap tokens", hint=hint)
+            hint = "use the form system:bootstrappers:rack-7"
+            raise errors.UsageProblem(f"`{group}` is not a valid group for a bootstrap token", hint=hint)
 
 
 @token.command(
     "list",
-    help="show every token but its secret",
+    help="list all tokens, without their secrets",
     outputs=("text", "json"),
     examples=("sudo kubeboot token list", "sudo kubeboot token list -o json | jq -r .tokens[].id"),
 )
@@ -138,7 +144,7 @@ def list_(ctx: click.Context, kubeconfig: str) -> int:
 
 
 def _table(tokens: tuple[StoredToken, ...]) -> str:
-    """Tokens as a table; empty when there are none."""
+    """Format the tokens as a table, or return an empty string if there are none."""
     now = datetime.datetime.now(datetime.UTC)
     rows = [(t.token.id, _time_left(t, now), ",".join(t.usages), t.description) for t in tokens]
     return results.format_table(("ID", "EXPIRES IN", "USAGES", "DESCRIPTION"), rows) if rows else ""
@@ -161,7 +167,7 @@ def _time_left(token: StoredToken, now: datetime.datetime) -> str:
 @options.kubeconfig_option
 @click.pass_context
 def delete(ctx: click.Context, ids: tuple[str, ...], kubeconfig: str) -> int:
-    """Delete the tokens; exit code 1 when one of them does not exist."""
+    """Delete the tokens. The exit code is 1 if any of them does not exist."""
     token_ids = [_id(ctx, text) for text in ids]
     from kubeboot.actions.machine import cluster_access
     from kubeboot.kube.bootstrap import bootstrap_tokens
@@ -180,14 +186,14 @@ def delete(ctx: click.Context, ids: tuple[str, ...], kubeconfig: str) -> int:
     if missing:
         raise errors.KubebootError(
             f"there is no token {', '.join(missing)}",
-            hint="`kubeboot token list` shows them",
+            hint="`kubeboot token list` shows the existing tokens",
             reason="KB_NO_TOKEN",
         )
     return 0
 
 
 def _id(ctx: click.Context, text: str) -> str:
-    """The id of a token that is given by id or in full."""
+    """Return the id of a token that is given by id or in full."""
     from kubeboot.config import syntax
     from kubeboot.pki import tokens
 
@@ -199,7 +205,8 @@ def _id(ctx: click.Context, text: str) -> str:
 
 
 @token.command(
-    help="print a random token, and do nothing with it", examples=("kubeboot token generate > token",)
+    help="print a random token without creating it in a cluster",
+    examples=("kubeboot token generate > token",),
 )
 @click.pass_context
 def generate(ctx: click.Context) -> int:

@@ -19,9 +19,9 @@ from kubeboot.cli.runtime import current_runtime
     outputs=("text", "json"),
     examples=(
         "kubeboot up -i inventories/ha-3                 # any Ansible inventory",
-        "kubeboot up --config cluster.yaml               # with `hosts` in it",
+        "kubeboot up --config cluster.yaml               # machines listed under `hosts`",
         "kubeboot up -i hosts.ini --limit worker-7 --bundle kubeboot.bundle",
-        "kubeboot plan -i hosts.ini                      # what it would do",
+        "kubeboot plan -i hosts.ini                      # show what `up` would do",
     ),
 )
 @fleet_options.fleet_options
@@ -33,12 +33,12 @@ from kubeboot.cli.runtime import current_runtime
 @options.install_packages_option
 @options.ignore_preflight_errors_option
 @click.option(
-    "-y", "--yes", is_flag=True, help="do not ask before machines are removed, or IPv6 is added for good"
+    "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
 )
 @options.timeout_scale_option
 @click.pass_context
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run; exit code 1 when a machine is not finished."""
+    """Create or update the cluster. The exit code is 1 if any machine did not finish."""
     run_options, prompter = fleet_options.build_options(ctx, params)
     from kubeboot.fleet.up import apply as fleet_up
 
@@ -49,12 +49,12 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 
 @click.command(
     cls=Command,
-    help="show what `up` would do on each machine, and change nothing",
+    help="show what `up` would do on each machine, without changing anything",
     outputs=("text", "json"),
     examples=(
-        "kubeboot plan -i inventories/ha-3               # exit code 0: nothing, 10: something",
-        "kubeboot plan -i hosts.ini -v                   # with diffs, and steps that change nothing",
-        "kubeboot plan --from ops@10.0.0.11               # with the inventory that the cluster stores",
+        "kubeboot plan -i inventories/ha-3               # exit code 0: no changes, 10: changes pending",
+        "kubeboot plan -i hosts.ini -v                   # also show diffs and unchanged steps",
+        "kubeboot plan --from ops@10.0.0.11              # use the inventory stored in the cluster",
         "kubeboot plan -i hosts.ini -o json",
     ),
 )
@@ -69,7 +69,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @options.timeout_scale_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print the plan; exit code 0: no changes; 10: changes; 1: a machine could not be examined."""
+    """Print the plan. The exit code is 10 for changes, and 1 if a machine could not be examined."""
     run_options, prompter = fleet_options.build_options(ctx, params)
     from kubeboot.fleet.up import plan as fleet_plan
 
@@ -83,19 +83,22 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     cls=Command,
     help="remove a whole cluster from its machines",
     outputs=("text", "json"),
-    examples=("kubeboot down -i inventories/ha-3              # asks", "kubeboot down -i hosts.ini --yes"),
+    examples=(
+        "kubeboot down -i inventories/ha-3              # asks for confirmation",
+        "kubeboot down -i hosts.ini --yes",
+    ),
 )
 @fleet_options.fleet_options
-@click.option("-y", "--yes", is_flag=True, help="do not ask")
+@click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 @options.timeout_scale_option
 @click.pass_context
 def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Ask, then reset all machines; exit code 1 when one is not finished."""
+    """Ask for confirmation, then reset all machines. The exit code is 1 if any machine did not finish."""
     runtime = current_runtime(ctx)
     run_options, prompter = fleet_options.build_options(ctx, params)
     names = ", ".join(machine.name for machine in run_options.inventory.machines)
     consequence = f"`down` removes the cluster from {names}"
-    question = f"lose the cluster and its data on {names}?"
+    question = f"permanently delete the cluster and its data on {names}?"
     from kubeboot.cli.output import reporters
     from kubeboot.fleet.up import remove
 

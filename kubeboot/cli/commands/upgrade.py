@@ -27,7 +27,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Share(click.ParamType[str]):
-    """`3` or `20%`."""
+    """A number or a percentage, such as `3` or `20%`."""
 
     name = "number"
 
@@ -38,17 +38,19 @@ class Share(click.ParamType[str]):
         ctx: click.Context | None,
     ) -> str:
         if not re.fullmatch(r"[1-9][0-9]{0,3}%?", str(value)):
-            self.fail(f"`{value}` is neither a number like 3 nor a share like 20%", param, ctx)
+            self.fail(f"`{value}` is neither a number like 3 nor a percentage like 20%", param, ctx)
         return str(value)
 
 
 _no_drain_option = click.option(
-    "--no-drain", is_flag=True, help="replace kubelets under running pods, which Kubernetes does not support"
+    "--no-drain",
+    is_flag=True,
+    help="replace kubelets without draining their Nodes, which Kubernetes does not support",
 )
 
 
 def _machine_options(command: F) -> F:
-    """Which machines: those of an inventory, those that the cluster stores, or this one."""
+    """Add the options that select the machines: from an inventory, from the cluster, or only this one."""
     command = fleet_options.login_options(command)
     shared = (
         fleet_options.inventory_option,
@@ -63,7 +65,7 @@ def _machine_options(command: F) -> F:
 
 
 def _run_options(command: F) -> F:
-    """The options of the commands that change something."""
+    """Add the options of the commands that change the cluster."""
     shared = (
         options.drain_timeout_option,
         click.option(
@@ -72,7 +74,7 @@ def _run_options(command: F) -> F:
             default="10%",
             show_default=True,
             metavar="NUMBER|PERCENT",
-            help="workers to replace at once, after the first one",
+            help="how many workers to upgrade at once, after the first one has succeeded",
         ),
         options.timeout_scale_option,
     )
@@ -83,22 +85,22 @@ def _run_options(command: F) -> F:
 
 @click.group(
     cls=Group,
-    help="move a cluster to another Kubernetes version, and back",
+    help="upgrade a cluster to another Kubernetes version, or roll it back",
     examples=(
-        "kubeboot upgrade plan -i hosts.ini              # what would change, and what would stop it",
+        "kubeboot upgrade plan -i hosts.ini              # show what would change or block the upgrade",
         "kubeboot upgrade apply 1.37 -i hosts.ini",
-        "sudo kubeboot upgrade apply 1.37                # a cluster of this machine alone",
+        "sudo kubeboot upgrade apply 1.37                # for a single-machine cluster",
     ),
 )
 def upgrade() -> None:
-    """The group; its commands do the work."""
+    """Do nothing; the subcommands do the work."""
 
 
 @upgrade.command(
-    help="show the versions now and then, the stages, and every problem; change nothing",
+    help="show the current and target versions, the stages and any problems, without changing anything",
     outputs=("text", "json"),
     examples=(
-        "kubeboot upgrade plan -i hosts.ini               # exit code 0: nothing to do, 10: something",
+        "kubeboot upgrade plan -i hosts.ini               # exit code 0: up to date, 10: changes pending",
         "kubeboot upgrade plan 1.37 --from ops@10.0.0.11  # with the inventory that the cluster stores",
     ),
 )
@@ -107,7 +109,7 @@ def upgrade() -> None:
 @options.ignore_preflight_errors_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Print the plan; exit code 10 if there is something to do."""
+    """Print the plan. The exit code is 10 if there is something to do."""
     upgrade_options, prompter = _build_options(ctx, params)
     from kubeboot.fleet.upgrade import preview
 
@@ -120,12 +122,12 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 
 @upgrade.command(
-    help="move the cluster to this version; after an interruption the same command continues",
+    help="upgrade the cluster to this version; run the same command again to resume after an interruption",
     outputs=("text", "json"),
     examples=(
         "kubeboot upgrade apply 1.37 -i hosts.ini",
         "kubeboot upgrade apply v1.37.3 -i hosts.ini --bundle site.bundle --max-unavailable 3",
-        "sudo kubeboot upgrade apply 1.37                # a cluster of this machine alone",
+        "sudo kubeboot upgrade apply 1.37                # for a single-machine cluster",
     ),
 )
 @click.argument("version")
@@ -134,7 +136,7 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @options.ignore_preflight_errors_option
 @click.pass_context
 def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run; exit code 1 when a machine is not finished."""
+    """Upgrade the cluster. The exit code is 1 if any machine did not finish."""
     upgrade_options, prompter = _build_options(ctx, params)
     from kubeboot.fleet.upgrade import apply as fleet_upgrade
 
@@ -144,7 +146,7 @@ def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 
 @upgrade.command(
-    help="return to the version from which the last upgrade came",
+    help="roll back to the version that the cluster ran before the last upgrade",
     outputs=("text", "json"),
     examples=("kubeboot upgrade abort -i hosts.ini",),
 )
@@ -153,7 +155,7 @@ def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.ignore_preflight_errors_option
 @click.pass_context
 def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run; exit code 1 when a machine is not finished."""
+    """Roll back the upgrade. The exit code is 1 if any machine did not finish."""
     upgrade_options, prompter = _build_options(ctx, params)
     from kubeboot.fleet.upgrade import apply as fleet_upgrade
 
@@ -163,7 +165,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 
 @upgrade.command(
-    help="give this machine, which was joined by hand, the version of its cluster",
+    help="upgrade this machine, which was joined manually, to the version of its cluster",
     outputs=("text", "json"),
     examples=("sudo kubeboot upgrade node",),
 )
@@ -174,7 +176,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.timeout_scale_option
 @click.pass_context
 def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Run on a control plane or a worker; exit code 1 when it is not finished."""
+    """Upgrade this control plane or worker. The exit code is 1 if it did not finish."""
     from kubeboot.actions import upgrade_node
 
     version = upgrade_node.control_plane_version()
@@ -195,7 +197,7 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
             spec, emit, drain_seconds=seconds, timeout_scale=params["timeout_scale"]
         )
     data = {"node": done.node, "version": done.version, "changed": done.changed, "ok": done.ok}
-    command_output.print_result(current_runtime(ctx), "NodeUpgrade", data, f"{done.node} has {done.version}")
+    command_output.print_result(current_runtime(ctx), "NodeUpgrade", data, f"{done.node} runs {done.version}")
     return 0
 
 
@@ -246,7 +248,7 @@ def _stages_data(stages: Iterable[Stage]) -> list[dict[str, Any]]:
 
 
 def _describe_stages(found: UpgradePlan) -> Iterator[str]:
-    """A block for each list of stages; minors that repeat the list share it."""
+    """Yield a block for each list of stages. Consecutive minor versions with the same stages share one."""
 
     def numbered(version: str) -> tuple[str, ...]:
         stages = found.later_stages.get(version, found.stages)
@@ -260,8 +262,9 @@ def _describe_stages(found: UpgradePlan) -> Iterator[str]:
     if found.between:
         second = (*found.between, found.target)[1]
         yield (
-            f"`kubeboot upgrade abort` goes back by one minor: once the stages for {second} have begun, the"
-            f" cluster cannot return to {found.source}; in the end it can return to {found.between[-1]}"
+            f"`kubeboot upgrade abort` rolls back by one minor version: once the stages for {second} have"
+            f" begun, the cluster cannot return to {found.source}; after the upgrade it can return to"
+            f" {found.between[-1]}"
         )
 
 
@@ -269,7 +272,7 @@ def _plan_text(found: UpgradePlan) -> str:
     from kubeboot.cli.output import results
 
     rows = [(c.component, ", ".join(c.running), c.target) for c in found.versions]
-    blocks = [results.format_table(("COMPONENT", "NOW", "THEN"), rows)]
+    blocks = [results.format_table(("COMPONENT", "CURRENT", "TARGET"), rows)]
     if found.has_changes:
         blocks += _describe_stages(found)
     if found.has_changes and (notes := " and ".join(filter(None, found.notes.values()))):
@@ -278,9 +281,9 @@ def _plan_text(found: UpgradePlan) -> str:
         machine = f"{finding.host}: " if finding.host else ""
         blocks.append(f"{machine}{finding}\n    fix: {finding.hint}")
     if not found.has_changes:
-        blocks.append(f"nothing to do: everything has the versions of {found.target}")
+        blocks.append(f"nothing to do: all components already run the versions for {found.target}")
     elif any(finding.level == "error" for finding in found.findings):
-        blocks.append("`kubeboot upgrade apply` would refuse this: fix the errors above first")
+        blocks.append("`kubeboot upgrade apply` would refuse to run: fix the errors above first")
     else:
-        blocks.append(f"`kubeboot upgrade apply {found.target}` does it")
+        blocks.append(f"to upgrade, run `kubeboot upgrade apply {found.target}`")
     return "\n\n".join(blocks)

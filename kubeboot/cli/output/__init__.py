@@ -1,1 +1,1 @@
-"""What commands print: results, events, and errors."""
+"""The output of commands: results, events and errors."""

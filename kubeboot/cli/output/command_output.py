@@ -1,4 +1,4 @@
-"""What surrounds every command that does something: its log, its reporter and its result."""
+"""Helpers that open a command's log and reporter, and print its result."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @contextlib.contextmanager
 def open_output(ctx: click.Context, *, dry_run: bool = False) -> Iterator[EventFeed]:
-    """Open the command's log and reporter; yields what receives its events."""
+    """Open the command's log and reporter, and yield the feed that receives its events."""
     from kubeboot.cli.output import reporters
 
     runtime = open_log(ctx, dry_run=dry_run)
@@ -36,7 +36,7 @@ def open_log(ctx: click.Context, *, dry_run: bool = False) -> Runtime:
 
 
 def print_output(runtime: Runtime, kind: str, data: Mapping[str, Any], text: Callable[[], str]) -> None:
-    """Print what was asked for on stdout, as JSON or as text."""
+    """Print the requested data on stdout, as JSON or as text."""
     if runtime.settings.json:
         from kubeboot.cli.output import json_lines
 
@@ -46,7 +46,7 @@ def print_output(runtime: Runtime, kind: str, data: Mapping[str, Any], text: Cal
 
 
 def print_result(runtime: Runtime, kind: str, data: Mapping[str, Any], text: str) -> None:
-    """Print how a command ended: as JSON on stdout, or as text on stderr."""
+    """Print the result of a command, as JSON on stdout or as text on stderr."""
     if runtime.settings.json:
         print_output(runtime, kind, data, str)
     else:

@@ -24,7 +24,7 @@ _API_VERSION = "kubeboot.io/v1alpha1"
 
 
 def to_json_line(kind: str, data: Mapping[str, Any]) -> str:
-    """An object of this kind as one line of JSON."""
+    """Serialise an object of the given kind as one line of JSON."""
     return json.dumps({"apiVersion": _API_VERSION, "kind": kind, **data})
 
 

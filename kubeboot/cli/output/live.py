@@ -64,7 +64,7 @@ class StepBoard:
                 pass
 
     def rows(self, width: int) -> list[str]:
-        """The rows, cut to the terminal's width; the step that has run longest comes first."""
+        """Return the rows, truncated to the terminal's width. The longest-running step comes first."""
         now = self._clock()
         with self._lock:
             rows = [self._row(step, now - since) for step, since in self._running.values()]
@@ -99,7 +99,7 @@ def _cut(row: str, width: int, mark: str) -> str:
 
 
 class LiveReporter:
-    """Shows running steps in a display at the bottom, and the lines of finished ones above it."""
+    """Shows running steps in a display at the bottom, and the lines of the plain reporter above it."""
 
     def __init__(
         self,
@@ -141,7 +141,7 @@ class LiveReporter:
             self._screen.show_cursor(True)  # rich hides it, and a killed process would leave it hidden
 
     def _has_line(self, event: Event) -> bool:
-        """Waits are in the display; of a fleet's steps only failures have lines, except with -v."""
+        """Return whether the event is printed above the display, which already shows waits and stages."""
         return not isinstance(event, StepWaiting) and (
             not self._is_fleet or self._verbose or has_fleet_line(event)
         )
@@ -159,7 +159,7 @@ _NAME_WIDTH, _STAGE_WIDTH = 16, 20
 
 
 def has_fleet_line(event: Event) -> bool:
-    """Whether an event of a fleet has a line above the table: starts, results, notices and failures."""
+    """Return whether a fleet event is printed above the table: starts, results, notices and failures."""
     failed = isinstance(event, StepFinished) and event.state == "failed"
     return failed or isinstance(event, RunStarted | HostFinished | Notice | RunFinished)
 
@@ -198,7 +198,7 @@ class FleetBoard:
                 pass
 
     def rows(self, width: int) -> list[str]:
-        """The rows, cut to the terminal's width; the machine that is longest in its stage comes first."""
+        """Return the rows, truncated to the terminal's width. The machine in the oldest stage comes first."""
         now = self._clock()
         with self._lock:
             stages = sorted(self._stages.items(), key=lambda item: item[1][1])

@@ -89,7 +89,7 @@ class LineFormatter:
         return [text.format_wait(event, self._terminal, self.hosts)]
 
     def _machine(self, host: str) -> str:
-        """Return the name under which waits are grouped. A run on one machine includes the cluster's."""
+        """Return the name under which waits are grouped. On a single machine, all waits form one group."""
         return host if len(self.hosts) > 1 else ""
 
     def _finished_verbose(self, event: StepFinished) -> list[str]:
@@ -171,7 +171,7 @@ _LEGEND = "+ create  ~ change  - remove  = unchanged  ? known later  ! blocked"
 
 
 class PlanReporter:
-    """Prints a line for each step of a plan, with its impact; `diffs`: also with its diff."""
+    """Prints a line for each step of a plan, with its impact and, if `diffs` is set, its diff."""
 
     def __init__(self, write: Callable[[str], None], terminal: Terminal, *, diffs: bool = False) -> None:
         self._write = write
@@ -218,7 +218,7 @@ class PlanReporter:
             self._write("\n".join(self._diff_line(line) for line in event.diff.splitlines()))
 
     def _finished(self, event: HostFinished) -> None:
-        """Print a line for a machine without steps to show, or that could not be examined."""
+        """Print a line for a machine that has no steps to show or could not be examined."""
         self._host = ""
         if event.state != "drift" or event.message:
             for line in text.format_host_result(event, self._terminal):
@@ -232,9 +232,9 @@ class PlanReporter:
 
 def _summary(event: RunFinished, unknown: int) -> str:
     if event.failed:
-        return f"{event.failed} blocked: a run would stop there"
+        return f"{event.failed} blocked: a real run would stop at the steps marked with !"
     if not event.changed:
-        return f"nothing would change: all {event.ok} steps are done already"
+        return f"nothing would change: all {event.ok} steps are already done"
     counts = (
         (event.changed - unknown, "to change"),
         (unknown, "known only during the run"),

@@ -1,4 +1,4 @@
-"""Reporters print the engine's events; `choose` selects one by the settings and the terminal."""
+"""Reporters print the engine's events. `choose_reporter` selects one for the settings and the terminal."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Reporter(Protocol):
 
 
 class SilentReporter:
-    """Prints nothing, for -q; events are in the log alone."""
+    """Prints nothing, for -q. Events are only written to the log."""
 
     def show(self, event: Event) -> None:
         """Print nothing."""
@@ -36,7 +36,7 @@ class SilentReporter:
 class EventFeed:
     """Receives the engine's events from any thread, logs them and passes them to a reporter.
 
-    `clean` is applied to their sentences before they are shown.
+    `clean` is applied to the text of each event before it is shown.
     """
 
     def __init__(self, reporter: Reporter, clean: Callable[[str], str] = str) -> None:
@@ -59,7 +59,7 @@ class EventFeed:
 
 @contextlib.contextmanager
 def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]:
-    """Open the feed of a run; its display is removed in any case."""
+    """Open the event feed of a run. Its display is always removed afterwards."""
     reporter = choose_reporter(runtime, dry_run=dry_run)
     opened = EventFeed(reporter, _cleaner(runtime))
     runtime.pause_output = opened.pause
@@ -70,9 +70,9 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
 
 
 def _cleaner(runtime: Runtime) -> Callable[[str], str]:
-    """Removes secrets from sentences and, unless they become JSON, control characters.
+    """Return a function that removes secrets from text and, except for JSON, escapes control characters.
 
-    It also completes commands, because the live display does not write through the console.
+    It also adds full paths to commands, because the live display does not write through the console.
     """
 
     def clean(text: str) -> str:
@@ -82,7 +82,7 @@ def _cleaner(runtime: Runtime) -> Callable[[str], str]:
 
 
 def choose_reporter(runtime: Runtime, *, dry_run: bool = False) -> Reporter:
-    """JSON for -o json, a plan for dry runs, the live display on a terminal that supports it, else lines."""
+    """Choose JSON for -o json, a plan for dry runs, the live display on a terminal, or else plain lines."""
     settings = runtime.settings
     if settings.json:
         from kubeboot.cli.output import json_lines
@@ -106,7 +106,7 @@ def choose_reporter(runtime: Runtime, *, dry_run: bool = False) -> Reporter:
 
 @contextlib.contextmanager
 def open_preview(runtime: Runtime) -> Iterator[EventFeed]:
-    """Open the feed of a plan that is printed on stderr before a question."""
+    """Open the event feed for a plan that is printed on stderr before a confirmation prompt."""
     from kubeboot.cli.output import plain
 
     plan = plain.PlanReporter(runtime.console.say, runtime.stderr, diffs=runtime.settings.verbose > 0)

@@ -15,18 +15,18 @@ if TYPE_CHECKING:
     from kubeboot.kube.objects.serving_requests import ServingRequest
     from kubeboot.preflight.model import Finding
 
-_INSTALL_NETWORK = "install your pod network now: the Node becomes Ready then"
+_INSTALL_NETWORK = "install your pod network now: the Node will then become Ready"
 _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 
 
 def format_init_result(result: InitResult, terminal: Terminal, now: datetime.datetime) -> str:
-    """The next steps; the join commands follow on stdout."""
+    """Format the next steps after init. The join commands follow on stdout."""
     headline = "the cluster needs a pod network" if result.lacks_pod_network else "the cluster is ready"
     lines = [
         "",
         terminal.paint("bold", headline),
         "",
-        *((f"{_INSTALL_NETWORK}, and CoreDNS starts", "") if result.lacks_pod_network else ()),
+        *((f"{_INSTALL_NETWORK}, and CoreDNS will start", "") if result.lacks_pod_network else ()),
         "to use it from this machine:",
         f"  {f'export KUBECONFIG={result.kubeconfig}':<64}# as root",
         f"  {'mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config':<64}# as yourself",
@@ -35,17 +35,17 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
     if result.join_command is None:
         return "\n".join([*lines, "to add a machine, print a join command with", f"  {_PRINT_JOIN_COMMAND}"])
     if result.control_plane_join_command is not None:
-        lines += ["the second of the two lines below makes a machine another control plane;",
+        lines += ["the second command below joins a machine as an additional control plane;",
                   "its certificate key is secret too, and valid for two hours", ""]  # fmt: skip
     if result.load_balancer_join_command is not None:
-        lines += ["the last of the lines below makes a machine a load balancer; workers connect through",
-                  f"{result.endpoint}, so let a load balancer join before them", ""]  # fmt: skip
+        lines += ["the last command below joins a machine as a load balancer; workers connect through",
+          f"{result.endpoint}, so join a load balancer before any workers", ""]  # fmt: skip
     lines += ["to add a machine, run this on it as root", f"(the token is secret; {_expiry(result, now)}):"]
     return "\n".join(lines)
 
 
 def _expiry(result: InitResult, now: datetime.datetime) -> str:
-    """How long the token is valid."""
+    """Describe how long the token is valid."""
     from kubeboot.config import syntax
 
     if result.token_expires is None:
@@ -55,12 +55,12 @@ def _expiry(result: InitResult, now: datetime.datetime) -> str:
 
 
 def format_time(when: datetime.datetime) -> str:
-    """A time in UTC, because machines of a cluster may have different time zones."""
+    """Format a time in UTC, because the machines of a cluster may have different time zones."""
     return f"{when.astimezone(datetime.UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def init_data(result: InitResult) -> dict[str, Any]:
-    """The result of init as JSON."""
+    """Return the result of init as JSON data."""
     return {
         "changed": result.changed,
         "ok": result.ok,
@@ -80,12 +80,12 @@ def init_data(result: InitResult) -> dict[str, Any]:
 
 
 def to_rfc3339(when: datetime.datetime | None) -> str | None:
-    """A time as in RFC 3339."""
+    """Format a time according to RFC 3339."""
     return f"{when.astimezone(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}" if when else None
 
 
 def format_join_result(result: JoinResult, terminal: Terminal) -> str:
-    """What this machine is now, and the next step."""
+    """Format the new role of this machine, and the next step."""
     name, cluster = result.node or "this machine", result.cluster or "the cluster"
     if result.role == "load_balancer":
         return "\n".join(
@@ -94,11 +94,13 @@ def format_join_result(result: JoinResult, terminal: Terminal) -> str:
     state = " without a pod network" if result.lacks_pod_network else ", and it is Ready"
     headline = terminal.paint("bold", f"{name} is a node of {cluster}{state}")
     missing = [_INSTALL_NETWORK, ""] if result.lacks_pod_network else []
-    return "\n".join(["", headline, "", *missing, "to see it, on a control plane:", "  sudo kubeboot status"])
+    return "\n".join(
+        ["", headline, "", *missing, "to see it, run this on a control plane:", "  sudo kubeboot status"]
+    )
 
 
 def join_data(result: JoinResult) -> dict[str, Any]:
-    """The result of join as JSON."""
+    """Return the result of join as JSON data."""
     return {
         "changed": result.changed,
         "ok": result.ok,
@@ -112,19 +114,21 @@ def join_data(result: JoinResult) -> dict[str, Any]:
 
 
 def format_reset_result(result: ResetResult, terminal: Terminal) -> str:
-    """That the machine is clean, or what could not be removed."""
+    """Report that the machine is clean, or list what could not be removed."""
     if result.failures:
         return "\n".join(["", "could not be removed:", *(f"  {problem}" for problem in result.failures)])
     if not result.changed:
-        return "there is nothing of kubeboot on this machine"
+        return "nothing to reset: kubeboot has not set up anything on this machine"
     if result.kept:
-        headline = terminal.paint("bold", "kubeboot is removed, except for what other software needs:")
+        headline = terminal.paint(
+            "bold", "this machine has been reset, except for what other software needs:"
+        )
         return "\n".join(["", headline, *(f"  {kept}" for kept in result.kept)])
-    return "\n".join(["", terminal.paint("bold", "this machine is as it was before kubeboot")])
+    return "\n".join(["", terminal.paint("bold", "this machine has been reset")])
 
 
 def reset_data(result: ResetResult) -> dict[str, Any]:
-    """The result of reset as JSON."""
+    """Return the result of reset as JSON data."""
     return {
         "changed": result.changed,
         "ok": result.ok,
@@ -135,7 +139,7 @@ def reset_data(result: ResetResult) -> dict[str, Any]:
 
 
 def certificate_data(certificate: CertificateStatus) -> dict[str, Any]:
-    """A certificate as JSON."""
+    """Return a certificate as JSON data."""
     return {
         "name": certificate.name,
         "path": certificate.path,
@@ -150,7 +154,7 @@ def certificate_data(certificate: CertificateStatus) -> dict[str, Any]:
 
 
 def request_data(request: ServingRequest) -> dict[str, Any]:
-    """A kubelet's request for a certificate as JSON."""
+    """Return a kubelet's certificate signing request as JSON data."""
     return {
         "node": request.node,
         "name": request.name,
@@ -160,27 +164,27 @@ def request_data(request: ServingRequest) -> dict[str, Any]:
 
 
 def format_requests(requests: Iterable[ServingRequest]) -> str:
-    """A table of the kubelets without a serving certificate; empty if there are none."""
-    rows = [(request.node, request.refusal or "waits for approval") for request in requests]
+    """Format a table of the kubelets without a serving certificate, or nothing if there are none."""
+    rows = [(request.node, request.refusal or "waiting for approval") for request in requests]
     return format_table(("KUBELET WITHOUT CERTIFICATE", "REASON"), rows) if rows else ""
 
 
 def format_days_left(certificate: CertificateStatus) -> str:
-    """Whole days; a question mark for a damaged certificate."""
+    """Format the remaining whole days, or a question mark for a damaged certificate."""
     return "?" if certificate.days_left is None else str(math.floor(certificate.days_left))
 
 
 def format_attention(certificate: CertificateStatus) -> str:
-    """What to do about it; empty if nothing."""
+    """Describe the action that a certificate needs, or return an empty string if it needs none."""
     if certificate.days_left is None:
         return "damaged: see `kubeboot doctor`"
     if certificate.is_early and certificate.starts:
-        return f"not valid yet, but from {format_time(certificate.starts)} on: see `kubeboot doctor`"
+        return f"not valid until {format_time(certificate.starts)}: see `kubeboot doctor`"
     return "renew it: see `kubeboot doctor`" if certificate.level else ""
 
 
 def format_table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """A table with aligned columns."""
+    """Format a table with aligned columns."""
     widths = [max(len(row[n]) for row in (head, *rows)) for n in range(len(head))]
     lines = (
         "  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True))
@@ -190,12 +194,12 @@ def format_table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def finding_data(finding: Finding) -> dict[str, str]:
-    """A finding as JSON."""
+    """Return a finding as JSON data."""
     return {name: getattr(finding, name) for name in ("name", "message", "hint", "level", "host")}
 
 
 def format_findings(findings: Sequence[Finding], checks: int) -> str:
-    """Findings of preflight or doctor with their fixes, and their number."""
+    """Format the findings of preflight or doctor with their fixes and a count."""
     lines: list[str] = []
     for finding in findings:
         place = f"{finding.host}: " if finding.host else ""

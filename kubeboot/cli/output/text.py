@@ -25,37 +25,37 @@ _SENTENCES = ("title", "summary", "diff", "sentence", "last", "message", "hint",
 
 
 def map_sentences(event: Event, change: Callable[[str], str]) -> Event:
-    """The event with `change` applied to its sentences, but not to names of machines and steps."""
+    """Return the event with `change` applied to its text, but not to the names of machines and steps."""
     texts = {name: change(text) for name in _SENTENCES if isinstance(text := getattr(event, name, None), str)}
     replace: Callable[..., Event] = dataclasses.replace
     return replace(event, **texts) if texts else event
 
 
 def format_seconds(value: float) -> str:
-    """A measured duration: `0.4s`, `2m5s`."""
+    """Format a measured duration, such as `0.4s` or `2m5s`."""
     if value < 100:
         return f"{value:.1f}s"
     return f"{int(value) // 60}m{int(value) % 60}s"
 
 
 def _time_limit(value: float) -> str:
-    """A time limit: `5s`, `1m30s`, `4m0s`."""
+    """Format a time limit, such as `5s`, `1m30s` or `4m0s`."""
     whole = round(value)
     return f"{whole // 60}m{whole % 60}s" if whole >= 60 else f"{whole}s"
 
 
 def host_label(name: str) -> str:
-    """The name of a step's machine, or `cluster`."""
+    """Return the name of a step's machine, or `cluster`."""
     return "cluster" if name == _CLUSTER else name
 
 
 def host_prefix(name: str, hosts: Sequence[str]) -> str:
-    """The machine's name in front of a line, if the run has more than one machine."""
+    """Return the machine name as a line prefix, if the run has more than one machine."""
     return f"{host_label(name)}  " if len(hosts) > 1 else ""
 
 
 def format_run_start(event: RunStarted, terminal: Terminal) -> str:
-    """The first line of a run."""
+    """Format the first line of a run."""
     dot = f" {terminal.symbols.separator} "
     place = ", ".join(event.hosts) if len(event.hosts) <= 3 else f"{len(event.hosts)} machines"
     steps = f"{event.steps} steps" if event.steps != 1 else "1 step"
@@ -66,7 +66,7 @@ def format_run_start(event: RunStarted, terminal: Terminal) -> str:
 def format_step(
     event: StepFinished, terminal: Terminal, hosts: Sequence[str], counter: str = "", *, waited: bool = False
 ) -> str:
-    """The line of a finished step."""
+    """Format the line of a finished step."""
     failed = event.state == "failed"
     mark = terminal.symbols.failed if failed else terminal.symbols.done
     title = f"{host_prefix(event.host, hosts)}{event.title}"
@@ -91,14 +91,14 @@ def _padded(text: str, terminal: Terminal) -> str:
 
 
 def format_wait(event: StepWaiting, terminal: Terminal, hosts: Sequence[str]) -> str:
-    """What a step waits for, its time limit, and the last observation."""
+    """Format a wait with its condition, its time limit and the last observed state."""
     limit = f"{terminal.symbols.up_to}{_time_limit(event.deadline)}"
     text = f"{host_prefix(event.host, hosts)}waiting {limit} for {event.sentence}: {event.last}"
     return f"{terminal.paint('note', terminal.symbols.waiting)} {text}"
 
 
 def format_notice(event: Notice, terminal: Terminal) -> str:
-    """A notice or a warning."""
+    """Format a notice or a warning."""
     place = f"{host_label(event.host)}: " if event.host else ""
     if event.level == "warning":
         return f"{terminal.paint('warn', 'warning:')} {place}{event.message}"
@@ -106,7 +106,7 @@ def format_notice(event: Notice, terminal: Terminal) -> str:
 
 
 def format_summary(event: RunFinished) -> str:
-    """The last line of a run."""
+    """Format the last line of a run."""
     counts = (
         (event.changed, "changed"),
         (event.ok, "unchanged"),
@@ -135,12 +135,12 @@ HOST_STATES: dict[str, tuple[str, Style]] = {
 
 
 def format_stage(event: HostStage, terminal: Terminal) -> str:
-    """The stage that a machine has entered."""
+    """Format the stage that a machine has entered."""
     return terminal.paint("dim", f"{event.host}  {event.stage}")
 
 
 def format_host_result(event: HostFinished, terminal: Terminal) -> list[str]:
-    """The result of a machine, with a hint if there is one."""
+    """Format the result of a machine, with a hint if there is one."""
     state, color = HOST_STATES[event.state]
     if event.changed:
         state += f", {event.changed} changed"
@@ -151,7 +151,7 @@ def format_host_result(event: HostFinished, terminal: Terminal) -> list[str]:
 
 
 def format_fleet_summary(event: RunFinished) -> str:
-    """The last line of a fleet's run: machines, not steps."""
+    """Format the last line of a fleet run, which counts machines instead of steps."""
     counts = (
         (event.changed, "changed"),
         (event.ok, "unchanged"),
@@ -164,7 +164,7 @@ def format_fleet_summary(event: RunFinished) -> str:
 
 
 def format_fleet_plan_summary(event: RunFinished) -> str:
-    """The last line of a fleet's plan."""
+    """Format the last line of a fleet plan."""
     if event.failed:
         return f"{event.failed} {'machine' if event.failed == 1 else 'machines'} could not be examined"
     if event.changed:
@@ -173,7 +173,7 @@ def format_fleet_plan_summary(event: RunFinished) -> str:
 
 
 def format_planned_step(event: StepFinished, terminal: Terminal) -> str:
-    """A step of a plan: its sign, the change, and the impact on running components."""
+    """Format a step of a plan: its sign, the change, and the impact on running components."""
     sign, color = _sign(event)
     line = f"{terminal.paint(color, sign)} {event.step:<34} {event.summary or event.title}"
     if event.impact != "none" and event.change == "change":
