@@ -96,11 +96,11 @@ def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair
         authority=authority,
         days=spec.certificates.validity_days,
     )
-    port = EndHaproxyPod(
+    port = StopHaproxyPod(
         id="adopt/haproxy-pod",
         title="Stop the haproxy pod for nodes that joined with kubeadm",
         on=node.name,
-        settle=_HaproxyPodEnded(node.name),
+        settle=_HaproxyPodStopped(node.name),
     )
     is_signed = derived.kubelets_are_signed(spec)
     return (*((certificate,) if is_signed else ()), *((port,) if node.runs_haproxy else ()))
@@ -136,7 +136,7 @@ def has_haproxy_pod(api: ApiView, node: str) -> bool:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EndHaproxyPod(Step):
+class StopHaproxyPod(Step):
     """Stops the haproxy DaemonSet's pod before the kubelet needs the static pod, which has the same ports."""
 
     def check(self, view: View, values: Values) -> Check:
@@ -147,7 +147,7 @@ class EndHaproxyPod(Step):
 
 
 @dataclasses.dataclass(frozen=True)
-class _HaproxyPodEnded:
+class _HaproxyPodStopped:
     node: str
     deadline: float = 180.0
     sentence: str = f"the pod of DaemonSet {haproxy_kubeadm_nodes.NAME} to terminate"

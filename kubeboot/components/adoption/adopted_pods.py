@@ -22,7 +22,7 @@ _ATTRIBUTES = {
 }
 """The configuration's section of each component."""
 COMPONENTS = frozenset(_ATTRIBUTES)
-_OF_ONE_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
+_PER_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
 """The etcd flags that apply only to the first start, and the one that has its own configuration field."""
 
 
@@ -85,7 +85,7 @@ def _arguments(found: Mapping[str, Sequence[str]], pod: StaticPod) -> Iterator[t
     """Yield the custom flags. A repeated flag keeps all values, because the first replaces kubeboot's."""
     wanted = _by_name(_flags(pod.command[1:]))
     for name, values in found.items():
-        if values != wanted.get(name) and not (pod.name == "etcd" and name in _OF_ONE_MEMBER):
+        if values != wanted.get(name) and not (pod.name == "etcd" and name in _PER_MEMBER):
             yield from ((name, value) for value in values)
 
 

@@ -24,7 +24,7 @@ from kubeboot.steps import files
 FORMER_ENCRYPTION = f"{PKI_DIRECTORY}/encryption-*"
 PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", SIGNING_CERTIFICATE)
 """Shell patterns for the keys that rotations leave behind, or need while they are in progress."""
-_OF_ONE_MACHINE = frozenset(
+_PER_MACHINE = frozenset(
     {"kubelet.resolvConf", "kubelet.tlsCertFile", "kubelet.tlsPrivateKeyFile", "--resolv-conf",
      "--tls-cert-file", "--tls-private-key-file"}
 )  # fmt: skip
@@ -43,8 +43,7 @@ def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
     paths = [
         each.path
         for each in machine_paths.list_paths(spec, node)
-        if each.kind in ("file", "any")
-        and not (each.component == "kubelet" and each.setting in _OF_ONE_MACHINE)
+        if each.kind in ("file", "any") and not (each.component == "kubelet" and each.setting in _PER_MACHINE)
     ]
     store = spec.etcd.snapshots.s3
     if store is not None and node.role in ("control_plane", "etcd"):

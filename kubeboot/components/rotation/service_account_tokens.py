@@ -37,7 +37,7 @@ def _token_sources(pod: Object) -> Iterator[tuple[str, Object]]:
                 yield volume["name"], source["serviceAccountToken"]
 
 
-def _living_pods(api: ApiView, node: str) -> Iterator[Object]:
+def _running_pods(api: ApiView, node: str) -> Iterator[Object]:
     for pod in drain.pods_on_node(api, node):
         ended = waits.has_ended(pod)
         if not ended and "deletionTimestamp" not in pod["metadata"]:
@@ -48,7 +48,7 @@ def longest_seconds(api: ApiView, node: str) -> int:
     """Return the number of seconds after which every pod on a Node has a renewed token."""
     asked = (
         int(source.get("expirationSeconds") or DEFAULT_SECONDS)
-        for pod in _living_pods(api, node)
+        for pod in _running_pods(api, node)
         for _, source in _token_sources(pod)
     )
     return min(max(asked, default=0), 86400)
@@ -57,7 +57,7 @@ def longest_seconds(api: ApiView, node: str) -> int:
 def old_tokens(view: View, node: str, key_id: str) -> tuple[str, ...]:
     """Return the pods on this machine that have a token signed with another key."""
     found = {}
-    for pod in _living_pods(view.api, node):
+    for pod in _running_pods(view.api, node):
         for volume, source in _token_sources(pod):
             place = _VOLUMES.format(uid=pod["metadata"]["uid"], volume=volume, path=source["path"])
             token = view.host.read(place)

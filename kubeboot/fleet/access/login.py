@@ -33,7 +33,7 @@ class LoginSettings:
     passphrase: str | None = dataclasses.field(default=None, repr=False)
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
     timeout_scale: float = 1.0
-    told: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
+    stored_host_keys: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """Host keys that the cluster stores, by host name."""
 
 
@@ -70,7 +70,7 @@ def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:
         become_exe=access.become_exe,
         jump_key_file=_if_exists(access.jump_key_file),
         known_hosts=settings.known_hosts,
-        fallback_keys=settings.told,
+        fallback_keys=settings.stored_host_keys,
         pins=access.host_keys,
         deadlines=Deadlines().scaled(settings.timeout_scale),
     )
@@ -152,7 +152,7 @@ class LoginPrompter:
 
     def trust_host_keys(self, keys: Mapping[str, tuple[str, ...]]) -> None:
         """Trust these host keys too, by host name, for machines that no known-hosts file has."""
-        self._settings = dataclasses.replace(self._settings, told=keys)
+        self._settings = dataclasses.replace(self._settings, stored_host_keys=keys)
 
     def ask_about(self, error: errors.KubebootError) -> bool:
         """Ask the user about a failed login, and return whether it should be retried."""

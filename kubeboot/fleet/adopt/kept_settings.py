@@ -29,7 +29,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding, read_each
 
-_OF_ONE_MACHINE = frozenset(
+_PER_MACHINE = frozenset(
     {
         "address",
         "healthz-bind-address",
@@ -185,7 +185,7 @@ def _read_shareable(host: HostView, version: str) -> set[tuple[str, str]]:
     return {
         (name, value)
         for name, value in dict(kubelet.pairs).items()
-        if name not in _OF_ONE_MACHINE
+        if name not in _PER_MACHINE
         and not name.startswith(_RETIRED)
         and not value.startswith("/")
         and kubelet.types.get(name) != "stringSlice"

@@ -24,9 +24,7 @@ _OWN_PODS = ("haproxy", "keepalived")
 """kubeboot's static pods that kubeadm does not create, but that a user may have added."""
 _ABOUT_CHANGES = ("Firewall-", "SysctlOverridden-", "IptablesMixed", "Unchecked-")
 """The usual warnings that concern what an adoption changes: ports, packet rules and sysctls."""
-_OF_ONE_MACHINE = frozenset(
-    {"clusterDNS", "providerID", "registerWithTaints", "podCIDR", "rotateCertificates"}
-)
+_PER_MACHINE = frozenset({"clusterDNS", "providerID", "registerWithTaints", "podCIDR", "rotateCertificates"})
 """Fields that cannot be shared by the cluster, but that one machine can keep."""
 _PACKAGES = "/var/lib/dpkg/info/kubelet.list"
 _NOT_HELD = re.compile(r"^Package: kubelet\nStatus: install ok installed$", re.MULTILINE)
@@ -63,7 +61,7 @@ def _as_adopted(finding: Finding) -> Finding:
 
 def _kubelet_settings(context: PreflightContext, own: Mapping[str, Any]) -> Iterator[Finding]:
     refused = settings.refused_kubelet_fields(own, context.spec)
-    for name in sorted(refused.keys() - _OF_ONE_MACHINE - {"cgroupDriver"}):
+    for name in sorted(refused.keys() - _PER_MACHINE - {"cgroupDriver"}):
         yield Finding(
             "KubeletSetting",
             f"{name} in {kubelet_service.CONFIG} cannot be kept: {refused[name]}",
@@ -76,7 +74,7 @@ def _kubelet_settings(context: PreflightContext, own: Mapping[str, Any]) -> Iter
             "drain the machine, switch the kubelet and the runtime to the systemd driver as described in the "
             "Kubernetes documentation, then adopt the cluster",
         )
-    if kept := sorted(own.keys() - (refused.keys() - _OF_ONE_MACHINE)):
+    if kept := sorted(own.keys() - (refused.keys() - _PER_MACHINE)):
         yield Finding(
             "KubeletDiffers",
             f"this machine's kubelet settings differ from the cluster's: {', '.join(kept)}",

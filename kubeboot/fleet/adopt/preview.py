@@ -18,7 +18,7 @@ from kubeboot.fleet.runs import staged_run
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.preflight.model import Finding
 
-_OF_MACHINES = {"node", "hosts", "hooks", "addons", "addon_templates"}
+_MACHINE_FIELDS = {"node", "hosts", "hooks", "addons", "addon_templates"}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,7 +54,7 @@ def _as_finding(result: HostFinished) -> Finding:
 
 
 def _document(spec: ClusterSpec) -> dict[str, Any]:
-    fields = spec.model_dump(mode="json", by_alias=True, exclude=_OF_MACHINES, exclude_defaults=True)
+    fields = spec.model_dump(mode="json", by_alias=True, exclude=_MACHINE_FIELDS, exclude_defaults=True)
     if syntax.check_subdomain(spec.cluster_name):  # The cluster keeps a name that no file can have.
         del fields["clusterName"]
     if spec.node.kubelet_extra_args:

@@ -32,19 +32,19 @@ def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
 
     def change(run: FleetRun, locks: Locks) -> None:
         run.connect_pending()
-        record = _require_way_back(run)
+        record = _require_rollback_possible(run)
         begin.use_recorded_spec(run)
         tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
         journals, failed = connect.map_parallel(tasks, _read_journal)
         run.results.fail(failed)
         _require_all_adopted(run, tasks, journals, record)
-        rollback = ClusterReturn(run, tasks, journals, record)
+        rollback = AdoptionRollback(run, tasks, journals, record)
         rollback.run(rollback.stages(), locks)
 
     return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)
 
 
-def _require_way_back(run: FleetRun) -> Adoption:
+def _require_rollback_possible(run: FleetRun) -> Adoption:
     facts, record = staged_run.require_cluster(run).facts, begin.require_foreign(run)
     if change := facts.upgrade or facts.rotation or facts.ipv6:
         raise errors.ConfigInvalid(
@@ -102,7 +102,7 @@ def _name(node: Object) -> str:
     return str(node["metadata"]["name"])
 
 
-class ClusterReturn(KubeletRestarts):
+class AdoptionRollback(KubeletRestarts):
     """The rollback of an adoption. After a failure, the remaining machines are reported as skipped."""
 
     def __init__(
@@ -139,11 +139,11 @@ class ClusterReturn(KubeletRestarts):
         planes = self._control_planes()
         stopped = self._find_stopped()
         for task in stopped:
-            self._give_back(task)
+            self._roll_back(task)
         for task in (*(task for task in self._tasks.values() if task not in planes), *reversed(planes)):
             if task not in stopped:
                 self._require_healthy()
-                self._give_back(task)
+                self._roll_back(task)
 
     def finish(self) -> None:
         """Remove what only kubeboot reads."""
@@ -151,7 +151,7 @@ class ClusterReturn(KubeletRestarts):
         self._run_on_lead(plans.plan_end_of_return(lead.on, nodes), "removing kubeboot's records")
         self.report_finished()
 
-    def _give_back(self, task: Task) -> None:
+    def _roll_back(self, task: Task) -> None:
         found, port = self._journals[task.name], self._cluster.facts.spec.api_server.bind_port
         if found.exists:
             with self._keeping_endpoints([task] if plans.has_own_kubelet(found.changes) else []):

@@ -146,7 +146,7 @@ def _evaluate(
     if existing is not None:
         return _existing(existing, states, etcd, corrected=corrected)
     if read_foreign is not None:
-        _require_answer(states)
+        _require_readable_foreign(states)
     require_own(states)
     if not corrected:
         moved_together.require_etcd_in_place(etcd, states)
@@ -158,7 +158,7 @@ def _evaluate(
     return Discovery(None, lead, moved_addresses(states))
 
 
-def _require_answer(states: Iterable[ControlPlaneState]) -> None:
+def _require_readable_foreign(states: Iterable[ControlPlaneState]) -> None:
     """Raise the reason why another installer's cluster cannot be read for an adoption."""
     foreign = [state for state in states if state.foreign is not None]
     require_signing_keys(foreign)

@@ -23,13 +23,15 @@ from kubeboot.steps.restarts import API_SERVER
 def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
     """Return whether the inventory's etcd machines are user-managed, according to a control plane."""
     planes = inventory.with_role("control_plane") if inventory.with_role("etcd") else ()
-    for reading in as_completed([connector.connect_and_read(plane, _uses_owners_etcd) for plane in planes]):
+    for reading in as_completed(
+        [connector.connect_and_read(plane, _uses_user_managed_etcd) for plane in planes]
+    ):
         if not isinstance(reading.exception(), errors.KubebootError) and reading.result() is not None:
             return bool(reading.result())
     return False
 
 
-def _uses_owners_etcd(machine: ConnectedMachine) -> bool | None:
+def _uses_user_managed_etcd(machine: ConnectedMachine) -> bool | None:
     """Return None without an API server. With kubeboot's etcd machines, certificates have default paths."""
     view = machine.view()
     manifest, external = batch_reads.fetch_and_read(

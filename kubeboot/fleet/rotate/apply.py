@@ -8,13 +8,13 @@ from kubeboot.fleet.access import login
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.options import FleetResult, RotateOptions
 from kubeboot.fleet.rotate import begin
-from kubeboot.fleet.rotate.authority import AuthorityRotation
+from kubeboot.fleet.rotate.authority import KubernetesCaRotation
 from kubeboot.fleet.rotate.etcd import EtcdRotation
 from kubeboot.fleet.rotate.stages import ClusterRotation
 from kubeboot.fleet.runs import purpose, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 
-_KINDS = {rotation_steps.CA: AuthorityRotation, rotation_steps.ETCD: EtcdRotation}
+_KINDS = {rotation_steps.CA: KubernetesCaRotation, rotation_steps.ETCD: EtcdRotation}
 
 
 def rotate(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:

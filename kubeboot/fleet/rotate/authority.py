@@ -19,7 +19,7 @@ from kubeboot.pki import build
 from kubeboot.plans import rotation_ca as plans
 
 
-class AuthorityRotation(ClusterRotation):
+class KubernetesCaRotation(ClusterRotation):
     """A rotation of `ca`. It affects every machine, so none may be left out."""
 
     def _forward_stages(self, until: str) -> Iterator[Stage]:
@@ -27,7 +27,7 @@ class AuthorityRotation(ClusterRotation):
         yield from super()._forward_stages(until)
 
     def _use(self, use: Use, stage: str) -> None:
-        spec, known = self._run.factory.spec, self._known(use)
+        spec, known = self._run.factory.spec, self._cross_signer(use)
         self._run_all(
             (*self._control_planes(), *self._others()), stage, lambda task: plans.plan_kubelet(node_of(task))
         )
@@ -44,7 +44,7 @@ class AuthorityRotation(ClusterRotation):
 
     def _renew(self, use: Use) -> None:
         """Renew the credentials of all machines. After this, their clients trust only the signing CA."""
-        self._adopt(use.signer)
+        self._use_signer(use.signer)
         spec, stage = self._run.factory.spec, "renewing credentials"
 
         def plan(task: Task) -> Plan:
@@ -58,13 +58,13 @@ class AuthorityRotation(ClusterRotation):
             self._run_on_lead(plans.plan_restarts(self._lead, use.signer, spec), "restarting the system pods")
             self._report_other_daemon_sets()
 
-    def _known(self, use: Use) -> build.KeyPair | None:
+    def _cross_signer(self, use: Use) -> build.KeyPair | None:
         """Return the CA that may be the only one some pods trust: the other CA, and finally the old one."""
         if use.accepted:
             return use.accepted[0]
         return self._pairs.old if use.signer == self._pairs.new else None
 
-    def _adopt(self, signer: build.KeyPair) -> None:
+    def _use_signer(self, signer: build.KeyPair) -> None:
         """Plan all machines for a cluster with this CA, and connect with a certificate signed by it."""
         cluster = self._cluster
         files = {**cluster.shared_files, "ca.crt": signer.certificate, "ca.key": signer.key}

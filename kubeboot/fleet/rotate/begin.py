@@ -60,7 +60,7 @@ def _record_and_pairs(run: FleetRun, options: RotateOptions) -> tuple[Rotation, 
     if current.subject != options.subject or (current.undone and not options.undo):
         raise current.refusal()
     if options.undo and not current.undone:
-        _require_way_back(current)
+        _require_rollback_possible(current)
         current = dataclasses.replace(current, undone=True)
     pairs = _find_pairs(run, current)
     if pairs is None and not current.has_begun("trust") and not current.undone:
@@ -87,7 +87,7 @@ def _find_pairs(run: FleetRun, record: Rotation) -> Pairs | None:
     return next(filter(None, (rotation_steps.read_pairs(plane.host, record) for plane in planes)), None)
 
 
-def _require_way_back(current: Rotation) -> None:
+def _require_rollback_possible(current: Rotation) -> None:
     if current.has_begun("distrust"):
         raise errors.Occupied(
             f"{current.sentence}, can no longer be rolled back: servers already reject the old CA or key",

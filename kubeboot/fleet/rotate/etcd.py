@@ -19,7 +19,7 @@ class EtcdRotation(ClusterRotation):
     """A rotation of `etcd-ca` for an etcd on the control planes. The members restart one at a time."""
 
     def _use(self, use: Use, stage: str) -> None:
-        self._know_both(use.signer)
+        self._trust_both(use.signer)
         spec = self._run.factory.spec
         accepts_both = bool(use.accepted) and use.signer == self._pairs.new
         for task in self._control_planes():
@@ -37,7 +37,7 @@ class EtcdRotation(ClusterRotation):
     def _renew(self, use: Use) -> None:
         """Do nothing. All certificates are on control planes, and are renewed with the stage's files."""
 
-    def _know_both(self, signer: build.KeyPair) -> None:
+    def _trust_both(self, signer: build.KeyPair) -> None:
         """Connect with a certificate that all members accept, and trust members signed by either CA."""
         both = b"".join(pair.certificate for pair in (signer, self._pairs.old, self._pairs.new))
         cluster = self._cluster

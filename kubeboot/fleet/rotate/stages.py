@@ -89,7 +89,7 @@ class ClusterRotation(StagedRun):
         """Make every server reject the old key. After this, a rollback is no longer possible."""
         use = self._pairs.use(new=True, both=False)
         if self._record.subject == rotation_steps.ENCRYPTION:
-            self._encrypt_again(use)  # a snapshot may have been restored since the stage before
+            self._reencrypt(use)  # a snapshot may have been restored since the stage before
         self._begin("distrust")
         self._use(use, "distrusting the old key")
 
@@ -113,7 +113,7 @@ class ClusterRotation(StagedRun):
         self._run_all(self._control_planes(), "finishing", lambda task: plans.plan_end(node_of(task), kept))
         self._write(dataclasses.replace(self._record, finished=True))
         if kept:
-            self._tell(f"earlier snapshots need the old key, which is kept in {kept}")
+            self._notify(f"earlier snapshots need the old key, which is kept in {kept}")
 
     # What a stage does.
 
@@ -131,7 +131,7 @@ class ClusterRotation(StagedRun):
             self._run_when_healthy(task, plan, stage)
         self._await_servers(use)
         if subject == rotation_steps.FRONT_PROXY:
-            self._tell_aggregated_servers(use)
+            self._update_aggregated_servers(use)
 
     def _await_servers(self, use: Use) -> None:
         """Wait until every API server accepts exactly the expected CAs or keys."""
@@ -143,7 +143,7 @@ class ClusterRotation(StagedRun):
         """Renew everything that the other key signed or encrypted."""
         subject = self._record.subject
         if subject == rotation_steps.ENCRYPTION:
-            self._encrypt_again(use)
+            self._reencrypt(use)
         elif subject == rotation_steps.SA:
             self._renew_tokens(use.signer)
         elif checks.aggregated_services(self._cluster.api):
@@ -155,7 +155,7 @@ class ClusterRotation(StagedRun):
         if plan.steps:
             self._run_on_lead(plan, "storing the keys for backups")
 
-    def _encrypt_again(self, use: Use) -> None:
+    def _reencrypt(self, use: Use) -> None:
         plan = plans.plan_secrets(self._lead, self._run.factory.spec, use.signer)
         self._run_on_lead(plan, "re-encrypting Secrets")
 
@@ -196,7 +196,7 @@ class ClusterRotation(StagedRun):
         names = set(self._cluster.api.list("v1", "Node", keep=lambda node: str(node["metadata"]["name"])))
         return sorted(names - reached)
 
-    def _tell_aggregated_servers(self, use: Use) -> None:
+    def _update_aggregated_servers(self, use: Use) -> None:
         """Make the aggregated API servers accept the same CAs as the API servers."""
         api = self._cluster.api
         self._await(lambda: checks.published_problem(api, use))
@@ -224,11 +224,11 @@ class ClusterRotation(StagedRun):
                 raise RunStopped(found)
 
     def _pause(self, why: str) -> None:
-        self._tell(f"{why}; waiting {REREAD:.0f} s")
+        self._notify(f"{why}; waiting {REREAD:.0f} s")
         if self._run.runner.stop.wait(REREAD):
             raise RunStopped("the run was interrupted")
 
-    def _tell(self, text: str) -> None:
+    def _notify(self, text: str) -> None:
         self._run.runner.emit(Notice("info", text))
 
 

@@ -132,15 +132,17 @@ def wait_for_api(
     planes: Sequence[ConnectedMachine], runner: TaskRunner, read_foreign: ReadForeign | None = None
 ) -> None:
     """Wait until one of these API servers responds, for at most API_START seconds."""
-    if not _answers(planes, read_foreign):
+    if not _api_responds(planes, read_foreign):
         seconds = API_START * runner.timeout_scale
         runner.emit(Notice("info", f"waiting up to {seconds:.0f} s for the API server", planes[0].name))
         end = time.monotonic() + seconds
-        while time.monotonic() < end and not runner.stop.wait(1.0) and not _answers(planes, read_foreign):
+        while (
+            time.monotonic() < end and not runner.stop.wait(1.0) and not _api_responds(planes, read_foreign)
+        ):
             pass
 
 
-def _answers(planes: Iterable[ConnectedMachine], read_foreign: ReadForeign | None) -> bool:
+def _api_responds(planes: Iterable[ConnectedMachine], read_foreign: ReadForeign | None) -> bool:
     states = [read_control_plane(machine) for machine in planes]
     if read_foreign is not None:
         require_signing_keys(states)

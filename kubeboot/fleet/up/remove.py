@@ -83,8 +83,8 @@ def _is_replaced(cluster: Cluster, machine: Machine, inventory: Inventory, conne
     if node is None or not node.machine_id:
         return False
     own = _addresses(cluster, machine)
-    heirs = [each for each in inventory.machines if not own.isdisjoint(_addresses(cluster, each))]
-    reached = connector.connect_all(heirs).machines
+    successors = [each for each in inventory.machines if not own.isdisjoint(_addresses(cluster, each))]
+    reached = connector.connect_all(successors).machines
     return bool(reached) and all(each.facts.machine_id != node.machine_id for each in reached)
 
 

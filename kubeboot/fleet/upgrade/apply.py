@@ -32,7 +32,7 @@ def apply(
 
 def abort(options: UpgradeOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
     """Roll the cluster back to the version that it had before the upgrade."""
-    return _run_stages(UPGRADE_ROLLBACK, options, emit, opener, begin.begin_return)[0]
+    return _run_stages(UPGRADE_ROLLBACK, options, emit, opener, begin.begin_rollback)[0]
 
 
 def _run_stages(

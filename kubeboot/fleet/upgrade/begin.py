@@ -35,11 +35,11 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     cluster = require_cluster(run)
     target, current = _find_target(run, version), cluster.facts.upgrade
     if current is not None and not current.finished:
-        _require_same_way(current, target)
+        _require_same_target(current, target)
         use_version(run, current.target, dry_run=dry_run)
         later = _versions_after(run, current.target, target)
         return NextUpgrade(kubelet_stops.limit(current, later), later)
-    first, *others = _with_available_patches(run, _find_way(target, cluster))
+    first, *others = _with_available_patches(run, _find_upgrade_path(target, cluster))
     source, later = cluster.facts.spec.kubernetes_version, tuple(map(str, others))
     use_version(run, str(first), dry_run=dry_run)
     etcd = later_minors.require_artifacts(run, later, dry_run=dry_run) if later else {}
@@ -49,7 +49,7 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     return NextUpgrade(Upgrade(source, str(first), *started_now(), kubelet_target=stop), later, etcd)
 
 
-def begin_return(run: FleetRun) -> NextUpgrade:
+def begin_rollback(run: FleetRun) -> NextUpgrade:
     """Return the rollback. Raise ConfigInvalid if there is no upgrade that can be rolled back.
 
     A finished rollback is repeated, because its output may have been lost or a machine may have been down.
@@ -100,7 +100,7 @@ def newest_step(run: FleetRun) -> Version:
     return max(newest, current) if current and current.minor == newest.minor else newest
 
 
-def _find_way(target: Version, cluster: Cluster) -> tuple[Version, ...]:
+def _find_upgrade_path(target: Version, cluster: Cluster) -> tuple[Version, ...]:
     """Return the versions up to the target, minor by minor. Raise ConfigInvalid if the target is older."""
     current = versions.parse(cluster.facts.spec.kubernetes_version)
     if current is None:
@@ -152,7 +152,7 @@ def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str
     return found
 
 
-def _require_same_way(current: Upgrade, target: Version) -> None:
+def _require_same_target(current: Upgrade, target: Version) -> None:
     """Raise Occupied unless the upgrade in progress leads to the target or to an earlier minor version."""
     running = versions.parse(current.target)
     is_part = running is not None and running.minor < target.minor

@@ -69,9 +69,9 @@ def keeping_patch(
     requested: Sequence[Rule],
 ) -> dict[str, Any]:
     """Return the strategic merge patch for `planned` that reverts the unwanted differences."""
-    open_ones = [each for each in differences if not find_rule(each, requested)]
-    groups = {_group(each.path) for each in open_ones if not find_rule(each, intended.CHANGES)}
-    return _restore(found, planned, [each.path for each in open_ones if _group(each.path) in groups])
+    unrequested = [each for each in differences if not find_rule(each, requested)]
+    groups = {_group(each.path) for each in unrequested if not find_rule(each, intended.CHANGES)}
+    return _restore(found, planned, [each.path for each in unrequested if _group(each.path) in groups])
 
 
 def _group(path: Path) -> Path:

@@ -110,12 +110,12 @@ def keeping_settings(
     A requested setting replaces the cluster's `shared` value, but not one that only this machine has.
     """
     usual = with_early_defaults(shared)
-    open_ones = [
+    unrequested = [
         each
         for each in differences
         if not find_rule(each, requested) or each.before != value_at(usual, each.path)
     ]
-    lost = [each for each in open_ones if not find_rule(each, intended.CHANGES)]
+    lost = [each for each in unrequested if not find_rule(each, intended.CHANGES)]
     chosen = {*(each.path[0] for each in lost), *(flag for flag, value in kubelet.flags.items() if value)}
     gates = {each.path[-1]: each.before for each in lost if each.path[0] == "featureGates"}
     chosen |= {
@@ -125,7 +125,7 @@ def keeping_settings(
     }
     grouped = {name for group in _GROUPS if group & chosen for name in group}
     settings: dict[str, Any] = {}
-    for each in open_ones:
+    for each in unrequested:
         if each in lost or each.path[0] in grouped:
             parent = functools.reduce(
                 lambda fields, name: fields.setdefault(name, {}), each.path[:-1], settings
