@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import ast
 import io
+import json
 import os
+import shutil
 import stat
 import subprocess
 import sys
 import sysconfig
 import tarfile
 import textwrap
+import tomllib
 import venv
 import zipfile
 from collections.abc import Iterator
@@ -19,7 +22,8 @@ from unittest import mock
 
 import click
 import pytest
-from packagelib import manpage, pyz, unpack, wheels
+from packagelib import main, manpage, pyz, sbom, unpack, wheels
+from packaging.utils import canonicalize_name
 
 import kubeboot
 from kubeboot import errors
@@ -52,6 +56,63 @@ def test_the_sdist_makes_the_same_wheel(built: dict[str, Path], tmp_path: Path) 
     again = _build(tree, tmp_path / "again")
     assert again[".whl"].read_bytes() == built[".whl"].read_bytes()
     assert again[".gz"].read_bytes() == built[".gz"].read_bytes()
+
+
+def test_the_project_and_the_program_have_the_same_version() -> None:
+    assert tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["version"] == kubeboot.__version__
+
+
+def _new_key(path: Path) -> Path:
+    subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path), check=True)
+    return path
+
+
+def _is_signed_by(sums: Path, key: Path) -> bool:
+    signers = key.with_name("allowed_signers")
+    signers.write_text(f"release {key.with_suffix('.pub').read_text()}")
+    who = ("-f", signers, "-I", "release", "-n", "kubeboot-release")
+    command = ("ssh-keygen", "-Y", "verify", *who, "-s", f"{sums}.sig")
+    return subprocess.run(command, input=sums.read_bytes(), capture_output=True).returncode == 0
+
+
+def test_the_checksums_are_signed(tmp_path: Path) -> None:
+    dist, key = tmp_path / "dist", _new_key(tmp_path / "key")
+    dist.mkdir()
+    (dist / "kubeboot.pyz").write_text("content")
+    sums = main.write_sums(dist)
+    with pytest.raises(SystemExit, match="could not sign"):
+        main.sign(sums, dist / "kubeboot.pyz")
+    main.sign(sums, key)
+    subprocess.run(("sha256sum", "--check", "--quiet", sums), cwd=dist, check=True)
+    assert _is_signed_by(sums, key)
+    assert not _is_signed_by(sums, _new_key(tmp_path / "other"))
+    sums.write_text(sums.read_text().replace("pyz", "pyc"))
+    assert not _is_signed_by(sums, key)
+
+
+def test_a_component_without_a_licence_stops_the_build() -> None:
+    known = {"name": "kubeboot", "licenses": [{"license": {"id": "Apache-2.0"}}]}
+    with pytest.raises(SystemExit, match=r"no licence for unknown$"):
+        sbom.require_licences({"metadata": {"component": known}, "components": [known, {"name": "unknown"}]})
+
+
+@pytest.mark.skipif(
+    not os.environ.get("KUBEBOOT_TEST_RELEASE"), reason="downloads wheels: set KUBEBOOT_TEST_RELEASE=1"
+)
+def test_two_releases_built_in_different_directories_are_identical(tmp_path: Path) -> None:
+    key, releases = _new_key(tmp_path / "key"), []
+    for tree, umask in ((tmp_path / "one", 0o022), (tmp_path / "an other" / "tree", 0o077)):
+        shutil.copytree(TOP, tree, ignore=shutil.ignore_patterns(".git", "dist"), copy_function=shutil.copy)
+        subprocess.run((tree / ".ci/package", "--sign-key", "key"), cwd=tmp_path, umask=umask, check=True)
+        assert _is_signed_by(tree / "dist/SHA256SUMS", key)
+        subprocess.run(("sha256sum", "--check", "--quiet", "SHA256SUMS"), cwd=tree / "dist", check=True)
+        releases.append((tree / "dist/SHA256SUMS").read_text())
+    assert releases[0] == releases[1]
+    assert "kubeboot.cdx.json" in releases[0]
+    components = json.loads((tree / "dist/kubeboot.cdx.json").read_text())["components"]
+    lock = (TOP / "requirements.lock").read_text()
+    pins = {entry.split()[0] for t in wheels.TARGETS for entry in wheels.requirements(lock, t).values()}
+    assert {f"{canonicalize_name(each['name'])}=={each['version']}" for each in components} == pins
 
 
 @pytest.fixture(scope="module")
