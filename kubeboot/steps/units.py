@@ -44,6 +44,14 @@ class EnsureActive(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureTimer(EnsureActive):
+    """An active timer. Undoing this step also stops a run of its service that is in progress."""
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return (*undo_unit(view, self.triggers), *super().undo(view))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEnabled(Step):
     """A unit that starts at boot. Enabling it reloads systemd early, before other steps need that."""
 

@@ -17,7 +17,6 @@ import kubeboot
 from kubeboot import log, render
 from kubeboot.actions.health import status
 from kubeboot.actions.support import redact
-from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.config import containerd, cri, versions
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
@@ -134,11 +133,30 @@ def _paths_in(host: HostView, directory: str) -> Iterator[str]:
 # The machine's state, and the cluster's.
 
 UNITS = (
-    containerd.UNIT, "kubelet.service", "kubeboot-backends.service", "kubeboot-backends.timer",
-    snapshots.SERVICE, snapshots.TIMER, defragmentation.SERVICE,
-    "kubeboot-certificates.service", "kubeboot-certificates.timer", "kubeboot-packet-rules.service",
+    containerd.UNIT,
+    "kubelet.service",
+    "kubeboot-approver.service",
+    "kubeboot-backends.service",
+    "kubeboot-backends.timer",
+    "kubeboot-certificates.service",
+    "kubeboot-certificates.timer",
     "kubeboot-cni-config.service",
-)  # fmt: skip
+    "kubeboot-docker-forwarding.service",
+    "kubeboot-etcd-addresses.service",
+    "kubeboot-etcd-data.path",
+    "kubeboot-etcd-data.service",
+    "kubeboot-etcd-defrag.service",
+    "kubeboot-etcd-defrag.timer",
+    "kubeboot-etcd-snapshot.service",
+    "kubeboot-etcd-snapshot.timer",
+    "kubeboot-firewall-addons.service",
+    "kubeboot-firewall-addons.timer",
+    "kubeboot-firewall.service",
+    "kubeboot-node.service",
+    "kubeboot-packet-rules.service",
+    "kubeboot-service-route.service",
+)
+"""Every unit that kubeboot can install on a machine."""
 _MAX_LINES = 2000
 """How much of a unit's journal is packed."""
 _EVENT_FIELDS = (

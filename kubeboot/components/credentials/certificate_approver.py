@@ -11,12 +11,20 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.pki import addresses, profiles
-from kubeboot.steps import files, units
+from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/approve-certificates"
 SERVICE_STEP = "approver/service"
 UNIT = "kubeboot-approver.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+_APPROVER = NodeService(
+    purpose="approves kubelet serving certificates",
+    script=SCRIPT,
+    service=UNIT,
+    script_step="approver/script",
+    service_step="approver/unit",
+    start_step=SERVICE_STEP,
+)
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -28,43 +36,13 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         ("RESERVED", " ".join(_reserved_names(spec, node))),
         ("RANGES", ranges),
     )
-    digest = files.digest(script, *(value for _, value in settings))
-    reader = units.UnitReader(UNIT, digest)
-    unit = render.template(
-        "systemd/kubeboot-approver.service.j2", script=SCRIPT, digest=digest, settings=settings
-    )
-    return (
-        files.EnsureUnitFile(
-            id="approver/unit",
-            title="Write the service that approves kubelet serving certificates",
-            on=node.name,
-            requires=frozenset({"trees/"}),
-            path=UNIT_FILE,
-            data=unit.encode(),
-            unit=UNIT,
-            reader=reader,
-        ),
-        files.EnsureFile(
-            id="approver/script",
-            title="Install the script that approves kubelet serving certificates",
-            on=node.name,
-            requires=frozenset({"approver/unit"}),
-            path=SCRIPT,
-            data=script.encode(),
-            mode=0o755,
-            reader=reader,
-        ),
-        units.EnsureUnit(
-            id=SERVICE_STEP,
-            title="Start the service that approves kubelet serving certificates",
-            on=node.name,
-            requires=frozenset(
-                {"approver/unit", "approver/script", "kubeconfig/admin", control_plane_pods.READY}
-            ),
-            after=frozenset({"node/ready"}),
-            unit=UNIT,
-            digest=digest,
-        ),
+    return _APPROVER.daemon_steps(
+        node.name,
+        script,
+        {"settings": settings},
+        inputs=(value for _, value in settings),
+        requires={"kubeconfig/admin", control_plane_pods.READY},
+        after={"node/ready"},
     )
 
 

@@ -50,7 +50,7 @@ class EnsureCertificate(Step):
             return Drift(f"create {self.files.certificate} and its key")
         signer = values.get(AUTHORITIES[self.row.signer])
         if signer is None:
-            return Later(f"the CA {self.row.signer}")
+            return Later(f"the CA certificate {self.row.signer}")
         problems = self._problems(certificate, view.host.read(self.files.key), signer.reveal())
         if problems:
             return Drift(f"{self.files.name} {' and '.join(problems)}", "change")

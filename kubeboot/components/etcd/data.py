@@ -21,6 +21,7 @@ from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.steps import files, units
+from kubeboot.steps.node_service import NodeService
 
 DIRECTORY = "/etc/kubernetes/etcd-data"
 LINK = f"{DIRECTORY}/marker"
@@ -33,7 +34,16 @@ SCRIPT = "/usr/local/lib/kubeboot/etcd-data"
 SERVICE = "kubeboot-etcd-data.service"
 WATCH = "kubeboot-etcd-data.path"
 MARKED, WATCHED = "etcd/data-marker", "etcd/data-watch"
-_UNITS = "/etc/systemd/system"
+_DATA_CHECK = NodeService(
+    purpose="checks the location of etcd's data",
+    script=SCRIPT,
+    service=SERVICE,
+    trigger=WATCH,
+    script_step="etcd/data-script",
+    service_step="etcd/data-service",
+    trigger_step="etcd/data-path",
+    start_step=WATCHED,
+)
 _TEXT = b"kubeboot starts etcd only where this file lies beside its data.\n"
 _RESTORE = (
     "if the data is lost, run `sudo kubeboot etcd snapshot restore latest` or, if other etcd members are "
@@ -200,21 +210,6 @@ def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: st
 
 def watch_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script that detects moved data. The path unit also enables the service."""
-    table = (
-        ("etcd/data-script", "Install the etcd data check", SCRIPT, render.read("etcd/data.sh"), 0o755),
-        ("etcd/data-service", "Write the service that checks etcd's data", f"{_UNITS}/{SERVICE}",
-         render.template("systemd/kubeboot-etcd-data.service.j2", script=SCRIPT), 0o644),
-        ("etcd/data-path", "Write the unit that watches etcd's manifest", f"{_UNITS}/{WATCH}",
-         render.template("systemd/kubeboot-etcd-data.path.j2", service=SERVICE), 0o644),
-    )  # fmt: skip
-    written = files.file_steps(node.name, table)
-    watch = WatchData(
-        id=WATCHED,
-        title="Watch the location of etcd's data",
-        on=node.name,
-        requires=frozenset({MARKED, *(step.id for step in written)}),
-        triggered_by=frozenset({"etcd/data-service", "etcd/data-path"}),
-        unit=WATCH,
-        triggers=SERVICE,
+    return _DATA_CHECK.triggered_steps(
+        node.name, render.read("etcd/data.sh"), requires={MARKED}, kind=WatchData
     )
-    return (*written, watch)

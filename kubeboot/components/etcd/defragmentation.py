@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Iterable
 
 from kubeboot import render
-from kubeboot.components.credentials.certificate_timer import EnsureTimer
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -14,13 +13,23 @@ from kubeboot.engine import journal
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
-from kubeboot.steps import files, units
+from kubeboot.steps import units
+from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/etcd-defrag"
 SERVICE = "kubeboot-etcd-defrag.service"
 TIMER = "kubeboot-etcd-defrag.timer"
 TIMER_STEP = "defrag/timer"
-_UNITS = "/etc/systemd/system"
+_DEFRAGMENTATION = NodeService(
+    purpose="defragments etcd",
+    script=SCRIPT,
+    service=SERVICE,
+    trigger=TIMER,
+    script_step="defrag/script",
+    service_step="defrag/service",
+    trigger_step="defrag/timer-file",
+    start_step=TIMER_STEP,
+)
 
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
@@ -42,25 +51,8 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
     if spec.etcd.external is not None:
         return ()
     if not settings.enabled:
-        title = "Stop the timer that defragments etcd"
-        return (units.EnsureDisabled(id=TIMER_STEP, title=title, on=node.name, unit=TIMER),)
+        return (_DEFRAGMENTATION.disable_step(node.name),)
     times = cron.to_calendar(cron.parse(settings.schedule), 0)
-    table = (
-        ("defrag/script", "Install the script that defragments etcd", SCRIPT, script(spec, node), 0o755),
-        ("defrag/service", "Write the service that defragments etcd", f"{_UNITS}/{SERVICE}",
-         render.template(f"systemd/{SERVICE}.j2", script=SCRIPT), 0o644),
-        ("defrag/timer-file", "Write the timer that defragments etcd", f"{_UNITS}/{TIMER}",
-         render.template(f"systemd/{TIMER}.j2", times=times), 0o644),
-    )  # fmt: skip
-    written = files.file_steps(node.name, table)
-    timer = EnsureTimer(
-        id=TIMER_STEP,
-        title="Start the timer that defragments etcd",
-        on=node.name,
-        requires=frozenset(step.id for step in written),
-        after=frozenset(after),
-        triggered_by=frozenset({"defrag/service", "defrag/timer-file"}),
-        unit=TIMER,
-        triggers=SERVICE,
+    return _DEFRAGMENTATION.triggered_steps(
+        node.name, script(spec, node), {"times": times}, after=after, kind=units.EnsureTimer
     )
-    return (*written, timer)

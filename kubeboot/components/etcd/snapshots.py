@@ -31,6 +31,7 @@ from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, units
+from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/etcd-snapshot"
 SERVICE = "kubeboot-etcd-snapshot.service"
@@ -39,7 +40,17 @@ UNFINISHED = ".unfinished.db"
 """The suffix of a snapshot's file name until the snapshot has been verified."""
 BEFORE_UPGRADE = "before-"
 """The prefix of the snapshots that an upgrade saves. The timer never removes them."""
-_UNITS = "/etc/systemd/system"
+TIMER_STEP = "snapshots/timer"
+_SNAPSHOTS = NodeService(
+    purpose="saves etcd snapshots",
+    script=SCRIPT,
+    service=SERVICE,
+    trigger=TIMER,
+    script_step="snapshots/script",
+    service_step="snapshots/service",
+    trigger_step="snapshots/timer-file",
+    start_step=TIMER_STEP,
+)
 _STAMP = f"/var/lib/systemd/timers/stamp-{TIMER}"
 """systemd's record of the timer's last run, which it uses to catch up on a missed run."""
 _NAME = re.compile(r"etcd-(\d{6,})-(\d{8}T\d{6})Z(?:-(.+)-([\da-f]+)(?:\.\d+)?)?\.db", re.ASCII)
@@ -177,68 +188,46 @@ def _server(store: ObjectStore, node: NodeSettings) -> dict[str, str]:
     }
 
 
-def timer(snapshots: Snapshots, node: NodeSettings) -> str:
-    """Return the timer unit. Machines with neighbouring addresses save snapshots a few minutes apart."""
+def calendar(snapshots: Snapshots, node: NodeSettings) -> Sequence[str]:
+    """Return the timer's OnCalendar values. Machines with neighbouring addresses run a few minutes apart."""
     offset = int(ipaddress.ip_address(node.address)) % 10 * _MINUTES_APART
-    times = cron.to_calendar(cron.parse(snapshots.schedule), offset)
-    return render.template("systemd/kubeboot-etcd-snapshot.timer.j2", times=times)
+    return cron.to_calendar(cron.parse(snapshots.schedule), offset)
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tuple[Step, ...]:
     """Return the steps for the directory, the script and the timer, which starts after `after`."""
     if spec.etcd.external is not None:
         return ()
-    if not spec.etcd.snapshots.enabled:
-        return (units.EnsureDisabled(id=TIMER_STEP, title="Stop the etcd snapshot timer", on=node.name,
-                                     unit=TIMER),)  # fmt: skip
-    made = (*_credentials(spec.etcd.snapshots.s3, node), *_files(spec, node))
-    start = EnsureTimer(
-        id=TIMER_STEP,
-        title="Start the etcd snapshot timer",
+    snapshots = spec.etcd.snapshots
+    if not snapshots.enabled:
+        return (_SNAPSHOTS.disable_step(node.name),)
+    directory = EnsureSnapshotDir(
+        id="snapshots/directory",
+        title="Create the etcd snapshot directory",
         on=node.name,
-        requires=frozenset({"trees/", *(step.id for step in made if step.id != _CREDENTIALS)}),
-        after=frozenset(after),
-        triggered_by=frozenset({"snapshots/service", "snapshots/timer-file"}),
-        unit=TIMER,
-        triggers=SERVICE,
+        path=snapshots.directory,
     )
-    return (*made, start)
-
-
-TIMER_STEP = "snapshots/timer"
-_CREDENTIALS = "snapshots/credentials"
+    service = _SNAPSHOTS.triggered_steps(
+        node.name,
+        script(spec, node),
+        {"variables": node.proxy_variables, "times": calendar(snapshots, node)},
+        requires={"trees/", directory.id},
+        after=after,
+        kind=EnsureTimer,
+    )
+    return (*_credentials(snapshots.s3, node), directory, *service)
 
 
 def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, ...]:
     if store is None:
         return ()
     step = EnsurePrivateFile(
-        id=_CREDENTIALS,
+        id="snapshots/credentials",
         title="Check the S3 credentials for uploading etcd snapshots",
         on=node.name,
         path=store.credentials_file,
     )
     return (step,)
-
-
-def _files(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    service = render.template(
-        "systemd/kubeboot-etcd-snapshot.service.j2", script=SCRIPT, variables=node.proxy_variables
-    )
-    table = (
-        ("snapshots/script", "Install the etcd snapshot script", SCRIPT, script(spec, node), 0o755),
-        ("snapshots/service", "Write the etcd snapshot service", f"{_UNITS}/{SERVICE}",
-         service, 0o644),
-        ("snapshots/timer-file", "Write the etcd snapshot timer", f"{_UNITS}/{TIMER}",
-         timer(spec.etcd.snapshots, node), 0o644),
-    )  # fmt: skip
-    directory = EnsureSnapshotDir(
-        id="snapshots/directory",
-        title="Create the etcd snapshot directory",
-        on=node.name,
-        path=spec.etcd.snapshots.directory,
-    )
-    return (directory, *files.file_steps(node.name, table))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -23,7 +23,7 @@ from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME
 from kubeboot.steps import files, pod_logs, restarts, waits
-from kubeboot.steps import units as unit_steps
+from kubeboot.steps.node_service import NodeService
 
 Backend = tuple[str, str, int]
 """An API server: its node's name, address and port."""
@@ -141,7 +141,16 @@ STATE = "/run/kubeboot-backends"
 """The updater's state: since when an address has been missing, and which configuration haproxy has loaded."""
 UNNAMED_SERVERS = f"{STATE}/missing"
 """The servers in haproxy's list that the cluster no longer lists, and since when."""
-_UNITS = "/etc/systemd/system"
+_UPDATER = NodeService(
+    purpose="updates haproxy's list of API servers",
+    script=SCRIPT,
+    service=SERVICE,
+    trigger=TIMER,
+    script_step="load-balancer/backends",
+    service_step="load-balancer/backends-service",
+    trigger_step="load-balancer/backends-timer",
+    start_step="load-balancer/timer",
+)
 
 
 def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, str], ...]:
@@ -157,7 +166,6 @@ def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, 
 
 def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script and its units. The timer starts once the credentials exist."""
-    written = _written_files(spec, node)
     state = files.EnsureDir(
         id="load-balancer/backends-state",
         title="Create the state directory of the haproxy updater",
@@ -166,35 +174,14 @@ def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         path=STATE,
         owns_content=True,
     )
-    return (*written, state, _timer(node, (*written, state), frozenset(step.id for step in written[1:])))
-
-
-def _written_files(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    variables = updater_settings(spec, node)
-    table = (
-        ("load-balancer/backends", "Install the haproxy updater", SCRIPT,
-         render.template("haproxy/backends.sh.j2", ipv6=":" in node.address), 0o755),
-        ("load-balancer/backends-service", "Write the haproxy updater's service", f"{_UNITS}/{SERVICE}",
-         render.template("systemd/kubeboot-backends.service.j2", script=SCRIPT, settings=variables), 0o644),
-        ("load-balancer/backends-timer", "Write the haproxy updater's timer", f"{_UNITS}/{TIMER}",
-         render.template("systemd/kubeboot-backends.timer.j2"), 0o644),
-    )  # fmt: skip
-    return files.file_steps(node.name, table)
-
-
-def _timer(node: NodeSettings, before: tuple[Step, ...], units: frozenset[StepRef]) -> Step:
     credentials = "kubeconfig/load-balancer" if node.role == "load_balancer" else "kubeconfig/kubelet"
-    return unit_steps.EnsureActive(
-        id="load-balancer/timer",
-        title="Start the haproxy updater's timer",
-        on=node.name,
-        requires=frozenset(
-            {*(step.id for step in before), "kubelet/kubectl", "kubelet/service", credentials}
-        ),
-        triggered_by=units,
-        unit=TIMER,
-        triggers=SERVICE,
+    *written, timer = _UPDATER.triggered_steps(
+        node.name,
+        render.template("haproxy/backends.sh.j2", ipv6=":" in node.address),
+        {"settings": updater_settings(spec, node)},
+        requires={state.id, "kubelet/kubectl", "kubelet/service", credentials},
     )
+    return (*written, state, timer)
 
 
 MANIFEST = "load-balancer/manifest"

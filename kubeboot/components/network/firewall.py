@@ -22,6 +22,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import Chain
 from kubeboot.kube.records.addon_records import LABEL
 from kubeboot.steps import files, units
+from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/firewall"
 UNIT = "kubeboot-firewall.service"
@@ -119,22 +120,19 @@ def opening_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 _KUBELET = frozenset({"kubelet/kubectl", "kubelet/service", "kubeconfig/kubelet"})
+_ADDON_PORTS = NodeService(
+    purpose="opens addon ports in firewalls",
+    script=SCRIPT,
+    service=ADDONS_SERVICE,
+    trigger=ADDONS_TIMER,
+    service_step="firewall/addons-service",
+    trigger_step="firewall/addons-timer",
+    start_step="firewall/addons",
+)
 
 
 def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the addon ports timer, which starts once the kubelet's credentials exist."""
-    rows = (
-        ("firewall/addons-service", "Write the service that opens addons' ports", ADDONS_SERVICE),
-        ("firewall/addons-timer", "Write the timer that opens addons' ports", ADDONS_TIMER),
-    )
-    written = files.file_steps(
-        node.name,
-        (
-            (step_id, title, f"/etc/systemd/system/{unit}",
-             render.template(f"systemd/{unit}.j2", script=SCRIPT), 0o644)
-            for step_id, title, unit in rows
-        ),
-    )  # fmt: skip
     state = files.EnsureDir(
         id="firewall/addons-state",
         title="Create the state directory for addon ports",
@@ -143,16 +141,7 @@ def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
         path=ADDONS_STATE,
         owns_content=True,
     )
-    refs = frozenset(step.id for step in written)
-    timer = units.EnsureActive(
-        id="firewall/addons",
-        title="Open addons' ports in firewalls",
-        on=node.name,
-        requires=refs | _KUBELET | {state.id, "firewall/open"},
-        triggered_by=refs,
-        unit=ADDONS_TIMER,
-        triggers=ADDONS_SERVICE,
-    )
+    *written, timer = _ADDON_PORTS.triggered_steps(node.name, requires={*_KUBELET, state.id, "firewall/open"})
     return (*written, state, timer)
 
 

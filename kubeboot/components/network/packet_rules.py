@@ -7,6 +7,7 @@ changes. `systemctl restart nftables` and `nft flush ruleset` remove all tables.
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Mapping
 
 from kubeboot import render
@@ -16,11 +17,20 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.steps import files, units
+from kubeboot.steps import units
+from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/restore-packet-rules"
 UNIT = "kubeboot-packet-rules.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+_RESTORER = NodeService(
+    purpose="restores packet rules",
+    script=SCRIPT,
+    service=UNIT,
+    script_step="packet-rules/script",
+    service_step="packet-rules/unit",
+    start_step="packet-rules/service",
+)
 _POD_CGROUPS = "/kubepods"
 
 
@@ -87,39 +97,5 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         return ()
     script = render.read("kube-proxy/restore-packet-rules.sh")
     writers = tuple(f"{program}:{table}" for program, table in tables(spec).items())
-    digest = files.digest(script, *writers)
-    reader = units.UnitReader(UNIT, digest)
-    unit = render.template(
-        "systemd/kubeboot-packet-rules.service.j2", script=SCRIPT, writers=writers, digest=digest
-    )
-    return (
-        files.EnsureUnitFile(
-            id="packet-rules/unit",
-            title="Write the service that restores packet rules",
-            on=node.name,
-            path=UNIT_FILE,
-            data=unit.encode(),
-            unit=UNIT,
-            reader=reader,
-        ),
-        files.EnsureFile(
-            id="packet-rules/script",
-            title="Install the script that restores packet rules",
-            on=node.name,
-            requires=frozenset({"packet-rules/unit"}),
-            path=SCRIPT,
-            data=script.encode(),
-            mode=0o755,
-            reader=reader,
-        ),
-        EnsurePacketRules(
-            id="packet-rules/service",
-            title="Start the service that restores packet rules",
-            on=node.name,
-            requires=frozenset({"packet-rules/unit", "packet-rules/script"}),
-            unit=UNIT,
-            digest=digest,
-            settle=RulesWritten(spec),
-            spec=spec,
-        ),
-    )
+    kind = functools.partial(EnsurePacketRules, spec=spec, settle=RulesWritten(spec))
+    return _RESTORER.daemon_steps(node.name, script, {"writers": writers}, inputs=writers, kind=kind)

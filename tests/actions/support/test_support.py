@@ -141,6 +141,18 @@ def test_what_helps_is_in_it() -> None:
     assert {"units/kubelet.service.json", "runtime/images.json", "machine/facts.json"} <= parts.keys()
 
 
+def test_it_has_the_journal_of_every_unit_that_kubeboot_installs() -> None:
+    units = {path.stem for path in render.template_directory("systemd").glob("*.j2")}
+    assert set(sources.UNITS) == units
+    host = machine()
+    for unit in units:
+        _put(host, f"/etc/systemd/system/{unit}", "[Unit]\n")
+        host.journals[unit] = [f"a line from {unit}"]
+    host.daemon_reload()
+    parts, _ = archive.collect_parts(host, _api(), AT)
+    assert {unit for unit in units if f"a line from {unit}" in parts.get(f"units/{unit}.log", "")} == units
+
+
 def test_of_a_large_log_the_last_lines_are_in_it(tmp_path: Path) -> None:
     """Reading stops at 256 MiB, far from the end of a log that the kubelet did not rotate."""
     log = tmp_path / "0.log"

@@ -1,0 +1,144 @@
+"""The recipe for a script that systemd runs on a machine, either continuously or when a timer starts it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterable, Mapping
+
+from kubeboot import render
+from kubeboot.engine.step import Step, StepRef
+from kubeboot.steps import files, units
+
+UNIT_DIRECTORY = "/etc/systemd/system"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class NodeService:
+    """A script, the service that runs it, and optionally the timer or path unit that starts the service.
+
+    Each unit is rendered from `templates/systemd/UNIT.j2`, with `script` and `service` among its values.
+    """
+
+    purpose: str
+    """Completes the step titles, such as "Write the service that renews certificates"."""
+    script: str
+    service: str
+    trigger: str = ""
+    """The timer or path unit."""
+    script_step: str = ""
+    """The id of the step that installs the script. Empty if another service's steps install it."""
+    service_step: str
+    """The id of the step that writes the service's unit file."""
+    trigger_step: str = ""
+    """The id of the step that writes the trigger's unit file."""
+    start_step: str
+    """The id of the step that starts the trigger or, without one, the service."""
+
+    def triggered_steps(
+        self,
+        host: str,
+        script_text: str = "",
+        values: Mapping[str, object] | None = None,
+        *,
+        requires: Iterable[StepRef] = (),
+        after: Iterable[StepRef] = (),
+        kind: type[units.EnsureActive] = units.EnsureActive,
+    ) -> tuple[Step, ...]:
+        """Return the steps that write the files, followed by the step that starts the trigger.
+
+        `values` go to the units' templates. `requires`, `after` and `kind` apply to the last step.
+        """
+        unit_files = (
+            self._unit_file(host, self.service_step, self.service, values or {}),
+            self._unit_file(host, self.trigger_step, self.trigger, values or {}),
+        )
+        written = (self._script(host, script_text), *unit_files) if self.script_step else unit_files
+        start = kind(
+            id=self.start_step,
+            title=self._title("Start", self.trigger),
+            on=host,
+            requires=frozenset({*requires, *(step.id for step in written)}),
+            after=frozenset(after),
+            triggered_by=frozenset(step.id for step in unit_files),
+            unit=self.trigger,
+            triggers=self.service,
+        )
+        return (*written, start)
+
+    def disable_step(self, host: str) -> Step:
+        """Return the step that stops and disables the trigger. The files are kept."""
+        title = self._title("Stop", self.trigger)
+        return units.EnsureDisabled(id=self.start_step, title=title, on=host, unit=self.trigger)
+
+    def daemon_steps(
+        self,
+        host: str,
+        script_text: str,
+        values: Mapping[str, object],
+        *,
+        inputs: Iterable[str],
+        requires: Iterable[StepRef] = (),
+        after: Iterable[StepRef] = (),
+        kind: Callable[..., units.EnsureUnit] = units.EnsureUnit,
+    ) -> tuple[Step, ...]:
+        """Return the steps for a service that keeps running, and restarts if the script or `inputs` change.
+
+        The template gets `values` and `digest`. `requires`, `after` and `kind` apply to the last step.
+        """
+        digest = files.digest(script_text, *inputs)
+        reader = units.UnitReader(self.service, digest)
+        unit_file = files.EnsureUnitFile(
+            id=self.service_step,
+            title=self._title("Write", self.service),
+            on=host,
+            requires=frozenset({"trees/"}),
+            path=f"{UNIT_DIRECTORY}/{self.service}",
+            data=self._render(self.service, {**values, "digest": digest}),
+            unit=self.service,
+            reader=reader,
+        )
+        script = dataclasses.replace(
+            self._script(host, script_text), requires=frozenset({unit_file.id}), reader=reader
+        )
+        start = kind(
+            id=self.start_step,
+            title=self._title("Start", self.service),
+            on=host,
+            requires=frozenset({unit_file.id, script.id, *requires}),
+            after=frozenset(after),
+            unit=self.service,
+            digest=digest,
+        )
+        return (unit_file, script, start)
+
+    def _script(self, host: str, text: str) -> files.EnsureFile:
+        return files.EnsureFile(
+            id=self.script_step,
+            title=f"Install the script that {self.purpose}",
+            on=host,
+            requires=frozenset({"trees/"}),
+            path=self.script,
+            data=text.encode(),
+            mode=0o755,
+        )
+
+    def _unit_file(
+        self, host: str, step_id: str, unit: str, values: Mapping[str, object]
+    ) -> files.EnsureFile:
+        return files.EnsureFile(
+            id=step_id,
+            title=self._title("Write", unit),
+            on=host,
+            requires=frozenset({"trees/"}),
+            path=f"{UNIT_DIRECTORY}/{unit}",
+            data=self._render(unit, values),
+        )
+
+    def _render(self, unit: str, values: Mapping[str, object]) -> bytes:
+        return render.template(
+            f"systemd/{unit}.j2", script=self.script, service=self.service, **values
+        ).encode()
+
+    def _title(self, verb: str, unit: str) -> str:
+        suffix = unit.rpartition(".")[2]
+        return f"{verb} the {'path unit' if suffix == 'path' else suffix} that {self.purpose}"
