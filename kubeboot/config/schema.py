@@ -214,6 +214,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Certificates.validityDays": "the validity period of certificates",
     "Certificates.caValidityDays": "the validity period of CA certificates",
     "Artifacts.bundle": "a bundle with all artifacts; nothing is downloaded",
+    "Artifacts.bundleKeyFile": "a file with SSH public keys, one of which must have signed the bundle",
     "Artifacts.directory": "a directory with all artifacts",
     "Artifacts.imageRepository": "the repository of the Kubernetes images",
     "Artifacts.mirrors": "maps a URL prefix to its mirrors, which are tried in order",

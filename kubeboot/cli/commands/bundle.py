@@ -36,30 +36,33 @@ def bundle() -> None:
         "kubeboot bundle create",
         "kubeboot bundle create --kubernetes-version 1.36 --arch arm64 --to site.bundle",
         "kubeboot bundle create --from /media/usb/kubeboot",
-        "kubeboot bundle create --also-version 1.36     # to upgrade from it, and to go back",
+        "kubeboot bundle create --also-version 1.36     # to upgrade from 1.36, and to roll back",
         "kubeboot bundle create --addon metrics-server,local-path",
+        "kubeboot bundle create --to site.bundle --sign-key site-key",
     ),
 )
-@click.option("--to", metavar="FILE", help="default kubeboot-VERSION-ARCH.bundle in the current directory")
+@click.option("--to", metavar="FILE", help="the file to write; default: kubeboot-VERSION-ARCH.bundle")
+@click.option("--sign-key", metavar="FILE", help="sign the bundle with this private SSH key")
 @click.option(
     "--from",
     envvar="KUBEBOOT_ORIGIN",  # its earlier name
     metavar="DIR",
-    help="a directory that `artifacts pull --to` filled",
+    help="read the artifacts from a directory created by `artifacts pull --to`",
 )
+@options.list_option("--also-version", help="additional Kubernetes versions to include", metavar="VERSION")
 @options.list_option(
-    "--also-version", help="further Kubernetes versions for the same bundle", metavar="VERSION"
-)
-@options.list_option(
-    "--addon", help="addons whose images it is to have, beside those in --config", metavar="NAME"
+    "--addon", help="include the images of these addons, in addition to those in --config", metavar="NAME"
 )
 @options.architecture_option
 @options.download_options
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the bundle, and print its checksum and name on stdout, as `sha256sum` does."""
-    from kubeboot.artifacts import commands
+    from kubeboot.artifacts import commands, signatures
 
+    key = None if params["sign_key"] is None else Path(params["sign_key"])
+    if key is not None:
+        signatures.require_signing_key(key)
     spec = _with_addons(config_flags.load_config(ctx, params["config"]).spec, params["addon"])
     arch = options.resolve_architecture(params["arch"])
     origin = Path(params["from"]) if params["from"] is not None else None
@@ -67,14 +70,16 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     to = Path(params["to"] or f"kubeboot-{specs[0].kubernetes_version}-{arch}.bundle")
     runtime = command_output.open_log(ctx)
     sha256 = commands.create_bundle(specs, arch, to, options.progress_printer(runtime))
-    command_output.print_output(
-        runtime, "Bundle", {"path": str(to), "sha256": sha256}, lambda: f"{sha256}  {to}"
-    )
+    signature = None if key is None else str(signatures.sign(to, key))
+    if signature:
+        runtime.say(f"wrote the signature {signature}; keep it next to the bundle")
+    data = {"path": str(to), "sha256": sha256, "signature": signature}
+    command_output.print_output(runtime, "Bundle", data, lambda: f"{sha256}  {to}")
     return 0
 
 
 def _with_addons(spec: ClusterSpec, names: tuple[str, ...]) -> ClusterSpec:
-    """The spec with further addons. Their options do not matter for a bundle."""
+    """Return the spec with additional addons. Their options do not matter for a bundle."""
     if not names:
         return spec
     from kubeboot.config import addons
@@ -84,23 +89,31 @@ def _with_addons(spec: ClusterSpec, names: tuple[str, ...]) -> ClusterSpec:
 
 
 @bundle.command(
-    help="read every byte of a bundle and verify its checksums",
+    help="verify a bundle's checksums, and its signature if a key is configured",
     outputs=("text", "json"),
-    examples=("kubeboot bundle verify site.bundle",),
+    examples=(
+        "kubeboot bundle verify site.bundle",
+        "kubeboot bundle verify site.bundle --bundle-key site-key.pub",
+    ),
 )
 @click.argument("file", metavar="FILE")
+@options.bundle_key_option
+@options.config_option
 @click.pass_context
-def verify(ctx: click.Context, file: str) -> int:
-    """Print what the bundle holds; exit code 4 when it is damaged."""
+def verify(ctx: click.Context, /, file: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
+    """Print a summary of the bundle. The exit code is 4 if it is damaged or its signature is invalid."""
     from kubeboot.artifacts import commands
 
+    spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx)
+    signer = commands.verify_signature(spec, Path(file))
     catalog, *others = commands.verify_bundle(Path(file))
     version, arch = catalog.kubernetes_version, catalog.arch
     more = "".join(f" (and {other.kubernetes_version})" for other in others)
     counts = f"{len(catalog.binaries)} binaries and {len(catalog.images)} images{more}"
-    text = f"{file}: valid; Kubernetes {version} for {arch}, {counts}"
-    data = {"path": file, "valid": True, "kubernetesVersion": version, "arch": arch}
+    signed = f"; signed by {signer}" if signer else ""
+    text = f"{file}: valid; Kubernetes {version} for {arch}, {counts}{signed}"
+    data = {"path": file, "valid": True, "kubernetesVersion": version, "arch": arch, "signedBy": signer}
     command_output.print_output(runtime, "BundleCheck", data, lambda: text)
     return 0
 
@@ -139,16 +152,17 @@ def show(ctx: click.Context, file: str) -> int:
 )
 @click.argument("file", metavar="FILE")
 @click.argument("prefix", metavar="REGISTRY/PREFIX")
+@options.bundle_key_option
 @options.config_option
 @click.pass_context
-def push(ctx: click.Context, file: str, prefix: str, config: tuple[str, ...]) -> int:
+def push(ctx: click.Context, /, file: str, prefix: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Push with the credentials of artifacts.credentialsFile, and print the full names on stdout."""
     from kubeboot.artifacts import commands
     from kubeboot.artifacts import push as artifact_push
 
     if problem := artifact_push.prefix_problem(prefix):
         raise errors.UsageProblem(f"`{prefix}` {problem}", hint="write it like registry.example.org:5000/k8s")
-    spec = config_flags.load_config(ctx, config).spec
+    spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx)
     pushed = commands.push_bundle(spec, Path(file), prefix, options.progress_printer(runtime, "uploaded"))
     data = {"names": list(pushed.names), "uploaded": pushed.uploaded}
