@@ -26,7 +26,7 @@ from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import Api, ApiView
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.service_addresses import outside_addresses
-from kubeboot.kube.records import addon_records
+from kubeboot.kube.records import addon_records, kubeboot_version
 from kubeboot.kube.records.addon_records import Record
 from kubeboot.plans import addon as plans
 
@@ -169,6 +169,8 @@ def _run(plan: Plan, options: AddonOptions, host: LocalView, api: Api, emit: Emi
     _raise_if_blocked(plan, View(host, api))
     scale = options.timeout_scale
     outcome = run_plan(plan, LocalHost(host.name, scale), api, emit, timeout_scale=scale)
+    if outcome.changed:
+        kubeboot_version.record(api)
     return AddonResult(options.name, outcome.changed, outcome.ok, outcome.seconds)
 
 

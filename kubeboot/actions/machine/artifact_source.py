@@ -16,13 +16,14 @@ from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.transfer import AssembledOnMachine, FileSlice
 
 _NO_IMAGE = (
-    "the source of images is from an earlier kubeboot and lacks it; `kubeboot bundle create` makes a new one"
+    "the bundle or directory is from an earlier kubeboot and lacks the image;"
+    " create a new bundle with `kubeboot bundle create`"
 )
 
 
 @dataclasses.dataclass(frozen=True)
 class OnThisMachine:
-    """A source on this machine, whose images say in which files they are."""
+    """A source on this machine. Its images refer to local files, so the data need not be streamed."""
 
     source: Bundle | ReleaseSource
 
@@ -47,7 +48,7 @@ class OnThisMachine:
 def select(
     spec: ClusterSpec, arch: str, emit: Emit, *, role: Role = "control_plane", dry: bool = False
 ) -> Source:
-    """The source of this machine's binaries and images; downloads are reported as notices.
+    """Return the source of this machine's binaries and images. Downloads are reported as notices.
 
     Images that a machine of this role does not run are neither resolved nor downloaded.
     """
@@ -60,11 +61,11 @@ def select(
 def open_source(
     spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False, stored: Catalog | None = None
 ) -> Bundle | ReleaseSource:
-    """The source of binaries and images for any machine. `stored`: the catalog whose versions are wanted."""
+    """Return the source of binaries and images for any machine. `stored` is a catalog of versions to use."""
     progress = download.text_progress(lambda text: emit(Notice("info", text)))
     selected = sources.select_source(spec, arch, progress=progress, offline=dry, stored=stored)
     if spec.artifacts.bundle_key_file is not None and not isinstance(selected, Bundle):
-        emit(Notice("warning", "a bundle key is configured, but no bundle is, so no signature is verified"))
+        emit(Notice("warning", "a bundle key is configured but no bundle is used, so the key has no effect"))
     missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()
     for name in sorted(missing):
         emit(Notice("warning", f"{name} is not installed: {_NO_IMAGE}"))

@@ -27,6 +27,7 @@ from kubeboot.kube.etcd.etcd_api import Etcd, Member, NoEtcd
 from kubeboot.kube.objects import cluster, machine_identity
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records import kubeboot_version
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.plans import leave
 from kubeboot.steps import waits
@@ -47,6 +48,8 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     _raise_if_blocked(plan, View(host, api, etcd))
     lost = claims_on(api, removed.name)
     outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
+    if outcome.changed:
+        kubeboot_version.record(api)
     voters = member.warn_if_even(etcd, emit) if cluster.stacked else 0
     if lost:
         message = f"the volumes of {shortened(lost)} existed only on {removed.name}: their pods stay Pending"

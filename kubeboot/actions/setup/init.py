@@ -38,7 +38,7 @@ from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.pki import addresses, sealed, tokens
 from kubeboot.plans import first_start, settings
 from kubeboot.plans import init as init_plan
@@ -71,6 +71,8 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
         return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
     target = LocalHost(node.name, scale)
     outcome = run_plan(plan, target, api, emit, timeout_scale=scale, cluster=access)
+    if outcome.changed:
+        kubeboot_version.record(api)
     if options.certificate_key is not None:
         cluster_access.upload_shared_files(api, target, options.certificate_key.reveal())
     return _result(options, node, outcome, api)

@@ -29,7 +29,7 @@ from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import environment
-from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import settings
@@ -63,6 +63,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         dry_run(plan, name, machine.host, local_api, emit, cluster=access)
         return JoinResult(0, 0, 0.0, name, cluster_name, role=options.role)
     outcome = run_plan(plan, LocalHost(name, scale), local_api, emit, timeout_scale=scale, cluster=access)
+    if outcome.changed and options.role == "control_plane":
+        kubeboot_version.record(local_api)
     if options.role == "worker":
         moved_machine.warn_of_recorded_address(machine.api, machine.node, emit)
     advice = ": join one more control plane"

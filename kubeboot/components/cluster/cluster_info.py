@@ -16,10 +16,10 @@ from kubeboot.kube.objects import configmaps, environment
 from kubeboot.steps import objects
 
 NAMESPACES = ("default", rbac.KUBE_PUBLIC, rbac.KUBE_SYSTEM)
-"""The API server creates them too, but only after it is ready."""
+"""The API server also creates these namespaces, but only after it is ready."""
 
 PROVEN = ("node/ready", "control-plane/kube-controller-manager-ready", "control-plane/kube-scheduler-ready")
-"""Settings are recorded once they work: a setting that a component refuses is not written to a ConfigMap."""
+"""The steps that show that the settings work. Settings are written to the ConfigMaps only after these."""
 _ENVIRONMENT = ("v1", "Secret", environment.ENVIRONMENT_SECRET, rbac.KUBE_SYSTEM)
 _IDS = {
     configmaps.KUBEADM: "cluster/kubeadm-config",
@@ -30,7 +30,7 @@ _IDS = {
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureClusterInfo(objects.EnsureObject):
-    """ConfigMap cluster-info, with the CA certificate that step pki/ca gives."""
+    """ConfigMap cluster-info, with the CA certificate that step pki/ca produces."""
 
     obj: Object = dataclasses.field(default_factory=dict, repr=False)
     control_plane: str
@@ -41,17 +41,8 @@ class EnsureClusterInfo(objects.EnsureObject):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureSettings(objects.EnsureObject):
-    """ConfigMap kubeboot-config. Whenever it is written, it also gets the version of kubeboot."""
-
-    def apply(self, target: Target, values: Values) -> None:
-        super().apply(target, values)
-        configmaps.record_version(target.api)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAdministrators(objects.EnsureObject):
-    """The binding of admin.conf's group. Somebody may have deleted it to disable a lost copy of that file."""
+    """The binding of admin.conf's group. An operator may have deleted it to revoke a lost admin.conf."""
 
     def check(self, view: View, values: Values) -> Check:
         result = super().check(view, values)
@@ -60,13 +51,13 @@ class EnsureAdministrators(objects.EnsureObject):
         consequence = "old copies of admin.conf work again"
         return dataclasses.replace(
             result,
-            summary=f"{result.summary}, with which {consequence}",
-            warning=f"ClusterRoleBinding {rbac.ADMINISTRATORS} is restored, so {consequence}; if one was "
-            "lost, replace the CA with `kubeboot certs rotate-ca`",
+            summary=f"{result.summary}, so that {consequence}",
+            warning=f"ClusterRoleBinding {rbac.ADMINISTRATORS} is restored, so {consequence}; if a copy was "
+            "lost, rotate the CA with `kubeboot certs rotate-ca`",
         )
 
     def _was_revoked(self, view: View) -> bool:
-        """A new cluster gets the binding long before its configuration is stored."""
+        """Return whether the binding was removed. A new cluster gets it before its settings are stored."""
         if view.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM) is None:
             return False
         live = view.api.get(*objects.object_key(self.obj)) or {}
@@ -75,7 +66,7 @@ class EnsureAdministrators(objects.EnsureObject):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveEnvironment(Step):
-    """The Secret with the values of `extraEnvs` does not outlast the last variable."""
+    """Deletes the Secret with the values of `extraEnvs` after the last variable is removed."""
 
     def check(self, view: View, values: Values) -> Check:
         drift = Drift(f"delete Secret {rbac.KUBE_SYSTEM}/{environment.ENVIRONMENT_SECRET}", "remove")
@@ -92,9 +83,9 @@ def steps(
     requires: Iterable[StepRef] = ("control-plane/ready",),
     proven: Iterable[StepRef] = (),
 ) -> tuple[Step, ...]:
-    """Namespaces, RBAC and ConfigMaps. `control_plane` is the endpoint as "host:port".
+    """Return the steps for namespaces, RBAC and ConfigMaps. `control_plane` is the endpoint as "host:port".
 
-    `proven`: the steps that come before the settings are recorded.
+    `proven` lists the steps that must succeed before the settings are recorded.
     """
     settings_objects = (
         configmaps.kubeadm_config(spec, control_plane),
@@ -133,13 +124,12 @@ def _namespace(name: str) -> Object:
 
 
 def _object_step(obj: Object, requires: Iterable[StepRef]) -> Step:
-    """The step for an object, after that of its namespace."""
+    """Return the step for an object, which requires the step for its namespace."""
     namespace = obj["metadata"].get("namespace")
-    classes = {rbac.ADMINISTRATORS: EnsureAdministrators, configmaps.KUBEBOOT: EnsureSettings}
     step = objects.ensure_object(
         obj,
         requires=(*requires, *((f"cluster/namespace-{namespace}",) if namespace else ())),
-        step=classes.get(obj["metadata"]["name"], objects.EnsureObject),
+        step=EnsureAdministrators if obj["metadata"]["name"] == rbac.ADMINISTRATORS else objects.EnsureObject,
     )
     step_id = _IDS.get(obj["metadata"]["name"]) if obj["kind"] == "ConfigMap" else None
     return dataclasses.replace(step, id=step_id) if step_id else step

@@ -80,8 +80,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
                 if not options.is_local:
                     cluster.save_inventory()
                 cluster.finish()
-        result = FleetResult(run.final_results(), time.monotonic() - start)
-        emit(run_finished(result, interrupted=stop.is_set()))
+        result = run.finish(start)
     if run.cluster is None:
         return RestoreResult(result)
     return RestoreResult(result, run.factory.spec.control_plane_endpoint or "", cluster.absent_workers)

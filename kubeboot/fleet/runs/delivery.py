@@ -26,7 +26,7 @@ NO_CATALOGS: Mapping[str, Catalog] = MappingProxyType({})
 
 @dataclasses.dataclass(frozen=True)
 class OnMachineBundle:
-    """A bundle that the machine has too, at `path`: it reads the files there and checks their sums."""
+    """A bundle of which the machine has a copy at `path`. The machine reads and verifies the files there."""
 
     bundle: Bundle
     path: str
@@ -56,7 +56,7 @@ class OnMachineBundle:
 
 @dataclasses.dataclass(frozen=True)
 class KnownCatalog:
-    """The catalog that the cluster stores, so that nothing is downloaded for machines that have all of it."""
+    """The catalog that the cluster stores. With it, nothing is downloaded for machines that are complete."""
 
     stored: Catalog
     open_source: Callable[[], Source]
@@ -75,7 +75,7 @@ class KnownCatalog:
         return self.open_source().identity()
 
     def verify(self) -> None:
-        """Each file is verified when it is sent."""
+        """Do nothing: each file is verified when it is sent."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -104,12 +104,12 @@ class DownloadedByMachine:
         return self.stock.identity()
 
     def verify(self) -> None:
-        """Each file is verified on the machine."""
+        """Do nothing: each file is verified on the machine."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Extended:
-    """A source, and the images that it lacks from another one."""
+    """A source that is extended with images from a second source."""
 
     source: Source
     images: tuple[Image, ...]
@@ -129,14 +129,14 @@ class Extended:
         return f"{self.source.identity()} {' '.join(image.digest for image in self.images)}"
 
     def verify(self) -> None:
-        """Each file is verified when it is sent."""
+        """Do nothing: each file is verified when it is sent."""
 
 
 class ArtifactSources:
     """The sources for all machines of a run. Safe to use from several threads.
 
-    `dry_run`: no server is contacted. `stored_catalogs`: those in the cluster, by architecture; a bundle or
-    directory of the user's own is used instead, unless `prefers_stored`.
+    With `dry_run`, no server is contacted. `stored_catalogs` are the cluster's catalogs by architecture. A
+    configured bundle or directory takes precedence over them, unless `prefers_stored` is set.
     """
 
     def __init__(
@@ -150,36 +150,36 @@ class ArtifactSources:
     ) -> None:
         self._spec = spec
         self._emit = emit
-        self._peek = dry_run
+        self._dry_run = dry_run
         self._stored_catalogs = {} if spec.artifacts.is_offline and not prefers_stored else stored_catalogs
         self._lock = threading.Lock()
         self._sources: dict[str, Source] = {}
 
     def source(self, arch: str) -> Source:
-        """The source for an architecture; it is complete before the first machine uses it."""
+        """Return the source for an architecture. It is complete before the first machine uses it."""
         with self._lock:
             if arch not in self._sources:
                 self._sources[arch] = self._find_source(arch)
             return self._sources[arch]
 
     def catalogs(self) -> dict[str, Catalog]:
-        """What the machines are made of, by the architectures of this run."""
+        """Return the catalog of each architecture in this run."""
         with self._lock:
             return {arch: source.catalog() for arch, source in self._sources.items()}
 
     def bundle_to_send(self, arch: str) -> Bundle | None:
-        """The bundle that is sent to each machine as a whole, with `artifacts.delivery: bundle`."""
+        """Return the bundle to send whole to each machine, if `artifacts.delivery` is `bundle`."""
         source = self.source(arch) if self._spec.artifacts.delivery == "bundle" else None
         return source if isinstance(source, Bundle) else None
 
     def source_for(self, machine: ConnectedMachine) -> Source:
-        """The source for one machine, which uses its own copy of the bundle or downloads, if it can."""
+        """Return the source for one machine, which uses its own bundle copy or downloads where possible."""
         source, path = self.source(machine.facts.arch), machine.entry.bundle or self._spec.artifacts.bundle
         if self._spec.artifacts.delivery == "fetch" and isinstance(source, ReleaseSource):
             return DownloadedByMachine(source)
         if self._spec.artifacts.delivery == "bundle" and isinstance(source, Bundle):
             return OnMachineBundle(source, artifacts.bundle_path(source))
-        if self._peek or path is None or not isinstance(source, Bundle):
+        if self._dry_run or path is None or not isinstance(source, Bundle):
             return source
         copy = machine.host.stat(path)
         is_same = copy is not None and copy.size == source.path.stat().st_size
@@ -193,19 +193,19 @@ class ArtifactSources:
         return self._open_source(arch)
 
     def _with_later_images(self, known: KnownCatalog, arch: str) -> Source:
-        """The source with images for components that the cluster's stored catalog does not know yet.
+        """Extend the source with the images of components that the stored catalog does not list yet.
 
-        A cluster whose machines have everything else does not need them: without them it stays as it is.
+        These images are optional: if they cannot be obtained, the cluster stays as it is.
         """
         missing = sources.missing_images(self._spec, known.stored)
         if not missing:
             return known
         try:
-            more = artifact_source.open_source(self._spec, arch, self._emit, dry=self._peek)
+            more = artifact_source.open_source(self._spec, arch, self._emit, dry=self._dry_run)
             if isinstance(more, ReleaseSource):
                 more = more.only(missing)
             images = tuple(image for image in more.catalog().images if image.component in missing)
-            if not self._peek:
+            if not self._dry_run:
                 more.verify()
         except errors.KubebootError as error:
             names = ", ".join(sorted(missing))
@@ -214,13 +214,13 @@ class ArtifactSources:
         return Extended(known, images, more)
 
     def _is_complete(self, catalog: Catalog) -> bool:
-        """Whether a stored catalog has this version, and the images of the addons that are enabled now."""
+        """Return whether a stored catalog has this version and the images of all enabled addons."""
         is_current = catalog.kubernetes_version == self._spec.kubernetes_version
         return is_current and all(map(catalog.has_image, addons.images(self._spec)))
 
     def _open_source(self, arch: str, stored: Catalog | None = None) -> Source:
-        source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._peek, stored=stored)
+        source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._dry_run, stored=stored)
         machines_download = self._spec.artifacts.delivery == "fetch"
-        if not (self._peek or machines_download or isinstance(source, Bundle)):
+        if not (self._dry_run or machines_download or isinstance(source, Bundle)):
             source.verify()
         return source

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import threading
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kubeboot import errors
@@ -19,12 +20,12 @@ from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectRe
 from kubeboot.fleet.address_changes import moves
 from kubeboot.fleet.discovery import discover, machine_state, owners_etcd, owners_parts, record
 from kubeboot.fleet.discovery.discover import Cluster, Discovery
-from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import UP, Purpose
-from kubeboot.fleet.runs.results import MachineResults
+from kubeboot.fleet.runs.results import MachineResults, run_finished
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.fleet.up import etcd, hooks, kubespray_settings, remove, topology
 from kubeboot.fleet.up.etcd import EtcdMachines
@@ -34,7 +35,7 @@ from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.plans import settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.joining import CLONE_CHECKS
@@ -252,6 +253,14 @@ class FleetRun:
     def final_results(self) -> tuple[HostFinished, ...]:
         """Return the outcome of each machine in inventory order, followed by the removed machines."""
         return (*self.results.in_order(machine.name for machine in self.machines), *self.removal_results)
+
+    def finish(self, start: float) -> FleetResult:
+        """Report the result of a run that began at `start`, and record its version if it changed anything."""
+        result = FleetResult(self.final_results(), time.monotonic() - start)
+        if self.cluster is not None and any(host.state != "drift" and host.changed for host in result.hosts):
+            kubeboot_version.record(self.cluster.api)
+        self.runner.emit(run_finished(result, interrupted=self.runner.stop.is_set()))
+        return result
 
     def drop_failed(self) -> None:
         """Leave machines that failed out of all later phases."""

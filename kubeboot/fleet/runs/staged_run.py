@@ -31,7 +31,7 @@ from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import Purpose
-from kubeboot.fleet.runs.results import run_finished, run_started
+from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, Request, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import edited_manifests
@@ -58,9 +58,7 @@ def change_cluster(
         run = _discover(purpose, request, connector, runner)
         with Locks(run.lead, purpose.name) as locks:
             change(run, locks)
-        result = FleetResult(run.final_results(), time.monotonic() - start)
-        emit(run_finished(result, interrupted=stop.is_set()))
-    return result
+        return run.finish(start)
 
 
 @contextlib.contextmanager

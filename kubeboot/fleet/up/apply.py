@@ -6,7 +6,6 @@ needs, and a machine's join plan depends on the state of the cluster at that tim
 
 from __future__ import annotations
 
-import threading
 import time
 
 from kubeboot.actions.machine.run_plan import interruptible
@@ -21,7 +20,7 @@ from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.execute import TaskRunner
-from kubeboot.fleet.runs.results import run_finished, run_started
+from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
@@ -49,7 +48,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         run.discover_etcd()
         if ipv6.is_wanted(run):
             if not add_ipv6.add(run):
-                return _finish(run, emit, start, stop)
+                return run.finish(start)
             run = _after_addition(run, discover_cluster(request, connector, runner))
         with Locks(run.lead, "up") as locks:
             if run.cluster is None:
@@ -78,7 +77,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     update.remove_machines()
                     update.save_inventory()
             health.report_missing_network(run)
-        return _finish(run, emit, start, stop)
+        return run.finish(start)
 
 
 def _after_addition(earlier: FleetRun, run: FleetRun) -> FleetRun:
@@ -87,9 +86,3 @@ def _after_addition(earlier: FleetRun, run: FleetRun) -> FleetRun:
     for result in earlier.final_results():
         run.results.add(result, last=False)
     return run
-
-
-def _finish(run: FleetRun, emit: Emit, start: float, stop: threading.Event) -> FleetResult:
-    result = FleetResult(run.final_results(), time.monotonic() - start)
-    emit(run_finished(result, interrupted=stop.is_set()))
-    return result

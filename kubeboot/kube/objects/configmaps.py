@@ -1,4 +1,4 @@
-"""The ConfigMaps that describe a cluster: kubeadm's, where its tools look for them, and kubeboot's."""
+"""The ConfigMaps that describe a cluster: those that kubeadm and its tools expect, and kubeboot's own."""
 
 from __future__ import annotations
 
@@ -6,12 +6,11 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-import kubeboot
 from kubeboot import render
 from kubeboot.config import derived, security, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
-from kubeboot.kube.clients.api import FIELD_MANAGER, Api, Object
+from kubeboot.kube.clients.api import FIELD_MANAGER, Object
 from kubeboot.kube.objects.environment import without_values
 from kubeboot.pki import kubeconfig
 
@@ -26,9 +25,6 @@ KUBELET_KEY = "kubelet"
 KUBEBOOT_KEY = "cluster.yaml"
 CLUSTER_INFO_KEY = "kubeconfig"
 
-VERSION_ANNOTATION = "kubeboot.io/last-changed-by-version"
-"""The annotation of ConfigMap kubeboot-config with the version of kubeboot that last changed the cluster."""
-
 _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
     "node": True,
@@ -38,20 +34,20 @@ _STORED_ELSEWHERE: Mapping[str, Any] = {
     "addon_templates": True,
     "artifacts": set(Artifacts.model_fields) - {"image_repository"},
 }
-"""Fields about machines, and addons, which have ConfigMaps of their own (kube/addons.py)."""
+"""Fields that are not stored here: per-machine settings, and addons, which have their own ConfigMaps."""
 _EMPTY: tuple[object, ...] = ((), [], {}, None, "")
 _KNOWS_P384, _KNOWS_HTTP_ENDPOINTS = 34, 35
-"""The minors from which kubeadm reads these in its configuration."""
+"""The first minor versions in which kubeadm accepts ECDSA-P384 and `httpEndpoints` in its configuration."""
 
 
 def kubeadm_config(spec: ClusterSpec, control_plane: str) -> Object:
-    """ConfigMap kubeadm-config; kube-proxy and CoreDNS are disabled in it, because kubeboot manages them."""
+    """Return ConfigMap kubeadm-config. It disables kube-proxy and CoreDNS, because kubeboot manages them."""
     data = {KUBEADM_KEY: render.dump(cluster_configuration(without_values(spec), control_plane))}
     return _config_map(KUBEADM, KUBE_SYSTEM, data)
 
 
 def is_by_kubeadm(config: Object | None) -> bool:
-    """Whether ConfigMap kubeadm-config is kubeadm's: by its field manager, or by an enabled addon."""
+    """Return whether kubeadm wrote kubeadm-config, judging by its field manager or an enabled addon."""
     managers = {each.get("manager") for each in (config or {}).get("metadata", {}).get("managedFields") or ()}
     if "kubeadm" in managers and FIELD_MANAGER not in managers:
         return True
@@ -64,7 +60,7 @@ def is_by_kubeadm(config: Object | None) -> bool:
 
 
 def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
-    """kubeadm.k8s.io/v1beta4 ClusterConfiguration. `control_plane` is the endpoint as "host:port"."""
+    """Return kubeadm's v1beta4 ClusterConfiguration. `control_plane` is the endpoint as "host:port"."""
     certificates, api_server = spec.certificates, derived.api_server(spec)
     controller_manager = derived.controller_manager(spec)
     return {
@@ -91,20 +87,20 @@ def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, An
 
 
 def kubelet_config(config: Mapping[str, Any]) -> Object:
-    """ConfigMap kubelet-config; by its annotation kubeadm sees that no user has edited it."""
+    """Return ConfigMap kubelet-config, with the annotation that shows kubeadm that no user has edited it."""
     data = {KUBELET_KEY: render.dump(config)}
     digest = hashlib.sha256(data[KUBELET_KEY].encode()).hexdigest()
     return _config_map(KUBELET, KUBE_SYSTEM, data, {_HASH_ANNOTATION: f"sha256:{digest}"})
 
 
 def cluster_info(authority: bytes, control_plane: str) -> Object:
-    """ConfigMap cluster-info: endpoint and CA, public and signed by kube-controller-manager."""
+    """Return the public ConfigMap cluster-info with endpoint and CA, which kube-controller-manager signs."""
     config = kubeconfig.Kubeconfig(cluster="", server=f"https://{control_plane}", authority=authority)
     return _config_map(CLUSTER_INFO, KUBE_PUBLIC, {CLUSTER_INFO_KEY: kubeconfig.encode(config).decode()})
 
 
 def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
-    """ConfigMap kubeboot-config: the spec that joining machines use, without machine settings and secrets."""
+    """Return ConfigMap kubeboot-config: the spec for joining machines, without local settings or secrets."""
     return _config_map(
         KUBEBOOT,
         KUBE_SYSTEM,
@@ -112,25 +108,13 @@ def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
     )
 
 
-def record_version(api: Api) -> None:
-    """Record in ConfigMap kubeboot-config, if it exists, that this version of kubeboot changed the cluster.
-
-    The annotation is patched and is not part of the applied object. So no version of kubeboot compares it,
-    reports it as drift or removes it.
-    """
-    live = api.get("v1", "ConfigMap", KUBEBOOT, KUBE_SYSTEM)
-    if live and (live["metadata"].get("annotations") or {}).get(VERSION_ANNOTATION) != kubeboot.__version__:
-        patch = {"metadata": {"annotations": {VERSION_ANNOTATION: kubeboot.__version__}}}
-        api.patch_merge("v1", "ConfigMap", KUBEBOOT, patch, KUBE_SYSTEM)
-
-
 def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
-    """The spec as a Cluster document, which can be loaded again."""
+    """Return the spec as a Cluster document that can be loaded again."""
     with_endpoint = spec.model_copy(update={"control_plane_endpoint": control_plane})
     fields = with_endpoint.model_dump(
         mode="json", by_alias=True, exclude=_STORED_ELSEWHERE, exclude_none=True
     )
-    # earlier versions do not know these fields, and can still read the document of a cluster without them
+    # Omit these fields at their defaults, so that earlier versions, which reject them, can read the document.
     if not security.is_on(spec):
         del fields["profile"]
     for name, default in (("podNetwork", "flannel"), ("kubeProxy", True), ("flannelMode", "nftables")):
@@ -155,7 +139,7 @@ def _component(component: Component, defaults: Iterable[tuple[str, str]] = ()) -
 
 
 def _algorithm(spec: ClusterSpec) -> str:
-    """For the keys that kubeadm makes itself."""
+    """Return the algorithm for the keys that kubeadm creates itself."""
     algorithm = spec.certificates.algorithm
     is_unknown = algorithm == "ECDSA-P384" and versions.is_before(spec.kubernetes_version, _KNOWS_P384)
     return "ECDSA-P256" if is_unknown else algorithm
