@@ -1,4 +1,4 @@
-"""The time and size that an answer may have, so that a server that sends without end does no harm."""
+"""Time and size limits for a response, so that a server that never stops sending does no harm."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ import time
 from collections.abc import Callable
 
 MIN_RATE = 16 << 10
-"""Bytes a second that an answer has on average, once it has begun."""
+"""The minimum average rate of a response once it has started, in bytes per second."""
 
 
 class TooLarge(Exception):
-    """An answer does not end within its largest size, in bytes."""
+    """A response exceeds its maximum size, which is given in bytes."""
 
     def __init__(self, size: int) -> None:
         super().__init__(f"more than {size >> 20} MiB" if size >> 20 else f"more than {size >> 10} KiB")
 
 
 class TooSlow(TimeoutError):
-    """An answer has begun, and does not end in time."""
+    """A response has started, but does not finish in time."""
 
 
 class AnswerLimits:
-    """How long one answer may take, and how large it may be.
+    """The time and size limits of one response.
 
-    Its first byte comes within `seconds`. The rest takes `seconds` more, and a second for each 16 KiB.
+    The first byte must arrive within `seconds`. The rest may take `seconds` more, plus a second per 16 KiB.
     """
 
     def __init__(self, seconds: float, size: int, clock: Callable[[], float] = time.monotonic) -> None:
@@ -34,22 +34,22 @@ class AnswerLimits:
         self._received, self._began = 0, 0.0
         self._lifted = False
         self.reader: socket.socket | None = None
-        """Who gets the answer; it may pause for as long as they are connected."""
+        """The client to which the response is relayed. The response may pause while it is connected."""
 
     def lift(self, reader: socket.socket | None = None) -> None:
-        """From here on only limit pauses: to `seconds`, or to the time for which `reader` is connected."""
+        """Limit only pauses from now on: to `seconds`, or to the time for which `reader` stays connected."""
         self._lifted, self.reader = True, reader
 
     def receive(self, read: Callable[[float], bytes]) -> bytes:
-        """The next bytes of the answer, from `read`, which gets the seconds that it may wait.
+        """Return the next bytes of the response from `read`, which is called with a timeout in seconds.
 
-        TimeoutError, TooSlow or TooLarge when the answer may go no further.
+        Raise TimeoutError, TooSlow or TooLarge if a limit is exceeded.
         """
         try:
             data = read(self._seconds_left())
         except TimeoutError:
             if self._received:
-                raise TooSlow(f"only {self._received} bytes came in time") from None
+                raise TooSlow(f"only {self._received} bytes arrived in time") from None
             raise
         if not self._received:
             self._began = self._clock()
@@ -59,7 +59,7 @@ class AnswerLimits:
         return data
 
     def _seconds_left(self) -> float:
-        """For the next bytes."""
+        """Return the timeout for the next read."""
         if self._lifted or not self._received:
             return self.seconds
         left = self._began + self.seconds + self._received / MIN_RATE - self._clock()
@@ -69,7 +69,7 @@ class AnswerLimits:
 
 
 def from_socket(sock: socket.socket, max_bytes: int) -> Callable[[float], bytes]:
-    """A function that receives from a socket within a number of seconds."""
+    """Return a function that receives from a socket with a timeout in seconds."""
 
     def read(seconds: float) -> bytes:
         sock.settimeout(seconds)

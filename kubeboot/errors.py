@@ -1,4 +1,4 @@
-"""Every error that kubeboot raises on purpose.
+"""The errors that kubeboot raises deliberately, and their exit codes.
 
 KubebootError                 exit 1    a step failed, or something unexpected
 ├── UsageProblem              exit 2    the command line is not valid (click's exit code)
@@ -9,7 +9,7 @@ KubebootError                 exit 1    a step failed, or something unexpected
 ├── Occupied                  exit 7    another run holds the lock, or the machine belongs to another cluster
 └── Interrupted               exit 130  Ctrl-C
 
-The message says what failed and where; `hint` is the command or the change that fixes it.
+The message states what failed and where. `hint` is the command or the change that fixes the problem.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ EXIT_WOULD_CHANGE = 10
 
 
 class KubebootError(Exception):
-    """A failure with its reason id, its place and a hint. Never holds a secret."""
+    """A failure with its reason id, its host and step, and a hint. It never contains a secret."""
 
     exit_code = 1
     reason = "KB_FAILED"
@@ -82,7 +82,7 @@ class Interrupted(KubebootError):
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """An exception, and those that led to it."""
+    """Yield an exception and the chain of exceptions that caused it."""
     while error is not None:
         yield error
         error = error.__cause__ or error.__context__

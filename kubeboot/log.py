@@ -15,13 +15,13 @@ from urllib.parse import quote
 
 SYSTEM_DIRECTORY = Path("/var/log/kubeboot")
 MAX_LOGS = 50
-"""How many logs of earlier runs are kept."""
+"""The number of logs that are kept."""
 
 _MASK = "***"
 _MIN_LENGTH = 6
 """Shorter texts are not redacted."""
 _UNIQUE_LENGTH = 16
-"""A secret of this length or more is not part of a longer word by chance."""
+"""A secret of at least this length is unlikely to be part of a longer word by chance."""
 _NAME_LIKE = re.compile(r"[\w.-]+")
 _WORD_START = r"(?:(?<!\w)(?<!\w[.-])|(?<=\\[abefnrtv0])|(?<=%[0-9A-Fa-f]{2}))"
 _WORD_END = r"(?![.-]?\w)"
@@ -40,7 +40,7 @@ _NOTATIONS: tuple[Callable[[str], str], ...] = (
     lambda text: text.replace("'", "''"),  # YAML
     lambda text: text.replace("'", "'\"'\"'"),  # a shell
 )
-"""How other formats write a secret."""
+"""The ways in which other formats escape a secret."""
 
 _SECRET_PATTERNS: tuple[tuple[re.Pattern[str], str], ...] = (
     (re.compile(r"(?<![a-z0-9])([a-z0-9]{6})\.[a-z0-9]{16}(?![a-z0-9])"), rf"\1.{_MASK}"),
@@ -65,9 +65,9 @@ class Redactor:
             self._known = dict(sorted(known.items(), key=lambda item: len(item[0]), reverse=True))
 
     def redact(self, text: str) -> str:
-        """The text with its secrets masked."""
+        """Return the text with its secrets masked."""
         for secret, whole_word in self._known.items():
-            if secret in text:  # much faster than to search for the pattern
+            if secret in text:  # much faster than searching for the pattern
                 text = whole_word.sub(_MASK, text) if whole_word else text.replace(secret, _MASK)
         for pattern, replacement in _SECRET_PATTERNS:
             text = pattern.sub(replacement, text)
@@ -75,19 +75,19 @@ class Redactor:
 
 
 def _notations(secret: str) -> set[str]:
-    """The secret and each of its lines, in every notation."""
+    """Return the secret and each of its lines in every notation."""
     lines = {secret, *secret.splitlines()}
     return {text for line in lines for write in _NOTATIONS if len(text := write(line)) >= _MIN_LENGTH}
 
 
 def _whole_word(secret: str) -> re.Pattern[str] | None:
-    """The pattern for a secret that may be part of a longer name; None for any other."""
+    """Return a whole-word pattern if the secret may be part of a longer name, otherwise None."""
     is_ambiguous = len(secret) < _UNIQUE_LENGTH and _NAME_LIKE.fullmatch(secret)
     return re.compile(f"{_WORD_START}{re.escape(secret)}{_WORD_END}") if is_ambiguous else None
 
 
 def escape_control_characters(text: str) -> str:
-    """The text with control characters escaped, so that it cannot control a terminal."""
+    """Escape control characters, so that the text cannot control a terminal."""
     return _CONTROL.sub(lambda match: match[0].encode("unicode_escape").decode(), text.replace("\r\n", "\n"))
 
 
@@ -103,13 +103,13 @@ class _RedactingFormatter(logging.Formatter):
 
 
 class _FileHandler(logging.FileHandler):
-    """Loses lines instead of failing the run when the log cannot be written (a full disk)."""
+    """Drops lines instead of failing the run when the log cannot be written, such as on a full disk."""
 
     def handleError(self, record: logging.LogRecord) -> None:
         """Do nothing: the run reports its own failed writes."""
 
     def close(self) -> None:
-        """Close the file, even if what is buffered cannot be written."""
+        """Close the file, even if the buffered data cannot be written."""
         with contextlib.suppress(OSError):
             super().close()
 
@@ -137,7 +137,7 @@ class Log:
 
 
 def default_directory(environ: Mapping[str, str], uid: int) -> Path:
-    """The directory of logs: /var/log/kubeboot for root, else in the user's state directory."""
+    """Return the log directory: /var/log/kubeboot for root, otherwise one in the user's state directory."""
     if uid == 0:
         return SYSTEM_DIRECTORY
     state = environ.get("XDG_STATE_HOME") or str(Path(environ.get("HOME", "/tmp")) / ".local" / "state")  # noqa: S108
@@ -147,7 +147,7 @@ def default_directory(environ: Mapping[str, str], uid: int) -> Path:
 def start(command: str, folder: Path | None, redactor: Redactor, *, echo: bool = False) -> Log:
     """Open the log of one run in `folder` (None: no file), and copy it to stderr if `echo`.
 
-    If the file cannot be created, the run goes on without it, and `path` is None.
+    If the file cannot be created, the run continues without it, and `path` is None.
     """
     path = _create(folder, command) if folder is not None else None
     handlers: list[logging.Handler] = []

@@ -63,12 +63,12 @@ def template(name: str, **values: object) -> str:
 
 
 def read(name: str) -> str:
-    """templates/NAME as it is: a script with braces of its own."""
+    """Return templates/NAME without rendering it, for scripts that contain literal braces."""
     return next(path for path in (each / name for each in _directories()) if path.is_file()).read_text()
 
 
 def untrusted_template(text: str, **values: object) -> str:
-    """Render a template that a user wrote, which reaches only its values; ValueError if it is wrong."""
+    """Render a user's template in a sandbox with only these values. Raise ValueError if it is invalid."""
     try:
         return _compiled(text).render(**values)
     except jinja2.TemplateSyntaxError as error:
@@ -83,39 +83,39 @@ def _compiled(text: str) -> jinja2.Template:
 
 
 def template_directory(name: str) -> Path:
-    """The directory templates/NAME."""
+    """Return the directory templates/NAME."""
     return next(path / name for path in _directories() if (path / name).is_dir())
 
 
 def dump(data: Mapping[str, Any]) -> str:
-    """One YAML document: keys keep their order, strings that YAML 1.1 would misread are quoted."""
+    """Write one YAML document. Keys keep their order, and strings that YAML 1.1 would misread are quoted."""
     return yaml.dump(data, Dumper=_Dumper, sort_keys=False, default_flow_style=False, width=4096)
 
 
 def dump_all(documents: list[Mapping[str, Any]]) -> str:
-    """Several YAML documents in one text."""
+    """Write several YAML documents as one text."""
     return yaml.dump_all(documents, Dumper=_Dumper, sort_keys=False, default_flow_style=False, width=4096)
 
 
 def quoted(text: str) -> str:
-    """Any text as a YAML scalar in double quotes, on one line. Templates have it as a filter."""
+    """Return the text as a double-quoted YAML scalar on one line. Templates can use this as a filter."""
     if type(text) is str and _NEEDS_NO_ESCAPE.fullmatch(text):
         return f'"{text}"'
     return yaml.dump(text, Dumper=yaml.CSafeDumper, default_style='"', width=1 << 30).rstrip("\n")
 
 
 def toml_string(text: str) -> str:
-    """Any text as a TOML basic string: JSON's, but without surrogate pairs."""
+    """Return the text as a TOML basic string, which is a JSON string without surrogate pairs."""
     return json.dumps(text, ensure_ascii=False).replace("\x7f", r"\u007F")
 
 
 def load(text: str | bytes) -> Any:  # noqa: ANN401 - YAML is untyped; callers validate
-    """Read one YAML document with the safe C loader; None for an empty one."""
+    """Read one YAML document with the safe C loader. Return None for an empty document."""
     return yaml.load(text, Loader=yaml.CSafeLoader)
 
 
 class TooLarge(ValueError):
-    """A YAML text that is too large or too deep to load safely. `line` is 0 when it is the whole text."""
+    """A YAML text that is too large or too deep to load safely. `line` is 0 if no line is at fault."""
 
     def __init__(self, message: str, line: int = 0) -> None:
         super().__init__(message)
@@ -140,7 +140,7 @@ def check_size(text: str | bytes) -> None:
 
 
 def load_untrusted(text: str | bytes) -> Any:  # noqa: ANN401
-    """Read one YAML document from an untrusted source; ValueError if it is not YAML, or too large."""
+    """Read one YAML document from an untrusted source. Raise ValueError if it is invalid or too large."""
     try:
         check_size(text)
         return load(text)

@@ -16,7 +16,7 @@ class _SharedContext(ssl.SSLContext):
 
 
 def client_context() -> ssl.SSLContext:
-    """A context for HTTP/1.1 that threads can share. It verifies servers, and trusts no CA yet.
+    """Create a context for HTTP/1.1 that threads can share. It verifies servers, and trusts no CA yet.
 
     A trusted CA may be an intermediate one. Unlike the default context of Python 3.13, this one accepts a CA
     without keyUsage, as `openssl req -x509` creates it.

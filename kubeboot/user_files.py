@@ -17,7 +17,7 @@ _CHUNK = 1 << 16
 
 
 def read(path: str | os.PathLike[str], max_bytes: int, *, end: bool = False) -> bytes:
-    """The first `max_bytes` of a file or pipe, or the last ones of a file; every failure is an OSError."""
+    """Read the first `max_bytes` of a file or pipe, or the last ones with `end`. Failures raise OSError."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY)
     except ValueError:
@@ -43,7 +43,7 @@ def _chunks(descriptor: int, left: int) -> Iterator[bytes]:
 
 
 def _first_chunk(pipe: int, max_bytes: int) -> bytes:
-    """Wait for a writer: a pipe that nobody has opened for writing looks as if it had ended."""
+    """Wait for a writer, because a pipe that has no writer yet reports end of file."""
     try:
         chunk = os.read(pipe, min(max_bytes, _CHUNK))
     except BlockingIOError:
@@ -53,7 +53,7 @@ def _first_chunk(pipe: int, max_bytes: int) -> bytes:
     poll = select.poll()
     poll.register(pipe, select.POLLIN)
     if not poll.poll(PIPE_TIMEOUT * 1000):
-        raise TimeoutError(errno.ETIMEDOUT, "Nobody writes to this pipe")
+        raise TimeoutError(errno.ETIMEDOUT, "No process is writing to this pipe")
     return b""
 
 

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
 CHUNK = 1 << 20
-"""Bytes to read at a time."""
+"""The number of bytes to read at a time."""
 LATER_IMAGES = frozenset({"kube-network-policies"})
 """Components whose images older bundles lack; a cluster works without them."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Binary:
-    """A binary. `path` is where it is installed; `size` in bytes; `sha256` in hex."""
+    """A binary. `path` is where it is installed, `size` is in bytes, and `sha256` is in hex."""
 
     name: str
     version: str
@@ -25,7 +25,7 @@ class Binary:
 
 @dataclasses.dataclass(frozen=True)
 class Image:
-    """An image. `component`: what it runs ("etcd"); `name`: its reference; `digest`: its manifest's."""
+    """An image: the component that it runs ("etcd"), its reference, and the digest of its manifest."""
 
     component: str
     name: str
@@ -44,7 +44,7 @@ class Catalog:
 
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> Catalog:
-        """The inverse of `dataclasses.asdict`; KeyError or TypeError for anything else."""
+        """Reverse `dataclasses.asdict`. Raise KeyError or TypeError for other data."""
         return cls(
             data["kubernetes_version"],
             data["arch"],
@@ -53,15 +53,15 @@ class Catalog:
         )
 
     def image(self, component: str) -> Image:
-        """KeyError for a component that the source does not have."""
+        """Return a component's image. Raise KeyError if the source does not have it."""
         return {image.component: image for image in self.images}[component]
 
     def has_image(self, component: str) -> bool:
-        """Whether the source has an image for this component."""
+        """Return whether the source has an image for this component."""
         return any(image.component == component for image in self.images)
 
     def binary(self, name: str) -> Binary:
-        """KeyError for a binary that the source does not have."""
+        """Return the binary with this name. Raise KeyError if the source does not have it."""
         return {binary.name: binary for binary in self.binaries}[name]
 
 
@@ -75,9 +75,9 @@ class Source(Protocol):
         ...
 
     def identity(self) -> str:
-        """Changes when the source's content may have changed: path, size and mtime of a bundle."""
+        """Return a string that changes with the content, such as a bundle's path, size and mtime."""
         ...
 
     def verify(self) -> None:
-        """Verify all content; errors.ConfigInvalid (KB_ARTIFACT) names the first invalid file."""
+        """Verify all content. Raise ConfigInvalid (KB_ARTIFACT) for the first invalid file."""
         ...

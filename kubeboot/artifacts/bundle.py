@@ -1,13 +1,13 @@
-"""Reads bundles: one file with all artifacts, an uncompressed tar that is also an OCI image layout.
+"""The bundle reader. A bundle is an uncompressed tar file with all artifacts, and also an OCI image layout.
 
     oci-layout                the version of the layout
     index.json                the images' manifests, and an artifact manifest that lists the binaries
     index.json.sha256         the checksum of index.json; blobs are named by their own checksums
     blobs/sha256/<hex> …      sorted by name, without duplicates
 
-A bundle can hold several Kubernetes versions, to upgrade from one to another: what they share is in it once.
-Nothing is unpacked: members are read at their offsets. The same contents always give the same bytes, so a
-reader can reject a file that differs in any byte.
+A bundle can hold several Kubernetes versions for an upgrade; shared blobs are stored only once. Nothing is
+unpacked: members are read at their offsets. The same contents always give the same bytes, so the reader can
+reject a file that differs in any byte.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from kubeboot.artifacts.api import CHUNK
 
 FORMAT = "1"
 FORMAT_OF_SEVERAL = "2"
-"""Of bundles with more than one Kubernetes version."""
+"""The format of bundles with more than one Kubernetes version."""
 
 REFERENCE_NAME = "org.opencontainers.image.ref.name"
 CONTAINERD_NAME = "io.containerd.image.name"
@@ -43,13 +43,13 @@ BUNDLE_FORMAT = "kubeboot.io/bundle-format"
 
 _UNREADABLE = (KeyError, TypeError, ValueError, AttributeError)
 _VERIFIERS = 4
-"""How many members are read at the same time: one core computes a SHA-256 of a gigabyte in a second."""
+"""The number of members that are verified in parallel. One core hashes about a gigabyte per second."""
 
 
 class Bundle:
     """A bundle on this machine. All methods may raise ConfigInvalid (KB_ARTIFACT).
 
-    `version`: which Kubernetes version the catalog is for, by default the first.
+    `version` is the Kubernetes version that the catalog describes; the default is the bundle's first one.
     """
 
     def __init__(self, path: Path, version: str = "") -> None:
@@ -58,27 +58,27 @@ class Bundle:
         self._reader = BundleReader(path)
 
     def versions(self) -> tuple[str, ...]:
-        """The Kubernetes versions that it holds."""
-        self.catalog()  # its errors say what is wrong with the file
+        """Return the Kubernetes versions in the bundle."""
+        self.catalog()  # reports an invalid file with a specific error
         return tuple(self._index["annotations"][KUBERNETES_VERSION].split())
 
     def contents_id(self) -> str:
-        """The same for every version of one bundle."""
+        """Return an identifier of the contents, which does not depend on the selected Kubernetes version."""
         catalogs = [Bundle(self.path, version).catalog() for version in self.versions()]
         text = repr(catalogs[0] if len(catalogs) == 1 else catalogs)
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
     def catalog(self) -> api.Catalog:
-        """The contents, from the index and the manifests, which are verified; blobs are not read."""
+        """Return the contents according to the verified index and manifests. Blobs are not read."""
         return self._catalog
 
     def binary(self, binary: api.Binary) -> Iterator[bytes]:
-        """The content of one binary."""
+        """Stream the content of one binary."""
         with self._reader.open() as file:
             yield from self._reader.blob(file, f"sha256:{binary.sha256}")
 
     def image(self, image: api.Image) -> Iterator[bytes]:
-        """One image as an OCI image layout in a tar."""
+        """Stream one image as a tar file in the OCI image layout."""
         entry = self._image_entry(image)
         with self._reader.open() as file:
             yield from oci.layout(
@@ -86,7 +86,7 @@ class Bundle:
             )
 
     def segments(self, artifact: api.Binary | api.Image) -> tuple[bytes | tuple[int, int], ...]:
-        """The stream of `binary` or `image`, as bytes and as (offset, size) in the bundle's file."""
+        """Describe an artifact's stream as literal bytes and (offset, size) ranges of the bundle file."""
         if isinstance(artifact, api.Binary):
             return (self._reader.member(oci.blob_name(f"sha256:{artifact.sha256}")),)
         entry = self._image_entry(artifact)
@@ -97,26 +97,26 @@ class Bundle:
         )
 
     def image_parts(self, image: api.Image) -> tuple[bytes | oci.FilePart, ...]:
-        """The stream of `image`, as bytes and as ranges of the bundle's file."""
+        """Describe an image's stream as literal bytes and ranges that include the bundle's path."""
         path = str(self.path.absolute())
         return tuple(part if isinstance(part, bytes) else (path, *part) for part in self.segments(image))
 
     def manifests(self) -> tuple[oci.Descriptor, ...]:
-        """The manifests of all images, and the one that lists the binaries."""
+        """Return the manifests of all images, and the manifest that lists the binaries."""
         return self._entries
 
     def config_and_layers(self, entry: oci.Descriptor) -> tuple[oci.Descriptor, ...]:
-        """The config and layers of a manifest."""
+        """Return the config and the layers of a manifest."""
         with self._reader.open() as file:
             return self._contents(file, entry)
 
     def blob(self, digest: str) -> Iterator[bytes]:
-        """The content of one blob."""
+        """Stream the content of one blob."""
         with self._reader.open() as file:
             yield from self._reader.blob(file, digest)
 
     def identity(self) -> str:
-        """Path, size and modification time."""
+        """Return the file's path, size and modification time as one string."""
         return self._reader.identity()
 
     def require_head(self, head: bytes) -> None:
@@ -129,17 +129,17 @@ class Bundle:
             raise self._reader.error("its index is not the one that was signed")
 
     def verify(self) -> None:
-        """Read the whole file: each byte must be as kubeboot writes it."""
+        """Read the whole file and verify that every byte is exactly as kubeboot writes it."""
         with self._reader.open() as file:
             digests = self._reachable(file)
             names = [oci.LAYOUT_NAME, oci.INDEX_NAME, oci.CHECKSUM_NAME, *sorted(map(oci.blob_name, digests))]
             for name in sorted(set(self._reader.members) ^ set(names)):
                 raise self._reader.error(
-                    f"{name} is {'extra' if name in self._reader.members else 'missing'}"
+                    f"{name} is {'unexpected' if name in self._reader.members else 'missing'}"
                 )
             file.seek(self._reader.require_order(names))
             if file.read(len(oci.END) + 1) != oci.END:
-                raise self._reader.error("its end is damaged")
+                raise self._reader.error("the end of the file is damaged")
         with ThreadPoolExecutor(_VERIFIERS) as pool:
             for _ in pool.map(self._reader.verify, names):
                 pass
@@ -169,7 +169,7 @@ class Bundle:
         try:
             entries = tuple(oci.Descriptor.parse(manifest) for manifest in self._index["manifests"])
             if self._index["annotations"][BUNDLE_FORMAT] not in (FORMAT, FORMAT_OF_SEVERAL):
-                raise ValueError("written by another version of kubeboot")
+                raise ValueError("the format is from a different version of kubeboot")
         except _UNREADABLE as error:
             raise self._reader.error(f"{oci.INDEX_NAME}: {error}") from None
         return entries
@@ -200,15 +200,15 @@ class Bundle:
         for entry in self._entries:
             if entry.digest == image.digest and entry.annotations.get(CONTAINERD_NAME) == image.name:
                 return entry
-        raise self._reader.error(f"has no image {image.name} with digest {image.digest}")
+        raise self._reader.error(f"the image {image.name} with digest {image.digest} is missing")
 
     def _blob_sizes(self, file: IO[bytes], entry: oci.Descriptor) -> list[tuple[str, int]]:
-        """Digest and size of an image's manifest, config and layers."""
+        """Return the digest and size of an image's manifest, config and layers."""
         digests = {entry.digest} | {blob.digest for blob in self._contents(file, entry)}
         return [(digest, self._reader.member(oci.blob_name(digest))[1]) for digest in digests]
 
     def _contents(self, file: IO[bytes], entry: oci.Descriptor) -> tuple[oci.Descriptor, ...]:
-        """The config and layers of a manifest; their sizes must match the file."""
+        """Return the config and the layers of a manifest, after checking their sizes against the file."""
         name = oci.blob_name(entry.digest)
         data = self._reader.document(file, name)
         if oci.digest(data) != entry.digest:
@@ -227,7 +227,7 @@ class Bundle:
 
 
 def _belongs_to(entry: oci.Descriptor, version: str) -> bool:
-    """Whether an entry is part of this Kubernetes version; without a mark it is part of all."""
+    """Return whether an entry belongs to this Kubernetes version. Unannotated entries belong to all."""
     return version in entry.annotations.get(KUBERNETES_VERSION, version).split()
 
 
@@ -239,7 +239,7 @@ def _binary(layer: oci.Descriptor) -> api.Binary:
 
 
 def sum_line(index: bytes) -> bytes:
-    """The content of index.json.sha256, in the format of sha256sum."""
+    """Return the content of index.json.sha256, in the format of sha256sum."""
     return f"{hashlib.sha256(index).hexdigest()}  {oci.INDEX_NAME}\n".encode()
 
 
@@ -259,42 +259,42 @@ class BundleReader:
         self.path = path
 
     def identity(self) -> str:
-        """Path, size and modification time."""
+        """Return the file's path, size and modification time as one string."""
         try:
             status = self.path.stat()
         except OSError as error:
-            raise self.error(f"cannot be read: {error.strerror}") from None
+            raise self.error(f"the file cannot be read: {error.strerror}") from None
         return f"{self.path.absolute()}:{status.st_size}:{status.st_mtime_ns}"
 
     def open(self) -> IO[bytes]:
-        """Open it for reading; only a regular file, because opening a pipe may block."""
+        """Open the file for reading. Only a regular file is accepted, because opening a pipe may block."""
         try:
             if stat.S_ISREG(self.path.stat().st_mode):
                 return self.path.open("rb")
         except (OSError, ValueError) as error:
             why = getattr(error, "strerror", None) or str(error)
-            raise self.error(f"cannot be read: {why}") from None
-        raise self.error("is not a regular file")
+            raise self.error(f"the file cannot be read: {why}") from None
+        raise self.error("the path is not a regular file")
 
     @functools.cached_property
     def members(self) -> Mapping[str, tuple[int, int]]:
-        """Offset and size of each member, from the tar headers."""
+        """Return the offset and size of each member, from the tar headers."""
         try:
             with self.open() as file, tarfile.open(fileobj=file, mode="r:") as tar:
                 return _unique(
                     (member.name, (member.offset_data, member.size)) for member in tar if member.isreg()
                 )
         except (tarfile.TarError, ValueError, OSError) as error:
-            raise self.error(f"is not a bundle: {error}") from None
+            raise self.error(f"the file is not a bundle: {error}") from None
 
     def member(self, name: str) -> tuple[int, int]:
-        """Offset and size of one member."""
+        """Return the offset and size of one member."""
         if name not in self.members:
             raise self.error(f"{name} is missing")
         return self.members[name]
 
     def document(self, file: IO[bytes], name: str) -> bytes:
-        """The content of a small member, not verified."""
+        """Return the content of a small member without verifying it."""
         offset, size = self.member(name)
         if size > MAX_DOCUMENT_SIZE:
             raise self.error(f"{name} is too large")
@@ -302,7 +302,7 @@ class BundleReader:
         return file.read(size)
 
     def blob(self, file: IO[bytes], digest: str) -> Iterator[bytes]:
-        """Stream a blob; the last chunk only follows after the checksum is verified."""
+        """Stream a blob. The last chunk is yielded only after the checksum is verified."""
         offset, remaining = self.member(oci.blob_name(digest))
         file.seek(offset)
         checksum, previous = hashlib.sha256(), b""
@@ -322,11 +322,11 @@ class BundleReader:
         except ValueError as error:
             raise self.error(f"{name}: {error}") from None
         if not isinstance(body, dict):
-            raise self.error(f"{name} is not an object")
+            raise self.error(f"{name} is not a JSON object")
         return body
 
     def require_order(self, names: Iterable[str]) -> int:
-        """The members follow each other in this order, without gaps; the offset of what is after them."""
+        """Require that the members are in this order, without gaps. Return the offset after the last one."""
         end = 0
         for name in names:
             offset, size = self.member(name)
@@ -336,7 +336,7 @@ class BundleReader:
         return end
 
     def verify(self, name: str) -> None:
-        """Read a member with its header and padding: it must be as kubeboot writes it."""
+        """Verify that a member, with its header and padding, is exactly as kubeboot writes it."""
         offset, size = self.member(name)
         with self.open() as file:
             file.seek(offset - oci.BLOCK)
@@ -352,8 +352,8 @@ class BundleReader:
                 raise self.error(f"the padding after {name} is damaged")
 
     def error(self, why: str) -> errors.ConfigInvalid:
-        """The error for an invalid bundle."""
-        hint = "copy or create the bundle again; `artifacts.bundle` in the configuration is its path"
+        """Return the error for an invalid bundle."""
+        hint = "copy or create the bundle again, and check its path in --bundle or `artifacts.bundle`"
         return errors.ConfigInvalid(f"bundle {self.path}: {why}", hint=hint, reason="KB_ARTIFACT")
 
 

@@ -1,4 +1,4 @@
-"""Writes bundles: the same contents give the same bytes, and the file is replaced when it is complete."""
+"""The bundle writer. The same contents always give the same bytes, and the file is replaced atomically."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Blob:
 
     @classmethod
     def of(cls, source: Path | bytes) -> Blob:
-        """A blob of bytes or of a file, whose digest is computed."""
+        """Create a blob from bytes or a file, and compute its digest."""
         if isinstance(source, bytes):
             return cls(oci.digest(source), len(source), source)
         with source.open("rb") as file:
@@ -34,7 +34,7 @@ class Blob:
             )
 
     def chunks(self) -> Iterator[bytes]:
-        """The content; ConfigInvalid at its end if the file has changed since its digest was computed."""
+        """Stream the content. Raise ConfigInvalid at the end if it no longer matches the digest."""
         checksum = hashlib.sha256()
         for chunk in _read_chunks(self.source):
             checksum.update(chunk)
@@ -84,7 +84,7 @@ class Contents:
 
 @contextlib.contextmanager
 def collect(stock: ReleaseSource) -> Iterator[Contents]:
-    """The contents for a bundle, from a verified release; its files exist until the context ends."""
+    """Collect a bundle's contents from a verified release. The files exist until the context exits."""
     catalog = stock.catalog()
     with tempfile.TemporaryDirectory(prefix="kubeboot-") as directory:
         binaries = tuple(_save_binary(stock, binary, Path(directory)) for binary in catalog.binaries)
@@ -111,9 +111,9 @@ def _collect_image(stock: ReleaseSource, image: api.Image) -> Image:
 
 
 def write(path: Path, *contents: Contents) -> str:
-    """Write a bundle, which replaces an old file when it is complete; returns its sha256 in hex.
+    """Write a bundle and return its SHA-256 in hex. An existing file is replaced atomically.
 
-    With the contents of several Kubernetes versions it can be used for each of them.
+    A bundle with the contents of several Kubernetes versions can be used for each of them.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     with user_files.replacing(path) as file:
@@ -148,7 +148,7 @@ def _bundle_chunks(contents: Sequence[Contents]) -> Iterator[bytes]:
 
 
 def _entries(by_version: Mapping[str, Sequence[oci.Descriptor]]) -> tuple[oci.Descriptor, ...]:
-    """The index's entries; with several versions each entry names those that it is part of."""
+    """Return the index entries. With several Kubernetes versions, each entry lists its versions."""
     users: dict[tuple[str, str], list[str]] = {}
     all_entries: dict[tuple[str, str], oci.Descriptor] = {}
     for version, entries in by_version.items():
@@ -173,7 +173,7 @@ def _tar_member(name: str, blob: Blob) -> Iterator[bytes]:
 
 
 def _index_and_blobs(contents: Contents) -> tuple[tuple[oci.Descriptor, ...], Mapping[str, Blob]]:
-    """The index's entries, and all blobs without duplicates."""
+    """Return the index entries, and all blobs without duplicates."""
     images = sorted(contents.images, key=lambda image: image.component)
     packed = [*map(_pack_image, images), _pack_binaries(contents.binaries)]
     blobs = {blob.digest: blob for _, image_blobs in packed for blob in image_blobs}

@@ -23,7 +23,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def this_arch() -> str:
-    """This machine's architecture, in the names of Go and of registries."""
+    """Return this machine's architecture, by the name that Go and registries use."""
     return _ARCHITECTURES.get(platform.machine(), platform.machine())
 
 
@@ -36,7 +36,7 @@ class Listing:
 
 
 def list_artifacts(spec: ClusterSpec, arch: str) -> Listing:
-    """List a cluster's artifacts without requests and writes."""
+    """List a cluster's artifacts without sending requests or writing files."""
     source = sources.select_source(spec, arch, offline=True)
     if isinstance(source, ReleaseSource):
         executables = source.release.executables
@@ -69,7 +69,7 @@ def lock(spec: ClusterSpec, archs: Sequence[str], progress: ProgressCallbacks) -
 
 
 def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None, progress: ProgressCallbacks) -> Path:
-    """Download all artifacts to the cache, and to a directory if it is given; returns the path."""
+    """Download all artifacts to the cache, and copy them to `to` if it is given. Return the directory."""
     for arch in archs:
         with _upstream(spec, arch, progress) as stock:
             stock.verify()
@@ -79,14 +79,14 @@ def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None, progress: Pro
 
 
 def specs_to_bundle(spec: ClusterSpec, others: Sequence[str], origin: Path | None) -> tuple[ClusterSpec, ...]:
-    """One spec for each Kubernetes version of a bundle, made from upstream or the directory `origin`."""
+    """Return one spec for each Kubernetes version of a bundle, with `origin` or upstream as the source."""
     first = _with_origin(spec, origin)
     found = (sources.available_patch(first.artifacts, v) if versions.is_minor(v) else v for v in others)
     return (first, *(first.model_copy(update={"kubernetes_version": versions.normalize(v)}) for v in found))
 
 
 def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path, progress: ProgressCallbacks) -> str:
-    """Create a bundle from the result of `specs_to_bundle`; returns its sha256."""
+    """Create a bundle from the result of `specs_to_bundle`, and return its SHA-256."""
     with contextlib.ExitStack() as stack:
         stocks = [
             stack.enter_context(sources.release_source(each, arch, progress=progress)) for each in specs
@@ -106,7 +106,7 @@ def _upstream(spec: ClusterSpec, arch: str, progress: ProgressCallbacks) -> Rele
 
 
 def _with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
-    """The spec with upstream or a directory as its source, even if the configuration names a bundle."""
+    """Return the spec with upstream or a directory as its source, even if a bundle is configured."""
     overrides = {"bundle": None, "directory": str(origin) if origin else None}
     return sources.with_available_patch(
         spec.model_copy(update={"artifacts": spec.artifacts.model_copy(update=overrides)})
@@ -120,13 +120,13 @@ def verify_signature(spec: ClusterSpec, path: Path) -> str | None:
 
 
 def verify_bundle(path: Path) -> tuple[api.Catalog, ...]:
-    """Verify a bundle; returns its contents."""
+    """Verify a bundle's checksums and return its contents."""
     Bundle(path).verify()
     return bundle_contents(path)
 
 
 def bundle_contents(path: Path) -> tuple[api.Catalog, ...]:
-    """The contents of a bundle, by its index: a catalog for each Kubernetes version."""
+    """Return a catalog for each Kubernetes version in a bundle, according to its index."""
     return tuple(Bundle(path, version).catalog() for version in Bundle(path).versions())
 
 

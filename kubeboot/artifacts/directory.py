@@ -21,31 +21,32 @@ from kubeboot.artifacts.source import ReleaseSource, image_annotations, read_man
 from kubeboot.artifacts.upstream import missing_entries
 
 LOCK = "lock.yaml"
-_PULL_COMPLETE = "`kubeboot artifacts pull --to DIRECTORY` writes a complete one"
+_PULL_COMPLETE = "create a complete directory with `kubeboot artifacts pull --to DIRECTORY`"
 
 
 class Directory:
-    """Storage in a directory. `others`: further lock data, which must not contradict the directory's own."""
+    """Storage in a directory. `others` is additional lock data, which must not contradict its lock file."""
 
     def __init__(self, root: Path, others: LockData) -> None:
         self.root = root
         self._others = others
 
     def close(self) -> None:
-        """Nothing to close."""
+        """Do nothing: a directory has no open resources."""
 
     def label(self) -> str:
         return f"directory {self.root.absolute()}"
 
     def lock_data(self, release: Release) -> LockData:
-        """The merged locks, completed with checksums of files in archives."""
+        """Return the merged lock data, completed with the checksums of files inside archives."""
         lock_data = self._others.merge(UserLock(self.root / LOCK).read())
         unlocked = [
             name for name in missing_entries(release, lock_data) if not _is_locked(name, release, lock_data)
         ]
         if unlocked:
             raise invalid_artifact(
-                f"{unlocked[0]} is not in a lock file, and directory {self.root} needs it", _PULL_COMPLETE
+                f"{unlocked[0]} is needed from directory {self.root}, but no lock file lists it",
+                _PULL_COMPLETE,
             )
         files = {url: self._with_file_members(url, release, lock_data.files[url]) for url in release.urls()}
         images = {
@@ -54,12 +55,12 @@ class Directory:
         return lock_data.merge(LockData(files, images))
 
     def contents(self) -> LockData:
-        """What the directory holds, by its own lock file; a directory without one relies on the others."""
+        """Return the directory's own lock data, or the additional lock data if it has no lock file."""
         own = UserLock(self.root / LOCK).read()
         return self._others if own == LockData() else own
 
     def without_missing(self, release: Release, components: frozenset[str]) -> Release:
-        """The release without those of these components' images that no lock file has."""
+        """Return the release without the images of `components` that no lock file lists."""
         lock_data = self._others.merge(UserLock(self.root / LOCK).read())
         images = (
             image
@@ -69,11 +70,11 @@ class Directory:
         return dataclasses.replace(release, images=tuple(images))
 
     def urls(self, url: str) -> tuple[str, ...]:
-        """Other machines cannot download from this directory."""
+        """Return no URLs, because other machines cannot download from this directory."""
         return ()
 
     def blob_urls(self, name: str, blob: oci.Descriptor) -> tuple[str, ...]:
-        """Other machines cannot download from this directory."""
+        """Return no URLs, because other machines cannot download from this directory."""
         return ()
 
     def _with_file_members(self, url: str, release: Release, entry: Entry) -> Entry:
@@ -125,12 +126,12 @@ def _read_all(chunks: Iterator[bytes]) -> None:
 
 
 def relative_path(url: str) -> str:
-    """The path of a file in the directory: its URL without the scheme."""
+    """Return the path of a file in the directory, which is its URL without the scheme."""
     return url.partition("://")[2]
 
 
 def copy_release(root: Path, stock: ReleaseSource) -> None:
-    """Copy a verified release to a directory; files that are the same already are kept."""
+    """Copy a verified release to a directory. Files that are already identical are kept."""
     release, lock_data = stock.release, stock.lock_data
     try:
         for url in release.urls():
@@ -153,7 +154,7 @@ def _copy_image(root: Path, stock: ReleaseSource, name: str) -> None:
 
 
 def _release_lock(release: Release, lock_data: LockData) -> LockData:
-    """The lock data of this release alone."""
+    """Return only the lock data that belongs to this release."""
     files = {url: lock_data.files[url] for url in release.urls()}
     return LockData(
         files, {name: {release.arch: lock_data.images[name][release.arch]} for name in release.image_names()}

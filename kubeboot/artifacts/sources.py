@@ -1,4 +1,4 @@
-"""Chooses the source of a cluster's artifacts: a bundle, a directory, else upstream."""
+"""Selection of the source of a cluster's artifacts: a bundle, a directory, or upstream downloads."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ def select_source(
     offline: bool = False,
     stored: Catalog | None = None,
 ) -> Bundle | ReleaseSource:
-    """The source of artifacts for machines of one architecture; ConfigInvalid (KB_ARTIFACT) if it is invalid.
+    """Return the artifact source for one architecture. Raise ConfigInvalid if the source is invalid.
 
-    `offline`: for a dry run, without requests and writes; unknown checksums are empty in the catalog.
-    `stored`: the catalog that a cluster stores, whose versions are used in place of the pinned ones.
+    With `offline` (a dry run), nothing is requested or written, and unknown checksums are left empty.
+    `stored` is the catalog that the cluster stores; its versions replace the pinned ones.
     """
     settings = spec.artifacts
     require_paths(settings)
@@ -47,13 +47,13 @@ def select_source(
 
 
 def _bundle_file(settings: Artifacts) -> Path | None:
-    """The configured bundle, unless that is a directory."""
+    """Return the path of the configured bundle, or None if it is unset or a directory."""
     is_file = settings.bundle is not None and not os.path.isdir(settings.bundle)  # noqa: PTH112 - never raises
     return Path(str(settings.bundle)) if is_file else None
 
 
 def with_available_patch(spec: ClusterSpec) -> ClusterSpec:
-    """The spec with the Kubernetes patch that its source holds, unless the configuration names a patch."""
+    """Return the spec with the Kubernetes patch release in its source, unless a patch release is set."""
     if not spec.leaves_patch_open:
         return spec
     minor = spec.kubernetes_version.rpartition(".")[0]
@@ -61,14 +61,14 @@ def with_available_patch(spec: ClusterSpec) -> ClusterSpec:
 
 
 def available_patch(settings: Artifacts, minor: str) -> str:
-    """The Kubernetes version that a minor means with this source: the pinned patch, if the source has it.
+    """Return the patch release to use for a minor version: the pinned one, if the source has it.
 
-    A bundle, a directory or a required lock file that an earlier kubeboot wrote holds an earlier patch.
+    A bundle, directory or required lock file from an earlier kubeboot may have only an earlier patch release.
     """
     newest = versions.normalize(minor)
     try:
         held = _kubernetes_versions(settings)
-    except errors.KubebootError:  # whoever opens the source reports this
+    except errors.KubebootError:  # reported later, when the source is opened
         return newest
     patches = filter(
         None, (versions.parse(each) for each in held if not versions.is_other_minor(each, newest))
@@ -77,7 +77,7 @@ def available_patch(settings: Artifacts, minor: str) -> str:
 
 
 def _kubernetes_versions(settings: Artifacts) -> frozenset[str]:
-    """The versions that the source is limited to; none for upstream."""
+    """Return the Kubernetes versions that the source is limited to. The set is empty for upstream."""
     if (bundle := _bundle_file(settings)) is not None:
         return frozenset(Bundle(bundle).versions())
     if (root := settings.directory or settings.bundle) is not None:
@@ -96,11 +96,12 @@ def require_paths(settings: Artifacts) -> None:
     """
     bundle = settings.bundle
     if bundle is not None and not (os.path.isfile(bundle) or os.path.isdir(bundle)):  # noqa: PTH112, PTH113
-        hint = "copy it to this machine, or name another with --bundle"
+        hint = "copy the bundle to this machine, or specify a different one with --bundle"
         raise invalid_artifact(f"bundle {bundle} does not exist", hint)
     if settings.directory is not None and not os.path.isdir(settings.directory):  # noqa: PTH112
         raise invalid_artifact(
-            f"directory {settings.directory} does not exist", "set artifacts.directory to another one"
+            f"directory {settings.directory} does not exist",
+            "set artifacts.directory to an existing directory",
         )
     if (key_file := bundle_key(settings)) is None or not settings.is_offline:
         return
@@ -139,9 +140,9 @@ def open_bundle(
     catalog = bundle.catalog()
     if (catalog.kubernetes_version, catalog.arch) != (version, arch):
         raise invalid_artifact(
-            f"bundle {path} holds Kubernetes {' and '.join(held)} for {catalog.arch},"
-            f" and not {version} for {arch}",
-            f"`kubeboot bundle create --kubernetes-version {version} --arch {arch}` creates the right one",
+            f"bundle {path} contains Kubernetes {' and '.join(held)} for {catalog.arch},"
+            f" but {version} for {arch} is needed",
+            f"create a matching one: `kubeboot bundle create --kubernetes-version {version} --arch {arch}`",
         )
     release = recorded.from_catalog(releases.find_release(version, arch), catalog)
     executables = {executable.name: executable for executable in release.executables}
@@ -150,7 +151,7 @@ def open_bundle(
             raise invalid_artifact(
                 f"bundle {path} would install {binary.name} as {binary.path} instead of"
                 f" {executables[binary.name].path}",
-                "do not use it: `kubeboot bundle create` creates a new one",
+                "do not use this bundle; create a new one with `kubeboot bundle create`",
             )
     if lock_data is not None:
         _require_locked(path, catalog, executables, lock_data)
@@ -160,7 +161,7 @@ def open_bundle(
 def _require_locked(
     path: Path, catalog: Catalog, executables: Mapping[str, Executable], lock_data: LockData
 ) -> None:
-    """ConfigInvalid (KB_ARTIFACT) unless the lock data has the bundle's content, with the same checksums."""
+    """Raise ConfigInvalid (KB_ARTIFACT) unless the lock data has the checksums of the bundle's contents."""
     pairs = [
         (
             f"{binary.name} {binary.version}",
@@ -178,14 +179,14 @@ def _require_locked(
         raise invalid_artifact(
             f"{len(unlocked)} artifacts of bundle {path} are not in a lock file, and artifacts.locked is set:"
             f" {unlocked[0]} …",
-            "`kubeboot artifacts lock` adds them from upstream; or set artifacts.locked to false",
+            "add them from upstream with `kubeboot artifacts lock`, or set artifacts.locked to false",
         )
     for name, sha256, entry in pairs:
         if entry is not None and sha256 != entry.sha256:
             raise invalid_artifact(
-                f"bundle {path} has another {name} than the lock file:"
-                f" sha256 {sha256} instead of {entry.sha256}",
-                "compare both with upstream",
+                f"{name} in bundle {path} does not match the lock file:"
+                f" its sha256 is {sha256} instead of {entry.sha256}",
+                "compare both checksums with the one that the upstream project publishes",
             )
 
 
@@ -197,7 +198,7 @@ def release_source(
     offline: bool = False,
     stored: Catalog | None = None,
 ) -> ReleaseSource:
-    """The release from a directory or from upstream; the arguments are those of `select_source`."""
+    """Return the release from a directory or from upstream. See `select_source` for the arguments."""
     settings = spec.artifacts
     release = releases.find_release(
         spec.kubernetes_version,
@@ -224,13 +225,13 @@ def release_source(
 
 
 def missing_images(spec: ClusterSpec, catalog: Catalog) -> frozenset[str]:
-    """Components that the cluster must do without: the catalog is from an earlier version."""
+    """Return the optional components whose images are missing because an earlier version made the catalog."""
     wanted = endpoint.optional_images(spec) & LATER_IMAGES
     return frozenset(name for name in wanted if not catalog.has_image(name))
 
 
 def upstream_settings(settings: Artifacts, progress: ProgressCallbacks) -> UpstreamSettings:
-    """The settings for upstream, from the configuration and the environment."""
+    """Return the settings for upstream downloads, from the configuration and the environment."""
     return UpstreamSettings(
         web=HttpClient(settings.ca_file),
         cache=cache.Cache(cache_directory(settings)),
@@ -244,19 +245,19 @@ def upstream_settings(settings: Artifacts, progress: ProgressCallbacks) -> Upstr
 
 
 def cache_directory(settings: Artifacts) -> Path:
-    """The directory of the download cache."""
+    """Return the directory of the download cache."""
     return (
         Path(settings.cache_dir) if settings.cache_dir else cache.default_directory(os.environ, os.geteuid())
     )
 
 
 def user_lock(settings: Artifacts) -> UserLock:
-    """The user's lock file."""
+    """Return the user's lock file."""
     return UserLock(Path(settings.lock_file) if settings.lock_file else lock_path(os.environ, os.geteuid()))
 
 
 def lock_path(environ: Mapping[str, str], uid: int) -> Path:
-    """The default path of the user's lock file."""
+    """Return the default path of the user's lock file."""
     if uid == 0:
         return SYSTEM_LOCK
     config_home = environ.get("XDG_CONFIG_HOME") or str(Path(environ.get("HOME", "/nonexistent")) / ".config")

@@ -1,6 +1,6 @@
 """The models of `apiVersion: kubeboot.io/v1alpha1`, `kind: Cluster`: the configuration of a cluster.
 
-Field names follow kubeadm's v1beta4 where they mean the same. Unknown fields are refused.
+Field names follow kubeadm's v1beta4 where the meaning is the same. Unknown fields are rejected.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def tuples_to_lists(value: Any) -> Any:  # noqa: ANN401 - the document of anothe
 
 
 ComponentDocument = Annotated[dict[str, Any], BeforeValidator(tuples_to_lists)]
-"""The document of another program; the rules check it against that program's types."""
+"""A configuration document of another program. The rules check it against that program's types."""
 Gates = dict[str, bool]
 
 
@@ -60,7 +60,7 @@ class HostPathMount(Model):
 
 
 class Component(Model):
-    """Settings that all components of the control plane have."""
+    """Settings that all control plane components share."""
 
     extra_args: tuple[Argument, ...] = ()
     extra_envs: tuple[Variable, ...] = ()
@@ -69,10 +69,10 @@ class Component(Model):
 
 
 class ApiServer(Component):
-    """kube-apiserver.
+    """Settings of kube-apiserver.
 
-    `verifyKubelets`: it accepts only kubelets with a certificate of the cluster. If an existing cluster does
-    not set it, `up` and `init` turn it on as soon as all kubelets have one.
+    With `verifyKubelets`, the API server accepts only kubelet serving certificates that the cluster CA has
+    signed. If an existing cluster does not set it, `up` and `init` enable it once all kubelets have one.
     """
 
     cert_sans: tuple[str, ...] = Field(default=(), alias="certSANs")
@@ -82,10 +82,10 @@ class ApiServer(Component):
 
 
 class ExternalEtcd(Model):
-    """An external etcd: the client URLs of its members, and the certificates for API servers.
+    """An external etcd cluster: the client URLs of its members, and the API servers' client certificate.
 
-    `httpEndpoints`: for an etcd with separate URLs for HTTP requests. The files have the same paths on all
-    control planes.
+    Set `httpEndpoints` if etcd serves HTTP requests on separate URLs. The files must have the same paths on
+    all control planes.
     """
 
     endpoints: tuple[str, ...]
@@ -96,10 +96,10 @@ class ExternalEtcd(Model):
 
 
 class ObjectStore(Model):
-    """An S3-compatible server, which is asked with path-style URLs.
+    """An S3-compatible server, which is accessed with path-style URLs.
 
-    `credentialsFile` is on each machine with etcd, for root alone, with the lines `aws_access_key_id = …` and
-    `aws_secret_access_key = …`.
+    `credentialsFile` must exist on each machine that runs etcd, be readable only by root, and contain the
+    lines `aws_access_key_id = …` and `aws_secret_access_key = …`.
     """
 
     endpoint: str
@@ -111,7 +111,7 @@ class ObjectStore(Model):
 
 
 class Snapshots(Model):
-    """Snapshots of etcd by schedule. Each machine with etcd saves its own, some minutes after the others."""
+    """Scheduled etcd snapshots. Each machine that runs etcd saves its own, a few minutes apart."""
 
     enabled: bool = True
     schedule: str = "0 */12 * * *"
@@ -120,7 +120,7 @@ class Snapshots(Model):
     directory: str = "/var/lib/etcd-snapshots"
     s3: ObjectStore | None = None
     command: str = ""
-    # Earlier versions refuse unknown fields, so the stored configuration has this one only if it is set.
+    # Earlier versions reject unknown fields, so the stored configuration has this field only if it is set.
     recipients: tuple[str, ...] = Field(default=(), exclude_if=lambda keys: not keys)
 
 
@@ -134,7 +134,7 @@ class Defragmentation(Model):
 
 
 class Etcd(Component):
-    """etcd: on the control planes, or `external`; then the other fields have no effect."""
+    """Settings of etcd on the control planes. If `external` is set, the other fields have no effect."""
 
     data_dir: str = "/var/lib/etcd"
     server_cert_sans: tuple[str, ...] = Field(default=(), alias="serverCertSANs")
@@ -147,7 +147,7 @@ class Etcd(Component):
 
 
 class AuditLog(Model):
-    """The log file of the API server's audit (`-`: standard output), and its rotation."""
+    """The API server's audit log file (`-` means standard output), and its rotation."""
 
     path: str = "/var/log/kubernetes/audit/audit.log"
     format: Literal["json", "legacy"] = "json"
@@ -171,7 +171,7 @@ class Admission(Model):
     config_file: str | None = None
 
 
-# Machines: this one, and those of a fleet.
+# Machines: the local machine, and the machines of a fleet.
 
 
 class Taint(Model):
@@ -185,7 +185,7 @@ class Taint(Model):
 class NodeOptions(Model):
     """Settings of the machine that the command runs on.
 
-    `ipv6Address`: its second address in a dual-stack cluster; by default one of the same interface.
+    `ipv6Address` is its second address in a dual-stack cluster; the default is one on the same interface.
     """
 
     name: str | None = None
@@ -198,9 +198,9 @@ class NodeOptions(Model):
 
 
 class SshOptions(Model):
-    """SSH settings of a machine; unset ones come from ~/.ssh/config.
+    """SSH settings of a machine. Settings that are not specified come from ~/.ssh/config.
 
-    `options` have the names of ssh_config. `local`: this is the machine that runs kubeboot.
+    `options` uses the option names of ssh_config. Set `local` for the machine on which kubeboot runs.
     """
 
     host: str | None = None
@@ -214,7 +214,7 @@ class SshOptions(Model):
 
 
 class HostEntry(Model):
-    """A machine of the fleet. `address` is its address for the other machines."""
+    """A machine of the fleet. `address` is the address at which the other machines reach it."""
 
     name: str
     role: Literal["control-plane", "worker", "etcd", "lb"] = "worker"
@@ -228,7 +228,8 @@ class HostEntry(Model):
 class Hooks(BaseModel):
     """Paths of playbooks that `kubeboot up` runs once on each machine, before and after all other changes.
 
-    `*_init`: only on the first control plane, when the cluster is created. `before_reset`: also by `down`.
+    `before_init` and `after_init` run only on the first control plane, when the cluster is created.
+    `before_reset` runs before a machine is reset, also by `kubeboot down`.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
@@ -248,15 +249,15 @@ DEFAULT_POD_SUBNET = "10.244.0.0/16"
 
 
 def _pod_subnet(networking: dict[str, Any]) -> str:
-    """The default range. A pod network of your own needs none: many assign addresses themselves."""
+    """Return the default pod range. A user-managed pod network gets none, as it may assign its own."""
     return DEFAULT_POD_SUBNET if networking.get("pod_network") == "flannel" else ""
 
 
 class Networking(Model):
-    """Address ranges in CIDR notation, the cluster's DNS domain, and what connects pods and Services.
+    """Address ranges in CIDR notation, the cluster's DNS domain, the pod network and kube-proxy.
 
     `podNetwork: none` is for a pod network that you install yourself, such as Calico or Cilium. With
-    `kubeProxy: false` it has to forward Services too.
+    `kubeProxy: false`, that pod network must also forward traffic to Services.
     """
 
     pod_network: Literal["flannel", "none"] = "flannel"
@@ -269,24 +270,24 @@ class Networking(Model):
 
     @property
     def has_flannel(self) -> bool:
-        """Whether kubeboot installs the pod network."""
+        """Return whether kubeboot installs the pod network."""
         return self.pod_network == "flannel"
 
     @property
     def pod_ranges(self) -> tuple[str, ...]:
-        """The pods' range, or one of each IP family; empty if Nodes get none."""
+        """Return the pod range of each IP family. The result is empty if Nodes get no pod CIDR."""
         return tuple(part.strip() for part in self.pod_subnet.split(",") if part.strip())
 
     @property
     def service_ranges(self) -> tuple[str, ...]:
-        """The Services' range, or one of each IP family."""
+        """Return the Service range of each IP family."""
         return tuple(part.strip() for part in self.service_subnet.split(","))
 
 
 class VirtualIp(Model):
-    """A virtual IP for machines with haproxy; keepalived assigns it to one of them by VRRP.
+    """A virtual IP for the machines that run haproxy. keepalived assigns it to one of them with VRRP.
 
-    `peers`, the addresses of all these machines, makes VRRP use unicast instead of multicast.
+    If `peers` lists the addresses of all these machines, VRRP uses unicast instead of multicast.
     """
 
     address: str
@@ -305,9 +306,10 @@ class LoadBalancer(Model):
 
 
 class Dns(Model):
-    """CoreDNS. `upstream`: name servers for names outside of the cluster, instead of the machine's own.
+    """Settings of CoreDNS.
 
-    `extraCorefile`: more server blocks for the Corefile. `corefile`: a whole one, instead of kubeboot's.
+    `upstream` lists the name servers for names outside the cluster, instead of the machine's own.
+    `extraCorefile` adds server blocks to the Corefile, and `corefile` replaces the whole Corefile.
     With `managed: false` you run the cluster DNS yourself, at the address in `kubelet.clusterDNS`.
     """
 
@@ -321,7 +323,8 @@ class Dns(Model):
 class NetworkPolicies(Model):
     """Enforcement of NetworkPolicies by kube-network-policies.
 
-    `whenDown`: what happens to new connections of pods with a policy while it does not run on their machine.
+    `whenDown` decides what happens to new connections of pods that have a policy while kube-network-policies
+    is not running on their machine.
     """
 
     enforced: bool = True
@@ -348,32 +351,33 @@ class Patch(Model):
 
 
 class Patches(Model):
-    """The patches of `directory` are applied first: files named TARGET[SUFFIX][+TYPE].yaml or .json."""
+    """Patches. The files TARGET[SUFFIX][+TYPE].yaml or .json in `directory` are applied before `inline`."""
 
     directory: str | None = None
     inline: tuple[Patch, ...] = ()
 
 
 class AddonTemplate(Model):
-    """An addon of your own: the content of its addon.yaml, and the text of its objects.yaml.j2."""
+    """A custom addon: the content of its addon.yaml, and the text of its objects.yaml.j2."""
 
     description: ComponentDocument
     objects: str
 
 
 class AddonTemplates(Model):
-    """Your own addons. `directory` has a directory for each, with addon.yaml and objects.yaml.j2."""
+    """Custom addons. `directory` has one subdirectory for each, with addon.yaml and objects.yaml.j2."""
 
     directory: str | None = None
     inline: dict[str, AddonTemplate] = {}
 
 
 class Artifacts(Model):
-    """The source of binaries and images: a bundle or directory on the machine, else downloads.
+    """The source of binaries and images: a local bundle or directory, or downloads if neither is set.
 
-    `mirrors` replace URLs that begin with their key, in order. `locked`: refuse artifacts that are in no lock
-    file. `delivery`: `up` sends each machine missing files (`push`) or the `bundle`, or machines download
-    (`fetch`).
+    With `bundleKeyFile`, a bundle must be signed by one of the SSH public keys in that file. `mirrors` maps a
+    URL prefix to replacements that are tried in order. `locked` rejects artifacts that no lock file lists.
+    `delivery` selects whether `up` sends each machine its missing files (`push`) or the whole `bundle`, or
+    lets the machines download the files (`fetch`).
     """
 
     bundle: str | None = None
@@ -390,14 +394,15 @@ class Artifacts(Model):
 
     @property
     def is_offline(self) -> bool:
-        """Whether everything comes from a bundle or a directory, so that machines may reach no registry."""
+        """Return whether the source is a bundle or directory, so machines may have no registry access."""
         return bool(self.bundle or self.directory)
 
 
 class Registry(Model):
-    """A registry for the images of workloads, and its `mirrors`, which are tried first.
+    """A registry for workload images, and its `mirrors`, which are tried first.
 
-    `host`: the registry in image names, or `_default` for all without an entry. `server` replaces it.
+    `host` is the registry as it appears in image names, or `_default` for all registries without an entry.
+    `server` is contacted instead of `host`.
     """
 
     host: str
@@ -416,7 +421,7 @@ class Certificates(Model):
 
 @dataclasses.dataclass(frozen=True)
 class _Notation:
-    """How a configuration was written, which makes no difference when two are compared."""
+    """Details of how a configuration was written, which are ignored when two configurations are compared."""
 
     minor_only: bool = dataclasses.field(default=False, compare=False)
     removed: tuple[tuple[str | int, ...], ...] = dataclasses.field(default=(), compare=False)
@@ -461,29 +466,29 @@ class ClusterSpec(Model):
 
     @property
     def leaves_patch_open(self) -> bool:
-        """Whether the configuration names no Kubernetes version, or only a minor such as `1.37`."""
+        """Return whether the Kubernetes version is unset, or only a minor version such as `1.37`."""
         return self._notation.minor_only or "kubernetes_version" not in self.model_fields_set
 
     def naming_minor_only(self) -> ClusterSpec:
-        """The spec as if its Kubernetes version had been written without the patch."""
+        """Return the spec as if its Kubernetes version had been written without the patch number."""
         copy = self.model_copy()
         copy._notation = dataclasses.replace(self._notation, minor_only=True)
         return copy
 
     @property
     def removed(self) -> tuple[tuple[str | int, ...], ...]:
-        """The paths of the settings that the configuration removes with `null`."""
+        """Return the paths of the settings that the configuration removes with `null`."""
         return self._notation.removed
 
     def removing(self, paths: tuple[tuple[str | int, ...], ...]) -> ClusterSpec:
-        """The spec as if it had been written with `null` at these paths, and no others."""
+        """Return the spec as if it had been written with `null` at exactly these paths."""
         copy = self.model_copy()
         copy._notation = dataclasses.replace(self._notation, removed=paths)
         return copy
 
     @property
     def component_sections(self) -> tuple[tuple[str, Component], ...]:
-        """The sections of the control plane's components, by their names in the file."""
+        """Return the sections of the control plane components, with their names in the file."""
         return (
             ("apiServer", self.api_server),
             ("controllerManager", self.controller_manager),

@@ -153,6 +153,10 @@ def split_endpoint(text: str, default_port: int | None = None) -> tuple[str, int
     if "://" in text:
         raise ValueError(f"is a URL; write only `{text.split('://', 1)[1].split('/', 1)[0] or 'HOST:PORT'}`")
     name, number = _split(text)
+    if not name:
+        raise ValueError("has no host")
+    if number == "":
+        raise ValueError("has no port after the colon")
     if wrong := check_host(name):
         raise ValueError(f"has an invalid host: `{name}` {wrong}")
     if number is None:

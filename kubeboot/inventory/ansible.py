@@ -46,9 +46,9 @@ GROUPS: Mapping[str, Role] = {
     "kube-node": "worker",
     "lb": "load_balancer",
 }
-"""kubespray's groups, with the names in old inventories; `lb` is kubeboot's."""
+"""The roles of kubespray's groups, including their older names. The group `lb` is specific to kubeboot."""
 BASTION = "bastion"
-"""kubespray's name for the jump host of all others, and for its group."""
+"""kubespray's name for the SSH jump host and for its group."""
 CLUSTER_VARIABLE = "kubeboot_cluster"
 """The variable with the content of a Cluster file."""
 
@@ -57,24 +57,26 @@ HostVariables = Mapping[str, Variables]
 
 
 def read(path: Path) -> Inventory:
-    """The inventory at a path; ConfigInvalid (KB_INVENTORY, KB_ANSIBLE) if it cannot be used."""
+    """Read the inventory at a path. Raise ConfigInvalid (KB_INVENTORY, KB_ANSIBLE) if it cannot be used."""
     if not path.exists():
         raise inventory_error(
-            str(path), "does not exist", "name a file, a directory or a script with --inventory"
+            str(path), "does not exist", "specify a file, a directory or a script with --inventory"
         )
     return require_usable(parse(_run_ansible_inventory(path), path))
 
 
 def read_in_background(path: Path, executor: Executor) -> Future[Inventory]:
-    """`read` in the background, while the caller imports what it needs next."""
+    """Run `read` in the background, while the caller imports the modules that it needs next."""
     return executor.submit(read, path)
 
 
 def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
-    """The inventory from the output of `ansible-inventory --list`, with evaluated variables."""
+    """Build the inventory from the output of `ansible-inventory --list`, with evaluated variables."""
     problems = list(_format_problems(listed))
     if problems:
-        raise inventory_error(str(path), "cannot be used", "fix what is listed above", "\n".join(problems))
+        raise inventory_error(
+            str(path), "cannot be used", "fix the problems listed above", "\n".join(problems)
+        )
     groups, variables = _groups(listed), _host_variables(listed)
     folder = path if path.is_dir() else path.parent
     problems += _groups_as_hosts(groups, variables)
@@ -91,19 +93,21 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
     except ValueError as error:
         problems.append(str(error))
     if problems:
-        raise inventory_error(str(path), "cannot be used", "fix what is listed above", "\n".join(problems))
+        raise inventory_error(
+            str(path), "cannot be used", "fix the problems listed above", "\n".join(problems)
+        )
     inventory = Inventory(str(path), tuple(machines), groups, cluster, str(path.absolute()))
     return _with_kubespray(inventory, variables) if machines else inventory
 
 
 def _groups_as_hosts(groups: Mapping[str, tuple[str, ...]], variables: HostVariables) -> Iterator[str]:
-    """Without `:children`, Ansible takes the name of a group for a host. A real host may have one too."""
+    """Report groups that Ansible took for hosts because `:children` is missing. Real hosts are accepted."""
     for group in GROUPS:
         for name in groups.get(group, ()):
             has_address = not variables.get(name, {}).keys().isdisjoint((*_HOST, *_ADDRESS))
             if groups.get(name) and name not in groups[name] and not has_address:
                 yield (
-                    f"{name}: is a group, but {group} has it as a host;"
+                    f"{name} is a group, but {group} lists it as a host;"
                     f" write [{group}:children] above it, or `children:` in YAML"
                 )
 
@@ -137,14 +141,14 @@ def _host_variables(listed: Mapping[str, Any]) -> HostVariables:
 
 
 def _cluster_hosts(groups: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
-    """The hosts of all groups that have a role."""
+    """Return the hosts of all groups that have a role."""
     return tuple(dict.fromkeys(host for group in GROUPS for host in groups.get(group, ())))
 
 
 def _with_bastion(
     machines: Iterable[Machine], groups: Mapping[str, tuple[str, ...]], variables: HostVariables, folder: Path
 ) -> Iterator[Machine]:
-    """The machines behind kubespray's jump host, except those with ssh arguments of their own."""
+    """Put the machines behind kubespray's jump host, except those that have their own ssh arguments."""
     name = _bastion(groups)
     bastion = access(name, variables.get(name, {}), folder) if name else None
     for machine in machines:
@@ -153,17 +157,17 @@ def _with_bastion(
 
 
 def _bastion(groups: Mapping[str, tuple[str, ...]]) -> str:
-    """The host `bastion`, or the first one in the group of that name."""
+    """Return the host named `bastion`, or the first host in the group of that name."""
     if any(BASTION in members for members in groups.values()):
         return BASTION
     return next(iter(groups.get(BASTION, ())), "")
 
 
 def _format_problems(listed: Mapping[str, Any]) -> Iterator[str]:
-    """What does not have the format of an inventory script; Ansible does not correct all of it."""
+    """Report violations of the inventory script format, because Ansible does not correct all of them."""
     for name, group in listed.items():
         if not isinstance(group, Mapping):
-            yield f"{name}: is not a mapping"
+            yield f"{name}: the group is not a mapping"
         elif name != "_meta":
             lists = (key for key in ("hosts", "children") if not _is_list_of_names(group.get(key, [])))
             yield from (f"{name}: its {key} are not a list of names" for key in lists)
@@ -181,7 +185,7 @@ def _is_list_of_names(value: object) -> bool:
 
 
 def _members(listed: Mapping[str, Any], group: str) -> Iterable[str]:
-    """The hosts of a group and of its child groups, each of which may have several parents."""
+    """Return the hosts of a group and of its child groups, each of which may have several parents."""
     hosts: dict[str, None] = {}
     visited: set[str] = set()
     waiting = [group]
@@ -196,7 +200,7 @@ def _members(listed: Mapping[str, Any], group: str) -> Iterable[str]:
 
 
 def _cluster_settings(variables: HostVariables) -> Mapping[str, Any]:
-    """`kubeboot_cluster` of the first host that has it: it belongs in group_vars/all."""
+    """Return `kubeboot_cluster` of the first host that has it. The variable belongs in group_vars/all."""
     value = next(
         (values[CLUSTER_VARIABLE] for values in variables.values() if CLUSTER_VARIABLE in values), None
     )
@@ -206,12 +210,12 @@ def _cluster_settings(variables: HostVariables) -> Mapping[str, Any]:
     except ValueError as error:
         raise ValueError(f"{CLUSTER_VARIABLE}: {error}") from None
     if settings is not None and not isinstance(settings, Mapping):
-        raise ValueError(f"{CLUSTER_VARIABLE}: is not a mapping")
+        raise ValueError(f"{CLUSTER_VARIABLE} is not a mapping")
     return settings or {}
 
 
 def _run_ansible_inventory(path: Path) -> Mapping[str, Any]:
-    """The output of `ansible-inventory --list`, with evaluated variables."""
+    """Return the output of `ansible-inventory --list`, with evaluated variables."""
     tool = require_ansible("an Ansible inventory", "list the machines as `hosts` in the Cluster file")
     try:
         result = subprocess.run(
@@ -241,7 +245,7 @@ def _run_ansible_inventory(path: Path) -> Mapping[str, Any]:
 
 
 def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, Any]:
-    """The same with the values of all variables that kubeboot uses."""
+    """Return the listing with the evaluated values of all variables that kubeboot uses."""
     groups, variables = _groups(listed), _host_variables(listed)
     hosts = dict.fromkeys((*_cluster_hosts(groups), *filter(None, (_bastion(groups),))))
     optional = kubespray.OF_CLUSTER | kubespray.OF_MACHINE
@@ -253,17 +257,17 @@ def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, 
     try:
         values = ansible_values.evaluate(tool, path, used, optional)
     except ValueError as error:
-        hint = f"`ansible HOST -i {path} -c local -m debug -a var=NAME` tries one"
-        hint += "; text with braces of its own is `!unsafe` in YAML"
+        hint = f"test a variable with `ansible HOST -i {path} -c local -m debug -a var=NAME`"
+        hint += "; in YAML, tag text that contains literal braces with `!unsafe`"
         if "become" in str(error):
-            hint += "; sudo's password can also be left out and given with -K"
-        raise inventory_error(str(path), "has variables that have no value", hint, str(error)) from None
+            hint += "; you can also omit the sudo password and enter it with -K"
+        raise inventory_error(str(path), "has variables that cannot be evaluated", hint, str(error)) from None
     evaluated = {host: {**variables.get(host, {}), **values.get(host, {})} for host in (*variables, *values)}
     return {**listed, "_meta": {"hostvars": evaluated}}
 
 
 def _unreadable(path: Path, messages: str) -> errors.ConfigInvalid:
-    hint = f"`ansible-inventory -i {path} --list` shows the same"
+    hint = f"reproduce the error with `ansible-inventory -i {path} --list`"
     places = tuple(ansible_messages.find_yaml_errors(path)) if "YAML" in messages else ()
     if places:
         hint = "correct these lines; a value that begins with a special character needs quotes"
@@ -273,8 +277,8 @@ def _unreadable(path: Path, messages: str) -> errors.ConfigInvalid:
     return inventory_error(str(path), "cannot be read", hint, output)
 
 
-# Ansible's connection variables, and kubespray's for a node, as a Machine. Where several names mean the same,
-# the last one that is set counts, as in Ansible's own plugins.
+# Conversion of Ansible's connection variables and kubespray's node variables to a Machine. Where several
+# names have the same meaning, the last one that is set wins, as in Ansible's own plugins.
 
 _CONNECTIONS = ("ssh", "smart", "paramiko", "paramiko_ssh", "local")
 _HOST = ("ansible_host", "ansible_ssh_host")
@@ -315,7 +319,7 @@ _NO_HOST_KEY_CHECKING = (("StrictHostKeyChecking", "no"), ("UserKnownHostsFile",
 
 
 def parse_machine(name: str, roles: Iterable[Role], variables: Variables, folder: Path) -> Machine:
-    """A host with its variables; ValueError for what cannot be used. `folder`: where relative files are."""
+    """Convert a host to a Machine, or raise ValueError. Relative paths are looked up in `folder`."""
     roles = frozenset(roles)
     is_node = not roles.isdisjoint(("control_plane", "worker"))
     return Machine(
@@ -331,12 +335,12 @@ def parse_machine(name: str, roles: Iterable[Role], variables: Variables, folder
 
 
 def access(name: str, variables: Variables, folder: Path) -> Access:
-    """The login of a host; ValueError for what cannot be used, or was not evaluated."""
+    """Return a host's login settings. Raise ValueError for invalid or unevaluated variables."""
     for variable in sorted(USED & variables.keys()):
         _require_evaluated(variable, variables[variable])
     connection = str(variables.get(_CONNECTION) or "ssh").removeprefix("ansible.builtin.")
     if connection not in _CONNECTIONS:
-        raise ValueError(f"{_CONNECTION} `{connection}` is not supported, only ssh and local are")
+        raise ValueError(f"{_CONNECTION} `{connection}` is not supported; use ssh or local")
     options = [option for variable in _ARGUMENTS for option in _options(variable, variables.get(variable))]
     config = next((value for key, value in options if key == "-F"), None)
     key_file, port = _text(variables, _KEY), _text(variables, _PORT)
@@ -359,15 +363,15 @@ def access(name: str, variables: Variables, folder: Path) -> Access:
 
 
 def _require_evaluated(name: str, value: object) -> None:
-    """ValueError for a template or vaulted value; it has the variable's name, and never the value."""
+    """Raise ValueError for a template or a vaulted value. The message never contains the value."""
     if isinstance(value, Mapping) and "__ansible_vault" in value:
-        raise ValueError(f"{name} is vaulted: name the vault's password with ANSIBLE_VAULT_PASSWORD_FILE")
+        raise ValueError(f"{name} is encrypted with Ansible Vault: set ANSIBLE_VAULT_PASSWORD_FILE")
     if is_template(value):
         raise ValueError(f"{name} is a template that Ansible has not evaluated")
 
 
 def _behind(machine: Machine, name: str, bastion: Access) -> Machine:
-    """The machine behind kubespray's jump host, which accepts the machine's key."""
+    """Return the machine with kubespray's jump host, which is expected to accept the machine's key."""
     own = machine.access
     if own.local or any(option.lower() in ("proxyjump", "proxycommand") for option, _ in own.options):
         return machine
@@ -376,7 +380,7 @@ def _behind(machine: Machine, name: str, bastion: Access) -> Machine:
     jump += f"[{host}]" if ":" in host else host
     jump += f":{bastion.port}" if bastion.port else ""
     if not model.is_jump(jump):
-        raise ValueError(f"{name}: {jump!r} cannot be a jump host")
+        raise ValueError(f"{name}: {jump!r} is not a valid jump host")
     options, key_file = (*own.options, ("ProxyJump", jump)), own.key_file or bastion.key_file
     return dataclasses.replace(
         machine, access=dataclasses.replace(own, options=options, jump_key_file=key_file)
@@ -390,10 +394,10 @@ def _port(text: str) -> int:
 
 
 def _from_yaml(value: object) -> object:
-    """A mapping or list, which in INI may be YAML text; ValueError if that cannot be parsed."""
+    """Parse a mapping or list, which may be YAML text in an INI file. Raise ValueError for invalid YAML."""
     if not isinstance(value, str):
         return value
-    from kubeboot import render  # Ansible has run by now, and does not wait for this import
+    from kubeboot import render  # imported late, so that it does not delay the start of Ansible
 
     return render.load_untrusted(value)
 
@@ -401,7 +405,7 @@ def _from_yaml(value: object) -> object:
 def _labels(value: object) -> Mapping[str, Any]:
     labels = _from_yaml(value)
     if labels and not isinstance(labels, Mapping):
-        raise ValueError("node_labels are not a mapping")
+        raise ValueError("node_labels is not a mapping")
     return labels or {}  # type: ignore[return-value]
 
 
@@ -414,13 +418,13 @@ def _label(key: object, value: object) -> tuple[str, str]:
 
 
 def _host_keys(value: object) -> tuple[str, ...]:
-    """One key, or a list of them."""
+    """Parse one host key or a list of host keys."""
     keys = value if isinstance(value, list) else [value] if value else []
     return tuple(parse_host_key(str(key)) for key in keys)
 
 
 def _options(variable: str, arguments: object) -> Iterator[tuple[str, str]]:
-    """ssh's arguments as options of ssh_config; `-F FILE` stays as it is."""
+    """Convert ssh arguments to ssh_config options. `-F FILE` is passed through unchanged."""
     try:
         flags, rest = getopt.getopt(shlex.split(str(arguments or "")), _FLAGS + _FLAGS_WITH_VALUE)
     except (ValueError, getopt.GetoptError) as error:
@@ -428,7 +432,7 @@ def _options(variable: str, arguments: object) -> Iterator[tuple[str, str]]:
     known = _IGNORED_FLAGS | _OPTION_OF_FLAG.keys() | {"-o", "-F"}
     unknown = [flag for flag, _ in flags if flag not in known] + rest
     if unknown:
-        raise ValueError(f"{variable}: ssh's argument `{unknown[0]}` is not supported here")
+        raise ValueError(f"{variable}: kubeboot does not support the ssh argument `{unknown[0]}`")
     for flag, value in flags:
         if flag == "-o":
             yield _option(variable, value)
@@ -437,33 +441,33 @@ def _options(variable: str, arguments: object) -> Iterator[tuple[str, str]]:
 
 
 def _option(variable: str, text: str) -> tuple[str, str]:
-    """Name and value as ssh reads them: separated by a blank or `=`, and without quotes around one word."""
+    """Split an option as ssh does: at a space or `=`, and without the quotes around a single word."""
     option = _OPTION.fullmatch(text)
     if option is None:
-        raise ValueError(f"{variable}: -o wants OPTION=VALUE")
+        raise ValueError(f"{variable}: -o must be followed by OPTION=VALUE")
     name, value = option.groups()
     return name, value[1:-1] if _QUOTED_WORD.fullmatch(value) else value
 
 
 def _text(variables: Variables, names: Iterable[str]) -> str | None:
-    """The value of the last of these variables that is set."""
+    """Return the value of the last of these variables that is set."""
     name = next((name for name in reversed(tuple(names)) if variables.get(name) not in (None, "")), None)
     if name is not None and isinstance(variables[name], Mapping | list):
         raise ValueError(
-            f"{name} is a {'list' if isinstance(variables[name], list) else 'mapping'}, and not text"
+            f"{name} is a {'list' if isinstance(variables[name], list) else 'mapping'}, but must be a string"
         )
     return None if name is None else str(variables[name])
 
 
 def _file(text: str, folder: Path) -> str:
-    """The path as it is, or in the inventory's folder if it exists there."""
+    """Resolve a path relative to the inventory's folder if the file exists there; otherwise keep it."""
     path = Path(text).expanduser()
     beside = folder / path
     return str(beside if not path.is_absolute() and beside.exists() else path)
 
 
 def _taints(value: object, roles: frozenset[Role]) -> tuple[tuple[str, str, str], ...] | None:
-    """kubespray's `node_taints`. As with kubespray, a control plane in kube_node runs pods."""
+    """Parse kubespray's `node_taints`. As in kubespray, a control plane in kube_node runs pods."""
     taints = _from_yaml(value)
     if taints or isinstance(taints, list | tuple):
         texts = taints if isinstance(taints, list | tuple) else (taints,)
@@ -474,7 +478,7 @@ def _taints(value: object, roles: frozenset[Role]) -> tuple[tuple[str, str, str]
 def _taint(text: str) -> tuple[str, str, str]:
     taint = _TAINT.match(text)
     if taint is None:
-        raise ValueError(f"the taint `{text}` is not KEY=VALUE:EFFECT")
+        raise ValueError(f"the taint `{text}` does not have the form KEY=VALUE:EFFECT")
     return taint[1], taint[2] or "", taint[3]
 
 
@@ -491,7 +495,7 @@ GROUP_OF_ROLE: tuple[tuple[Role, str], ...] = (
 def write_inventory(
     inventory: Inventory, folder: Path, ssh_config: Callable[[Machine], str], more: Iterable[Machine] = ()
 ) -> Path:
-    """Write the inventory, and `more` machines that it lacks; returns the path."""
+    """Write the inventory, with the additional machines in `more`, and return its path."""
     machines = (*inventory.machines, *more)
     hosts = {machine.name: _login_variables(machine, folder, ssh_config) for machine in machines}
     groups = {name: dict.fromkeys(members) for name, members in inventory.groups.items()}

@@ -1,7 +1,7 @@
 """A lookup plugin that Ansible runs for `ansible_values`: it evaluates variables as a play would.
 
 It runs in Ansible's Python, which may be as old as 3.8, so it imports nothing from kubeboot. The values are
-written to a pipe, so that no callback, log or file of Ansible's has a password.
+written to a pipe, so that no password reaches an Ansible callback, log or file.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class LookupModule(LookupBase):  # type: ignore[misc]
     """`lookup('kubeboot.inventory.values', REQUEST, PIPE)`."""
 
     def run(self, terms: list[Any], variables: Any = None, **_: Any) -> list[str]:  # noqa: ANN401 - Ansible's
-        """`terms`: the path of the request, and the file descriptor for the reply."""
+        """Evaluate the variables. `terms` holds the request's path and the file descriptor for the reply."""
         request = json.loads(Path(terms[0]).read_text())
         values: dict[str, dict[str, Any]] = {}
         failures: dict[str, dict[str, str]] = {}
@@ -42,7 +42,7 @@ class LookupModule(LookupBase):  # type: ignore[misc]
 
 
 def _setting(option: str, plugin: Mapping[str, str]) -> Any:  # noqa: ANN401 - of any type
-    """The value from ansible.cfg or the environment; None for Ansible's default."""
+    """Return an option's value from ansible.cfg or the environment, or None if it has the default."""
     if plugin:  # loading it defines its options
         getattr(loader, f"{plugin['plugin_type']}_loader").get(plugin["plugin_name"], class_only=True)
     # The lookup `config` shows the origin only since ansible-core 2.16.
@@ -51,7 +51,7 @@ def _setting(option: str, plugin: Mapping[str, str]) -> Any:  # noqa: ANN401 - o
 
 
 def _plain(value: Any) -> Any:  # noqa: ANN401 - of any type
-    """The value as JSON can hold it. Reading an item makes Ansible evaluate it; `str` makes it decrypt it."""
+    """Convert a value to JSON types. Ansible evaluates an item when it is read, and decrypts it in `str`."""
     if isinstance(value, Mapping):
         return {str(key): _plain(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):

@@ -1,4 +1,4 @@
-"""Messages of `ansible-inventory`: whether it left machines out, and what can be shown without passwords."""
+"""Finds skipped machines in the messages of `ansible-inventory`, and removes passwords from them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _MAX_SIZE = 1 << 20
 
 
 def is_incomplete(messages: str, path: Path, groups: Iterable[str]) -> bool:
-    """Whether Ansible skipped something that may have machines.
+    """Return whether Ansible skipped a file or key that may define machines.
 
     kubespray keeps manifests, kubeconfigs and keys beside its inventories. Ansible skips them with a warning.
     """
@@ -40,7 +40,7 @@ def is_incomplete(messages: str, path: Path, groups: Iterable[str]) -> bool:
 
 
 def without_source(messages: str) -> str:
-    """The messages without lines of files: one of these may have a password."""
+    """Return the messages without quoted lines of files, which may contain passwords."""
     messages = messages.partition("Traceback (most recent call last)")[0]
     messages = _WRAPPED_WARNING.sub(lambda match: " ".join(match[0].split()), _EXCERPT.sub("", messages))
     lines = (line for line in messages.splitlines() if line.strip() and "usage:" not in line)
@@ -48,8 +48,8 @@ def without_source(messages: str) -> str:
 
 
 def find_yaml_errors(path: Path) -> Iterator[str]:
-    """`FILE:LINE` and the problem of each variable file that is not YAML: Ansible may name neither."""
-    import yaml  # only after an error, so that Ansible starts without waiting for it
+    """Yield `FILE:LINE` and the problem for each invalid variable file. Ansible may report neither."""
+    import yaml  # imported only after an error, so that it does not delay the start of Ansible
 
     home = path if path.is_dir() else path.parent
     for file in (*_files(home / "group_vars"), *_files(home / "host_vars")):
@@ -73,11 +73,11 @@ def find_yaml_errors(path: Path) -> Iterator[str]:
                 if "found" in str(error.problem)[:5]
                 else error.problem
             )
-            yield f"{file}:{mark.line + 1 if mark else 1}: not YAML: {problem}"
+            yield f"{file}:{mark.line + 1 if mark else 1}: invalid YAML: {problem}"
         except yaml.YAMLError:
-            yield f"{file}: not YAML: it has characters that are not printable UTF-8"
+            yield f"{file}: invalid YAML: the file has characters that are not printable UTF-8"
         except RecursionError:
-            yield f"{file}: it is nested too deeply"
+            yield f"{file}: the YAML is nested too deeply"
 
 
 def _keys(root: Any) -> Iterator[Any]:  # noqa: ANN401 - a node of PyYAML
@@ -97,21 +97,21 @@ def _files(path: Path) -> Iterator[Path]:
 
 
 def _manifest_keys(file: Path) -> Iterator[str]:
-    """The top-level fields of Kubernetes manifests, which Ansible takes for groups."""
+    """Yield the top-level fields of Kubernetes manifests, which Ansible mistakes for groups."""
     data = _read(file) if os.access(file, os.R_OK) else b""
     if _MANIFEST.search(data):
         yield from _MAPPING_KEY.findall(data.decode(errors="replace"))
 
 
 def _is_inventory(file: Path, groups: Iterable[str]) -> bool:
-    """Whether a file that Ansible cannot parse is an inventory: it has a known group, or names a plugin."""
+    """Return whether an unparsable file looks like an inventory: it mentions a known group or a plugin."""
     names = "|".join(map(re.escape, groups))
     inventory = re.compile(rf"^\s*\[?[\"']?({names})\b|_meta|hostvars|^plugin:".encode(), re.MULTILINE)
     return not os.access(file, os.R_OK) or inventory.search(_read(file)) is not None
 
 
 def _read(file: Path) -> bytes:
-    """The text; empty for a binary file."""
+    """Return the content of a text file, or no bytes for a binary file."""
     with file.open("rb") as opened:
         data = opened.read(_MAX_SIZE)
     return b"" if b"\0" in data else data

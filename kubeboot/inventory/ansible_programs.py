@@ -1,4 +1,4 @@
-"""Ansible's programs on this workstation. They may belong to another Python than kubeboot's."""
+"""Ansible's programs on this workstation. They may use a different Python than kubeboot does."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PACKAGE_MANAGERS = ("apt-get", "dnf", "zypper")
 
 
 def search_path() -> str:
-    """PATH with the directory of this Python, so that its environment need not be activated.
+    """Return PATH with the directory of this Python added, so that its environment need not be activated.
 
     Only a virtual environment comes first: /usr/bin must not hide an Ansible that the user has installed.
     """
@@ -26,7 +26,7 @@ def search_path() -> str:
 
 
 def require_ansible(what: str, instead: str) -> str:
-    """The path of `ansible-inventory`; ConfigInvalid (KB_ANSIBLE) if there is none."""
+    """Return the path of `ansible-inventory`. Raise ConfigInvalid (KB_ANSIBLE) if it is not installed."""
     program = shutil.which(INVENTORY, path=search_path())
     if program is None:
         path = "sudo's PATH" if "SUDO_USER" in os.environ else "the PATH"
@@ -35,16 +35,16 @@ def require_ansible(what: str, instead: str) -> str:
 
 
 def beside(program: str, name: str) -> str:
-    """Another program of the same installation; ConfigInvalid (KB_ANSIBLE) if it is missing."""
+    """Find another program of the same installation. Raise ConfigInvalid (KB_ANSIBLE) if it is missing."""
     directories = (Path(program).resolve().parent, Path(program).parent)
     found = shutil.which(name, path=os.pathsep.join((*map(str, directories), search_path())))
     if found is None:
-        raise _error(f"`{name}` is needed to evaluate variables, but is not beside {program} or on the PATH")
+        raise _error(f"`{name}` is needed to evaluate variables, but is not next to {program} or on the PATH")
     return found
 
 
 def require_working(program: str) -> None:
-    """After a failure: ConfigInvalid (KB_ANSIBLE) if the program also fails without any inventory."""
+    """Diagnose a failure: raise ConfigInvalid (KB_ANSIBLE) if the program also fails without an inventory."""
     try:
         result = subprocess.run(
             (program, "--version"),

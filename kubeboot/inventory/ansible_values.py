@@ -55,7 +55,7 @@ _EVALUATOR_VARIABLES = {
     "ansible_become": False,
     "ansible_become_method": "sudo",
 }
-"""They hide variables of the group `all`, which may be wrong."""
+"""These values override variables of the group `all`, which may be invalid."""
 QUIET_ENVIRONMENT = {
     **ansible_programs.LOCALE,
     "ANSIBLE_VERBOSITY": "0",
@@ -68,13 +68,13 @@ QUIET_ENVIRONMENT = {
 
 
 class Evaluated(str):
-    """Text that Ansible has evaluated: braces in it are no template."""
+    """Text that Ansible has already evaluated, so braces in it are literal."""
 
     __slots__ = ()
 
 
 def is_template(value: object) -> bool:
-    """Whether the value has a template or vaulted text that is not evaluated yet."""
+    """Return whether the value contains a template or vaulted text that is not evaluated yet."""
     if isinstance(value, str):
         return not isinstance(value, Evaluated) and _TEMPLATE.search(value) is not None
     if isinstance(value, Mapping):
@@ -83,7 +83,7 @@ def is_template(value: object) -> bool:
 
 
 def is_configured() -> bool:
-    """Whether ansible.cfg or the environment may have settings for connections."""
+    """Return whether ansible.cfg or the environment may have connection settings."""
     config = os.environ.get("ANSIBLE_CONFIG")
     files = (config,) if config else _CONFIG_FILES
     return any(map(_ENVIRONMENT_VARIABLE.fullmatch, os.environ)) or any(
@@ -92,9 +92,10 @@ def is_configured() -> bool:
 
 
 def config_variables(directory: Path) -> dict[str, str]:
-    """Variables with which Ansible, started in another directory, uses the current one's ansible.cfg.
+    """Return the variables that make Ansible use this directory's ansible.cfg when it starts in `directory`.
 
-    An ansible.cfg there comes first. One in a world-writable directory is ignored, as Ansible does.
+    An ansible.cfg in `directory` takes precedence. As in Ansible, one in a world-writable directory is
+    ignored.
     """
     config = Path("ansible.cfg").absolute()
     if "ANSIBLE_CONFIG" in os.environ or (directory / "ansible.cfg").exists() or not config.exists():
@@ -105,7 +106,7 @@ def config_variables(directory: Path) -> dict[str, str]:
 def evaluate(
     tool: str, path: Path, variables_by_host: Mapping[str, Mapping[str, Any]], optional: Collection[str] = ()
 ) -> dict[str, dict[str, Any]]:
-    """The same variables with their values; ValueError names those that have none.
+    """Return the variables with evaluated values. Raise ValueError for those that cannot be evaluated.
 
     `tool` is the path of `ansible-inventory`. `optional` variables without a value stay as they are written.
     """
@@ -134,7 +135,7 @@ def evaluate(
 
 
 def _has_template_left(written: object, value: object) -> bool:
-    """Until ansible-core 2.18, a template with an undefined variable is returned as it is written."""
+    """Detect a template with an undefined variable, which ansible-core 2.18 and earlier return unchanged."""
     if isinstance(written, Mapping) and isinstance(value, Mapping):
         return any(_has_template_left(item, value.get(key)) for key, item in written.items())
     if isinstance(written, list) and isinstance(value, list):
@@ -151,7 +152,7 @@ def _evaluated(value: Any) -> Any:  # noqa: ANN401 - of any type
 
 
 def _ask(tool: str, path: Path, variables: Mapping[str, list[str]]) -> Mapping[str, Any]:
-    """The reply of `ansible_lookup`. Arguments and files have names only; Ansible's output is discarded."""
+    """Run `ansible_lookup` and return its reply. No value is put in an argument, a file or the output."""
     with tempfile.TemporaryDirectory(prefix="kubeboot-inventory-") as folder:
         plugin = Path(folder, "ansible_collections/kubeboot/inventory/plugins/lookup/values.py")
         plugin.parent.mkdir(parents=True)
@@ -177,40 +178,40 @@ def _ask(tool: str, path: Path, variables: Mapping[str, list[str]]) -> Mapping[s
             with process:
                 data = pipe.read()
     if not data:
-        raise ValueError(f"`ansible all -i {path} -c local -m debug` fails: variables cannot be evaluated")
+        raise ValueError(f"variables cannot be evaluated: `ansible all -i {path} -c local -m debug` fails")
     reply: Mapping[str, Any] = json.loads(data)
     return reply
 
 
 def _environment(folder: str) -> dict[str, str]:
-    """Ansible also looks for collections in PYTHONPATH, whatever ansible.cfg has as their path."""
+    """Add the plugin to PYTHONPATH, where Ansible finds collections regardless of ansible.cfg."""
     modules = os.pathsep.join(filter(None, (folder, os.environ.get("PYTHONPATH"))))
     return {**os.environ, **QUIET_ENVIRONMENT, "PYTHONPATH": modules, "ANSIBLE_STRATEGY": "linear"}
 
 
 def _describe(failures: Mapping[str, Mapping[str, str]], path: Path) -> Iterator[str]:
-    """A line for each variable and reason. Ansible's own message is left out: it may have the value."""
+    """Yield a line for each variable and reason. Ansible's message is omitted: it may contain the value."""
     hosts: dict[tuple[str, str], list[str]] = {}
     for host, messages in failures.items():
         for name, message in messages.items():
             hosts.setdefault((name, _reason(message)), []).append(host)
     for (name, reason), names in hosts.items():
-        places = ", ".join(_find(name, path)) or "its place was not found"
+        places = ", ".join(_find(name, path)) or "its definition was not found"
         first = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
         yield f"{first}: {name} {reason} ({places})"
 
 
 def _reason(message: str) -> str:
     if re.search(r"vault|decrypt", message, re.IGNORECASE):
-        return "is vaulted: name the vault's password with ANSIBLE_VAULT_PASSWORD_FILE"
+        return "is encrypted with Ansible Vault: set ANSIBLE_VAULT_PASSWORD_FILE"
     undefined = re.search(r"'([A-Za-z_]\w*)' is undefined", message)
     if undefined:
-        return f"is a template with a variable that is not defined, {undefined[1]}"
+        return f"is a template that uses the undefined variable {undefined[1]}"
     return "is a template that Ansible cannot evaluate"
 
 
 def _find(variable: str, path: Path) -> Iterable[str]:
-    """The first three places where the inventory sets a variable, as `FILE:LINE`."""
+    """Return the first three places where the inventory sets a variable, as `FILE:LINE`."""
     home = path if path.is_dir() else path.parent
     files = [path] if path.is_file() else [file for file in home.iterdir() if file.is_file()]
     for folder in ("group_vars", "host_vars"):

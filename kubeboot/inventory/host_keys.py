@@ -1,6 +1,6 @@
 """Host keys that the cluster stores, so that other workstations need not verify them again.
 
-Each is a line of a known-hosts file with one host name, its type, and the key.
+Each key is stored as a known_hosts line with one host name, the key type and the key.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from kubeboot.inventory import model
 from kubeboot.inventory.model import parse_host_key
 
 KnownHostsLines = Mapping[str, tuple[str, ...]]
-"""By machine: its own keys, and those of its jump hosts."""
+"""The host keys of each machine and of its jump hosts, by machine name."""
 
 
 def merge(stored_lines: Iterable[str], shown_lines: Iterable[str]) -> tuple[str, ...]:
-    """The stored keys of a machine, updated by those that it has shown now.
+    """Return the stored keys of a machine, updated with the keys that it presented in this run.
 
-    If a host has another key of the same type, it was reinstalled, and none of its older keys counts. Other
-    keys stay: another workstation may use other jump hosts. A name that could not be read back (an alias may
-    be anything) is not stored.
+    If a host presents a different key of the same type, it was reinstalled, and all its older keys are
+    dropped. Other keys are kept, because another workstation may use other jump hosts. A name that could not
+    be parsed again (an alias may be any text) is not stored.
     """
     new = {_parts(line)[:2]: line for line in shown_lines if _is_valid(line)}
     stored = {_parts(line)[:2]: line for line in stored_lines}
@@ -29,12 +29,12 @@ def merge(stored_lines: Iterable[str], shown_lines: Iterable[str]) -> tuple[str,
 
 
 def validated(lines: Iterable[str]) -> tuple[str, ...]:
-    """The lines; ValueError if one is not the key of a single host."""
+    """Return the lines. Raise ValueError if a line is not the key of a single host."""
     return tuple(_validated(line) for line in lines)
 
 
 def keys_by_host(lines_by_machine: KnownHostsLines) -> dict[str, tuple[str, ...]]:
-    """Public keys (`type base64`) by their host names."""
+    """Return the public keys (`type base64`) by host name."""
     keys: dict[str, dict[str, None]] = {}
     for lines in lines_by_machine.values():
         for name, kind, key in map(_parts, lines):
@@ -53,7 +53,7 @@ def _validated(line: str) -> str:
     name, kind, key = _parts(line)
     host, _, port = name.removeprefix("[").partition("]:")
     if not model.is_host(host) or name.startswith("[") != bool(port) or not (port or "0").isdigit():
-        raise ValueError(f"{name!r} is not a host name that a known-hosts file can hold")
+        raise ValueError(f"{name!r} is not a valid host name for a known_hosts file")
     return f"{name} {parse_host_key(f'{kind} {key}')}"
 
 

@@ -1,7 +1,7 @@
 """Translates kubespray's cluster variables to fields of the configuration.
 
-They count only when a cluster is created. Earlier versions ignored them, so an existing cluster may have
-other values, and a variable that cannot be used is no error for it.
+The variables apply only when a cluster is created. Earlier versions ignored them, so an existing cluster may
+have different values, and an unusable variable is not an error for such a cluster.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ OF_CLUSTER = frozenset((
 
 @dataclasses.dataclass(frozen=True)
 class Translated:
-    """The value that a variable gives a field, or the `problem` because of which it gives none."""
+    """The value that a variable gives a field, or the `problem` that prevents the translation."""
 
     variable: str
     field: str
     value: Any = None
     problem: str = ""
     remark: str = ""
-    """What the owner of a new cluster has to know."""
+    """A note for the operator who creates the cluster."""
 
 
 def translate(variables: Variables) -> tuple[Translated, ...]:
-    """The fields that the variables of a control plane set. kubespray's own defaults do not apply."""
+    """Translate a control plane's variables to fields. kubespray's own defaults do not apply."""
     given = {name: value for name, value in variables.items() if value not in (None, "", [])}
     return tuple(
         Translated(each.variable, each.field, problem="Ansible cannot evaluate it")
@@ -70,8 +70,8 @@ def _network(given: Variables) -> Iterator[Translated]:
         yield Translated("kube_network_plugin", "networking.podNetwork", "flannel")
     elif plugin is not None:
         remark = (
-            f"kubeboot does not install the pod network `{plugin}`, so Nodes are not Ready until you have:"
-            " docs/pod-network.md shows how"
+            f"kubeboot does not install the pod network `{plugin}`, so Nodes are not Ready until you install"
+            " it; see docs/pod-network.md"
         )
         yield Translated("kube_network_plugin", "networking.podNetwork", "none", remark=remark)
     switches = _WITHOUT_PROXY if plugin == "cilium" else _WITHOUT_PROXY[:1]
@@ -81,7 +81,7 @@ def _network(given: Variables) -> Iterator[Translated]:
     elif mode == "ipvs":
         # Calico writes its rules with iptables by default, as ipvs mode does.
         used = "iptables" if plugin == "calico" else "nftables"
-        remark = f"kubeboot's kube-proxy has no ipvs mode, and runs in {used} mode"
+        remark = f"kubeboot does not support kube-proxy's ipvs mode, so kube-proxy runs in {used} mode"
         yield Translated("kube_proxy_mode", "kubeProxy.mode", used, remark=remark)
     elif mode is not None:
         yield Translated("kube_proxy_mode", "kubeProxy.mode", str(mode))
@@ -113,7 +113,7 @@ def _is_true(value: object) -> bool:
 
 
 def cri_socket(variables: Variables) -> str:
-    """The socket of a machine's external runtime, or nothing; ValueError if the variables name none."""
+    """Return the socket of a machine's external runtime, or "". Raise ValueError for invalid variables."""
     socket, manager = variables.get("cri_socket"), str(variables.get("container_manager") or "containerd")
     if socket and not is_template(socket):
         if not cri.is_endpoint(str(socket).strip()):

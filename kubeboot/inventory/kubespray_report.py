@@ -50,7 +50,7 @@ FIELDS: Mapping[str, str] = {
     r"ingress_nginx_.*|gateway_api_.*": "addons.gateway",
     r"dashboard_.*": "addons.headlamp",
 }
-"""The field for the variables that match a pattern; the first match counts."""
+"""The configuration field that replaces the variables matching each pattern. The first match wins."""
 _OF_CHARTS = re.compile(r"(argocd|calico|cilium|kube_ovn|kube_router|multus|node_feature_discovery|weave)_.*")
 _OTHERS = re.compile(
     r"(kube|etcd_|containerd_|crio_|flannel_|helm_|k8s_|(enable_)?nodelocaldns|resolvconf_|auto_renew_).*"
@@ -59,7 +59,10 @@ _NO_FIELD = "kubeboot has no such setting"
 
 
 def describe(hosts: Mapping[str, Variables], first: str, used: Collection[str]) -> Iterator[str]:
-    """A line for each replacement, without values: some are secret. `first` is the first control plane."""
+    """Yield a line for each replacement, without values, which may be secret.
+
+    `first` is the first control plane.
+    """
     names = {name for variables in hosts.values() for name in variables}
     translated = names & (kubespray.OF_CLUSTER | kubespray.OF_MACHINE)
     groups = collections.defaultdict[str, list[str]](list)
@@ -73,7 +76,7 @@ def describe(hosts: Mapping[str, Variables], first: str, used: Collection[str]) 
     for name in sorted(names & kubespray.OF_CLUSTER):
         own = hosts[first].get(name)
         if other := next((host for host, each in hosts.items() if each.get(name, own) != own), None):
-            yield f"{name} of {other}: only the value of the first control plane, {first}, counts"
+            yield f"{name} of {other}: only the value of the first control plane, {first}, is used"
 
 
 def _advice(name: str) -> str:

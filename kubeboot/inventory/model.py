@@ -1,4 +1,4 @@
-"""Machines of an inventory, and the checks that hold for every source of it."""
+"""The machines of an inventory, and the checks that apply to every kind of inventory."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 
 @dataclasses.dataclass(frozen=True)
 class Access:
-    """How to log in and become root. What is None comes from the user's ssh_config."""
+    """The settings to log in and become root. Fields that are None come from the user's ssh_config."""
 
     host: str | None = None
     user: str | None = None
@@ -40,13 +40,13 @@ class Access:
     password: str | None = dataclasses.field(default=None, repr=False)
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
     become_method: str = "sudo"
-    """As Ansible calls it."""
+    """The privilege escalation method, by its name in Ansible."""
     become_exe: str | None = None
-    """The program for it."""
+    """The program that implements `become_method`."""
     host_keys: tuple[str, ...] = ()
     """The only host keys to trust: public keys, or their fingerprints."""
     local: bool = False
-    """It is this machine."""
+    """True for the machine on which kubeboot runs."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -57,31 +57,31 @@ class Machine:
     roles: frozenset[Role]
     access: Access = Access()
     address: str | None = None
-    """Its address within the cluster."""
+    """The machine's address within the cluster."""
     labels: tuple[tuple[str, str], ...] = ()
     taints: tuple[tuple[str, str, str], ...] | None = None
-    """Key, value and effect of each; None: its role's usual ones."""
+    """The key, value and effect of each taint. None means the default taints of the role."""
     bundle: str | None = None
-    """Where the machine has a copy of the bundle."""
+    """The path of the machine's own copy of the bundle."""
     node_name: str | None = None
-    """A name for its Node, if that differs from its own."""
+    """The name of the Node, if it differs from the machine's name."""
     cri_socket: str | None = None
     """The socket of its external container runtime."""
     kubespray_cri_socket: str = ""
-    """The same from kubespray's variables, which a Node that exists may not match."""
+    """The socket according to kubespray's variables. An existing Node may use a different one."""
 
     @property
     def role(self) -> Role:
-        """The main role: a control plane may run etcd and pods too."""
+        """Return the main role. A control plane may also run etcd and pods."""
         return next(role for role in GROUPS if role in self.roles)
 
 
 @dataclasses.dataclass(frozen=True)
 class Inventory:
-    """Machines, and what the inventory says about their cluster."""
+    """The machines of an inventory, and its settings for their cluster."""
 
     source: str
-    """The path or address that it was read from."""
+    """The path or address that the inventory was read from."""
     machines: tuple[Machine, ...]
     groups: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The names of all machines in each group."""
@@ -90,16 +90,16 @@ class Inventory:
     ansible_path: str = ""
     """The path for Ansible, if it is an Ansible inventory."""
     kubespray: tuple[Translated, ...] = ()
-    """What kubespray's variables say about a new cluster."""
+    """The settings for a new cluster that come from kubespray's variables."""
     ignored: tuple[str, ...] = ()
-    """Lines about kubespray's other variables."""
+    """Messages about the kubespray variables that kubeboot ignores."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
-        """The machines with this main role."""
+        """Return the machines with this main role."""
         return tuple(machine for machine in self.machines if machine.role == role)
 
     def select(self, names: Iterable[str]) -> tuple[Machine, ...]:
-        """The machines of these groups, roles or names, by default all; ConfigInvalid for an unknown one."""
+        """Select machines by group, role or name (all by default). Raise ConfigInvalid for unknown names."""
         selected = {machine for name in names for machine in self._select(name)}
         return tuple(machine for machine in self.machines if not names or machine.name in selected)
 
@@ -113,12 +113,12 @@ class Inventory:
         selected = by_name_or_role or self.groups.get(name, ())
         if not selected:
             known = ", ".join((*self.groups, *(m.name for m in self.machines))) or "none"
-            raise inventory_error(self.source, f"has no group or machine `{name}`", f"there are: {known}")
+            raise inventory_error(self.source, f"has no group or machine `{name}`", f"known names: {known}")
         return selected
 
 
 def parse_host_key(text: str) -> str:
-    """A public key without its comment, or a fingerprint; ValueError for anything else."""
+    """Return a public key without its comment, or a fingerprint. Raise ValueError for any other text."""
     words = text.split()
     if words and _FINGERPRINT.fullmatch(words[-1]):
         return text
@@ -132,47 +132,47 @@ def parse_host_key(text: str) -> str:
 
 
 def require_usable(inventory: Inventory) -> Inventory:
-    """The inventory; ConfigInvalid (KB_INVENTORY) with all its problems if no cluster can be made of it."""
+    """Return the inventory. Raise ConfigInvalid (KB_INVENTORY) with all its problems if it is unusable."""
     problems = tuple(_problems(inventory))
     if problems:
         raise inventory_error(
-            inventory.source, "cannot be used", "fix what is listed above", "\n".join(problems)
+            inventory.source, "cannot be used", "fix the problems listed above", "\n".join(problems)
         )
     return inventory
 
 
 def _problems(inventory: Inventory) -> Iterator[str]:
     names = [machine.name for machine in inventory.machines]
-    yield from (f"{name}: is listed twice" for name in sorted({n for n in names if names.count(n) > 1}))
+    yield from (f"{name} is listed twice" for name in sorted({n for n in names if names.count(n) > 1}))
     yield from (f"{machine.name}: {why}" for machine in inventory.machines for why in unsafe_values(machine))
     addresses = [m.address for m in inventory.machines if m.address]
     for address in sorted({a for a in addresses if addresses.count(a) > 1}):
         same = ", ".join(m.name for m in inventory.machines if m.address == address)
-        yield f"{same}: have the same address, {address}"
+        yield f"{same} have the same address, {address}"
     if not inventory.with_role("control_plane"):
         yield "no control plane: the group kube_control_plane is empty, or no host has `role: control-plane`"
 
 
 def unsafe_values(machine: Machine) -> Iterator[str]:
-    """Problems of values that become part of an ssh_config, a file name or an argument."""
+    """Report invalid values that would become part of an ssh_config, a file name or an argument."""
     access = machine.access
     for what, is_valid, value in (
         ("name", is_name, machine.name),
-        ("Node's name", is_name, machine.node_name),
+        ("Node name", is_name, machine.node_name),
         ("host", is_host, access.host),
         ("user", is_user, access.user),
         ("address", is_host, machine.address),
         ("key file", is_line, access.key_file),
     ):
         if value is not None and not is_valid(value):
-            yield f"{value!r} cannot be a {what}"
-    for name, value in access.options:  # a command may have a password
+            yield f"{value!r} is not a valid {what}"
+    for name, value in access.options:  # the value is not shown: a command may contain a password
         if not is_line(f"{name} {value}"):
             yield f"the ssh option {name!r} has more than one line"
 
 
 def inventory_error(source: str, why: str, hint: str, output: str | None = None) -> errors.ConfigInvalid:
-    """The error for an inventory that cannot be used."""
+    """Return the error for an inventory that cannot be used."""
     return errors.ConfigInvalid(f"inventory {source} {why}", hint=hint, reason="KB_INVENTORY", output=output)
 
 
@@ -185,27 +185,27 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
 def is_name(text: str) -> bool:
-    """Whether it can be the name of a machine, and of a file."""
+    """Return whether the text is valid as both a machine name and a file name."""
     return _NAME.fullmatch(text) is not None
 
 
 def is_host(text: str) -> bool:
-    """Whether it can be a host name or address."""
+    """Return whether the text is a valid host name or address."""
     return _HOST.fullmatch(text) is not None
 
 
 def is_user(text: str) -> bool:
-    """Whether it can be a login name; ssh refuses others too."""
+    """Return whether the text is a login name that ssh accepts."""
     return _USER.fullmatch(text) is not None
 
 
 def is_jump(text: str) -> bool:
-    """Whether it can be a value of ProxyJump: hosts, and nothing that a shell would interpret."""
+    """Return whether the text is a valid ProxyJump value, without characters that a shell interprets."""
     return _JUMP.fullmatch(text) is not None
 
 
 def is_line(text: str) -> bool:
-    """Whether it has no control characters."""
+    """Return whether the text has no control characters."""
     return _CONTROL.search(text) is None
 
 
@@ -213,11 +213,11 @@ def is_line(text: str) -> bool:
 
 
 def from_cluster_file(spec: ClusterSpec, source: str) -> Inventory:
-    """The inventory in the Cluster file; each role is a group."""
+    """Return the inventory in the Cluster file. Each role becomes a group."""
     try:
         machines = tuple(_machine(entry) for entry in spec.hosts)
     except ValueError as error:
-        raise inventory_error(source, "cannot be used", "fix it", str(error)) from None
+        raise inventory_error(source, "cannot be used", "fix the problem shown above", str(error)) from None
     groups = {GROUPS[role]: tuple(m.name for m in machines if role in m.roles) for role in ROLES.values()}
     return require_usable(
         Inventory(source, machines, {group: names for group, names in groups.items() if names})

@@ -6,7 +6,7 @@ import ipaddress
 
 
 def is_ip(host: str) -> bool:
-    """Whether it is an IP address."""
+    """Return whether the host is an IP address."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -15,7 +15,7 @@ def is_ip(host: str) -> bool:
 
 
 def host_of(endpoint: str) -> str:
-    """The host of "name:8443", "10.0.0.1", "[fd00::1]:8443" or "fd00::1"."""
+    """Return the host of "name:8443", "10.0.0.1", "[fd00::1]:8443" or "fd00::1"."""
     if endpoint.startswith("["):
         return endpoint[1:].partition("]")[0]
     if is_ip(endpoint):
@@ -24,19 +24,19 @@ def host_of(endpoint: str) -> str:
 
 
 def split(text: str, port: int) -> tuple[str, int]:
-    """Host and port of an endpoint; `port` is the default."""
+    """Split an endpoint into host and port. `port` is the default."""
     host = host_of(text)
     port_part = text.removeprefix(f"[{host}]").removeprefix(host)
     return host, int(port_part[1:]) if port_part.startswith(":") else port
 
 
 def join(host: str, port: int) -> str:
-    """Host and port in one string; an IPv6 address gets its brackets."""
+    """Join a host and a port. An IPv6 address is put in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_address_and_port(text: str) -> bool:
-    """Whether it is an IP address and a port, in the form that `join` writes."""
+    """Return whether the text is an IP address and a port, in the form that `join` writes."""
     host, _, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     number = int(port) if port.isdecimal() and len(port) <= 5 else 0
@@ -44,16 +44,16 @@ def is_address_and_port(text: str) -> bool:
 
 
 def url(host: str, port: int) -> str:
-    """An https URL."""
+    """Return the https URL of a host and port."""
     return f"https://{join(host, port)}"
 
 
 def first_addresses(subnets: str) -> tuple[str, ...]:
-    """The first address of each subnet in a comma-separated list, which Service `kubernetes` has."""
+    """Return the first address of each comma-separated subnet. The Service `kubernetes` uses it."""
     networks = [ipaddress.ip_network(subnet.strip(), strict=False) for subnet in subnets.split(",")]
     return tuple(str(network.network_address + 1) for network in networks)
 
 
 def loopback(address: str) -> str:
-    """The loopback address in the family (IPv4 or IPv6) of `address`."""
+    """Return the loopback address in the family (IPv4 or IPv6) of `address`."""
     return "::1" if ":" in address else "127.0.0.1"

@@ -45,7 +45,7 @@ class Identity:
 
 
 def check_recipient(text: str) -> str | None:
-    """Why the text is not a public key to which age can encrypt; None if it is one."""
+    """Return why the text is not a public key that age can encrypt to, or None if it is valid."""
     if "AGE-SECRET-KEY-" in text.upper() or "PRIVATE KEY" in text:
         return "is a private key, not a public key"
     with contextlib.suppress(pyrage.RecipientError):
@@ -59,12 +59,12 @@ def _recipient(text: str) -> object:
 
 
 def key_lines(text: str) -> tuple[str, ...]:
-    """The lines of a file of keys, without comments and empty lines."""
+    """Return the lines of a key file, without comments and empty lines."""
     return tuple(line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#"))
 
 
 def parse_identities(text: str, ask_passphrase: Callable[[], str]) -> tuple[Identity, ...]:
-    """The keys in a file that age-keygen or ssh-keygen wrote; WrongKey if there are none."""
+    """Return the keys in a file from age-keygen or ssh-keygen. Raise WrongKey if there are none."""
     lines = key_lines(text)
     try:
         if "OPENSSH PRIVATE KEY" in text:
@@ -75,7 +75,7 @@ def parse_identities(text: str, ask_passphrase: Callable[[], str]) -> tuple[Iden
         raise
     except (pyrage.IdentityError, UnsupportedAlgorithm, ValueError):
         pass
-    raise WrongKey("it holds neither an age identity nor an Ed25519 or RSA private key in OpenSSH's format")
+    raise WrongKey("it contains neither an age identity nor an Ed25519 or RSA private key in OpenSSH format")
 
 
 def _ssh_identity(data: bytes, ask_passphrase: Callable[[], str]) -> Identity:
@@ -121,7 +121,7 @@ def _checksum_line(key: bytes) -> bytes:
 def decrypt(
     source: IO[bytes], output: IO[bytes], identities: Iterable[Identity], ask_passphrase: Callable[[], str]
 ) -> None:
-    """Write the plaintext. The passphrase is asked for only if no identity is given."""
+    """Write the plaintext. The passphrase is requested only if no identity is given."""
     own_key, head = _split_header(source.read(_MAX_HEADER))
     given = tuple(identities)
     if not (given or own_key):
@@ -139,21 +139,21 @@ def decrypt(
             if "KeyboardInterrupt" in str(error):
                 raise KeyboardInterrupt from None
             if given and _NO_MATCH in str(error):
-                raise WrongKey("its header names none of the given private keys") from None
+                raise WrongKey("it was not encrypted for any of the given private keys") from None
             raise Damaged("it is damaged or truncated") from None
 
 
 def is_encrypted(head: bytes) -> bool:
-    """Whether a file with these first bytes is one that `decrypt` reads."""
+    """Return whether `decrypt` can read a file that starts with these bytes."""
     return head.startswith((_AGE_LINE, _KEY_LINE))
 
 
 def _split_header(head: bytes) -> tuple[bytes, bytes]:
-    """The protected key, if there is one, and the beginning of the age file."""
+    """Return the protected key, if there is one, and the beginning of the age file."""
     if head.startswith(_AGE_LINE):
         return b"", head
     if not head.startswith(_KEY_LINE):
-        raise Damaged("it does not begin like a backup")
+        raise Damaged("it does not start with the header of a backup")
     line, _, rest = head.partition(b"\n")
     key, end, rest = rest.partition(_KEY_END)
     if line != _checksum_line(key + end):
@@ -162,7 +162,7 @@ def _split_header(head: bytes) -> tuple[bytes, bytes]:
 
 
 class _Transfer:
-    """The library's reader and writer. It raises their first error, which the library hides or drops."""
+    """The reader and writer for pyrage. It raises the first I/O error, which pyrage would hide or drop."""
 
     def __init__(self, chunks: Iterable[bytes], output: IO[bytes]) -> None:
         self._chunks, self._output = filter(None, chunks), output

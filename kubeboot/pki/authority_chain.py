@@ -1,8 +1,8 @@
-"""The certificate of an intermediate authority, such as a company's, with those of its issuers in one file.
+"""A file with the certificate of an intermediate CA, such as a company's, and those of its issuers.
 
-OpenSSL, and with it haproxy, trusts an authority only if it knows its issuers up to a self-signed one.
-Kubernetes' components must not: they would accept the clients of the company's other authorities. They read
-blocks with the label CERTIFICATE alone, and OpenSSL also those with its older label, X509 CERTIFICATE.
+OpenSSL, and therefore haproxy, trusts a CA only if it knows its issuers up to a self-signed root. Kubernetes
+components must not trust these issuers, or they would accept clients of the company's other CAs. They read
+only PEM blocks labelled CERTIFICATE, while OpenSSL also reads its older label, X509 CERTIFICATE.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ _LABEL, _OLDER_LABEL = b" CERTIFICATE-----", b" X509 CERTIFICATE-----"
 
 
 def missing_issuer(data: bytes) -> str | None:
-    """The subject of the issuer that a file (PEM) lacks; None if it goes up to a self-signed certificate."""
+    """Return the subject of the issuer that a PEM file lacks, or None if the chain reaches a root."""
     last = _chain(data)[-1]
     return None if inspect.is_signed_by(last, last) else last.issuer.rfc4514_string()
 
 
 def label_issuers(data: bytes) -> bytes:
-    """The file with the older label for the issuers of its first certificate."""
+    """Return the file with the older label on the issuers of its first certificate."""
     issuers = _chain(data)[1:]
     for block in pem.blocks(data, "CERTIFICATE"):
         if _OLDER_LABEL not in block and x509.load_pem_x509_certificate(block) in issuers:
@@ -30,7 +30,7 @@ def label_issuers(data: bytes) -> bytes:
 
 
 def _chain(data: bytes) -> tuple[x509.Certificate, ...]:
-    """The first certificate, its issuer, and so on, as far as they are in the file."""
+    """Return the first certificate, its issuer, and so on, as far as they are in the file."""
     first, *others = pem.certificates(data)
     chain = [first]
     while not inspect.is_signed_by(chain[-1], chain[-1]):

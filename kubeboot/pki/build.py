@@ -1,4 +1,4 @@
-"""Creates keys, authorities, certificates and certificate signing requests."""
+"""Creates keys, CAs, certificates and certificate signing requests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kubeboot.pki.profiles import Profile, Usage
 Clock = Callable[[], datetime.datetime]
 
 CLOCK_TOLERANCE = datetime.timedelta(minutes=10)
-"""Certificates are valid from this long ago, because the clocks of machines differ."""
+"""Certificates are backdated by this much, because the clocks of machines differ."""
 
 OIDS: Mapping[Usage, x509.ObjectIdentifier] = MappingProxyType(
     {Usage.SERVER: ExtendedKeyUsageOID.SERVER_AUTH, Usage.CLIENT: ExtendedKeyUsageOID.CLIENT_AUTH}
@@ -46,17 +46,17 @@ class KeyPair:
 
 
 def utc_now() -> datetime.datetime:
-    """The current time in UTC: the default clock."""
+    """Return the current time in UTC. This is the default clock."""
     return datetime.datetime.now(datetime.UTC)
 
 
 def new_key(algorithm: str = "ECDSA-P256") -> pem.PrivateKey:
-    """A new private key; KeyError for an algorithm that the configuration does not allow."""
+    """Create a private key. Raise KeyError for an algorithm that the configuration does not allow."""
     return _ALGORITHMS[algorithm]()
 
 
 def authority(common_name: str, key: pem.PrivateKey, *, days: int, at: datetime.datetime) -> bytes:
-    """A self-signed authority; as in kubeadm, its common name is also a DNS name."""
+    """Create a self-signed CA certificate. As in kubeadm, its common name is also a DNS name."""
     profile = Profile(common_name, usages=(), names=(common_name,))
     subject = _subject(profile)
     builder = _builder(profile, key.public_key(), subject, at)
@@ -69,7 +69,7 @@ def authority(common_name: str, key: pem.PrivateKey, *, days: int, at: datetime.
 def certificate(
     profile: Profile, public_key: pem.PublicKey, signer: KeyPair, *, days: int, at: datetime.datetime
 ) -> bytes:
-    """A certificate signed by `signer`, which expires no later than the authority."""
+    """Create a certificate that `signer` signs. It expires no later than the CA."""
     authority_certificate = pem.certificates(signer.certificate)[0]
     builder = _builder(profile, public_key, authority_certificate.subject, at)
     builder = builder.not_valid_after(min(_expiry(at, days), authority_certificate.not_valid_after_utc))
@@ -79,14 +79,14 @@ def certificate(
 
 
 def renewed(old: bytes, signer: KeyPair, *, days: int, at: datetime.datetime) -> bytes:
-    """The same certificate with new dates, which expires no later than the authority."""
+    """Return a copy of the certificate with new dates. It expires no later than the CA."""
     current, authority_certificate = pem.certificates(old)[0], pem.certificates(signer.certificate)[0]
     end = min(_expiry(at, days), authority_certificate.not_valid_after_utc)
     return _sign(_copy(current, authority_certificate, at, end), pem.private_key(signer.key))
 
 
 def with_names(old: bytes, names: tuple[str, ...], signer: KeyPair, *, at: datetime.datetime) -> bytes:
-    """The same certificate with these alternative names, valid from now on for as long as it was."""
+    """Return a copy of the certificate with these alternative names and the same lifetime, starting now."""
     current, authority_certificate = pem.certificates(old)[0], pem.certificates(signer.certificate)[0]
     life = current.not_valid_after_utc - current.not_valid_before_utc
     end = min(at + life, authority_certificate.not_valid_after_utc)
@@ -95,7 +95,7 @@ def with_names(old: bytes, names: tuple[str, ...], signer: KeyPair, *, at: datet
 
 
 def cross_signed(authority_certificate: bytes, signer: KeyPair, *, at: datetime.datetime) -> bytes:
-    """An authority's certificate, signed by another one: who trusts that one trusts both."""
+    """Cross-sign a CA certificate, so that clients that trust `signer` trust both CAs."""
     own, other = pem.certificates(authority_certificate)[0], pem.certificates(signer.certificate)[0]
     end = min(own.not_valid_after_utc, other.not_valid_after_utc)
     return _sign(_copy(own, other, at, end), pem.private_key(signer.key))
@@ -108,7 +108,7 @@ def _copy(
     end: datetime.datetime,
     names: x509.SubjectAlternativeName | None = None,
 ) -> x509.CertificateBuilder:
-    """The same subject, key and extensions, with this issuer and new dates; `names` replace its own."""
+    """Copy the subject, key and extensions, with this issuer and new dates. `names` replaces the SANs."""
     authority_key = _authority_key(authority)
     builder = (
         x509.CertificateBuilder()
@@ -121,14 +121,14 @@ def _copy(
     )
     replaced = {authority_key.oid, *((names.oid,) if names else ())}
     for extension in certificate.extensions:
-        if extension.oid not in replaced:  # openssl's authorities name their own key in the first
+        if extension.oid not in replaced:  # a CA from openssl has its own authority key identifier
             builder = builder.add_extension(extension.value, extension.critical)
     builder = builder.add_extension(names, False) if names else builder
     return builder.add_extension(authority_key, False)
 
 
 def request(profile: Profile, key: pem.PrivateKey) -> bytes:
-    """A certificate signing request (PEM) for the subject and names of `profile`."""
+    """Create a certificate signing request (PEM) for the subject and names of `profile`."""
     builder = x509.CertificateSigningRequestBuilder().subject_name(_subject(profile))
     if profile.names:
         builder = builder.add_extension(x509.SubjectAlternativeName(general_names(profile.names)), False)
@@ -136,7 +136,7 @@ def request(profile: Profile, key: pem.PrivateKey) -> bytes:
 
 
 def general_names(names: tuple[str, ...]) -> list[x509.GeneralName]:
-    """Subject alternative names: IP addresses and DNS names."""
+    """Convert IP addresses and DNS names to subject alternative names."""
     try:
         return [
             x509.IPAddress(ipaddress.ip_address(n)) if addresses.is_ip(n) else x509.DNSName(n) for n in names
@@ -149,7 +149,7 @@ def general_names(names: tuple[str, ...]) -> list[x509.GeneralName]:
 
 
 def _subject(profile: Profile) -> x509.Name:
-    """X.520 limits common names to 64 characters; `system:node:` with a Node's name may have 75."""
+    """Build the subject without X.520's limit of 64 characters: a kubelet's common name may have 75."""
     groups = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, name) for name in profile.organizations]
     return x509.Name([*groups, x509.NameAttribute(NameOID.COMMON_NAME, profile.common_name, _validate=False)])
 

@@ -22,10 +22,10 @@ def problems(
     at: datetime.datetime,
     renew_days: int = 0,
 ) -> tuple[str, ...]:
-    """All problems of a certificate, as predicates ("lacks the name 10.0.0.5").
+    """Return all problems of a certificate, as phrases that follow its name ("lacks the name 10.0.0.5").
 
-    Any authority in `signer` may have signed it. Expiry in fewer than `renew_days` days is a problem, unless
-    the authority expires no later.
+    Any CA in `signer` may have signed it. Expiry in fewer than `renew_days` days is a problem, unless the CA
+    expires no later than the certificate.
     """
     try:
         leaf, authorities = pem.certificates(certificate)[0], pem.certificates(signer)
@@ -33,7 +33,7 @@ def problems(
         return ("is not a readable certificate",)
     issuer = next((a for a in authorities if is_signed_by(leaf, a)), None)
     if issuer is None:
-        return (f"is not signed by the authority {_common_name(authorities[0].subject)}",)
+        return (f"is not signed by the CA {_common_name(authorities[0].subject)}",)
     renew_within = renew_days if leaf.not_valid_after_utc < issuer.not_valid_after_utc else 0
     return (
         *_key_problems(leaf, key),
@@ -44,23 +44,23 @@ def problems(
 
 
 def authority_problems(certificate: bytes, key: bytes, *, at: datetime.datetime) -> tuple[str, ...]:
-    """Why a certificate and key cannot be used as an authority, as predicates."""
+    """Return the reasons why a certificate and key cannot be used as a CA, phrased as in `problems`."""
     try:
         parsed = pem.certificates(certificate)[0]
     except ValueError:
         return ("is not a readable certificate",)
-    kind_problem = () if is_authority(parsed) else ("is not an authority's certificate",)
+    kind_problem = () if is_authority(parsed) else ("is not a CA certificate",)
     return (*kind_problem, *_key_problems(parsed, key), *_time_problems(parsed, at, 0))
 
 
 def client_problems(certificate: bytes, key: bytes, *, at: datetime.datetime) -> tuple[str, ...]:
-    """Why a certificate and key cannot be used as a client, as predicates."""
+    """Return the reasons why a client cannot use a certificate and key, phrased as in `problems`."""
     try:
         parsed = pem.certificates(certificate)[0]
     except ValueError:
         return ("is not a readable certificate",)
     is_unusable = _has_extended_usages(parsed) and Usage.CLIENT not in usages(parsed)
-    usage_problem = ("is not meant for client auth",) if is_unusable else ()
+    usage_problem = ("lacks the extended key usage client auth",) if is_unusable else ()
     return (*_key_problems(parsed, key), *usage_problem, *_time_problems(parsed, at, 0))
 
 
@@ -69,7 +69,7 @@ def _has_extended_usages(certificate: x509.Certificate) -> bool:
 
 
 def trust_problems(authorities: bytes) -> tuple[str, ...]:
-    """Why these authorities cannot be used to verify a server, as predicates."""
+    """Return the reasons why these CAs cannot be used to verify a server, phrased as in `problems`."""
     try:
         pem.certificates(authorities)
     except ValueError:
@@ -78,12 +78,12 @@ def trust_problems(authorities: bytes) -> tuple[str, ...]:
 
 
 def days_left(certificate: bytes, at: datetime.datetime) -> int:
-    """Whole days until it expires; negative after that."""
+    """Return the whole days until the certificate expires. The result is negative after that."""
     return _days_left(pem.certificates(certificate)[0], at)
 
 
 def node_name(certificate: bytes) -> str | None:
-    """The Node in a kubelet's certificate; None for other certificates and unreadable ones."""
+    """Return the Node name in a kubelet's certificate, or None for other or unreadable certificates."""
     try:
         name = _common_name(pem.certificates(certificate)[0].subject)
     except ValueError:
@@ -94,7 +94,7 @@ def node_name(certificate: bytes) -> str | None:
 
 
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether the authority signed it, and its issuer is the authority's subject."""
+    """Return whether the CA signed the certificate, and the issuer matches the CA's subject."""
     try:
         certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):
@@ -103,7 +103,7 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def is_issued_by(certificate: bytes, authority: bytes) -> bool:
-    """`is_signed_by` for PEM; False when one of them has no readable certificate."""
+    """Apply `is_signed_by` to PEM data. Return False if either certificate is unreadable."""
     try:
         return is_signed_by(pem.certificates(certificate)[0], pem.certificates(authority)[0])
     except ValueError:
@@ -111,7 +111,7 @@ def is_issued_by(certificate: bytes, authority: bytes) -> bool:
 
 
 def is_authority(certificate: x509.Certificate) -> bool:
-    """Whether its basic constraints allow it to sign certificates."""
+    """Return whether the certificate's basic constraints allow it to sign certificates."""
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:
@@ -119,7 +119,7 @@ def is_authority(certificate: x509.Certificate) -> bool:
 
 
 def allows_authorities(certificate: x509.Certificate) -> bool:
-    """Whether its path length allows another authority below it."""
+    """Return whether the certificate's path length allows a subordinate CA."""
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length != 0
     except x509.ExtensionNotFound:
@@ -127,7 +127,7 @@ def allows_authorities(certificate: x509.Certificate) -> bool:
 
 
 def matches_key(certificate: x509.Certificate, key: bytes) -> bool:
-    """Whether `key` (PEM) is the private half of the certificate's key."""
+    """Return whether `key` (PEM) is the private key of the certificate."""
     try:
         return pem.spki(pem.private_key(key).public_key()) == pem.spki(certificate.public_key())  # type: ignore[arg-type]
     except ValueError:
@@ -135,7 +135,7 @@ def matches_key(certificate: x509.Certificate, key: bytes) -> bool:
 
 
 def alternative_names(certificate: x509.Certificate) -> frozenset[str]:
-    """Its subject alternative names, DNS names in lower case."""
+    """Return the certificate's subject alternative names, with DNS names in lower case."""
     try:
         value = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -145,7 +145,7 @@ def alternative_names(certificate: x509.Certificate) -> frozenset[str]:
 
 
 def usages(certificate: x509.Certificate) -> frozenset[Usage]:
-    """Its extended key usages, as far as kubeboot uses them."""
+    """Return those extended key usages of the certificate that kubeboot uses."""
     try:
         value = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
@@ -156,7 +156,7 @@ def usages(certificate: x509.Certificate) -> frozenset[Usage]:
 def _key_problems(certificate: x509.Certificate, key: bytes | None) -> tuple[str, ...]:
     if key is None:
         return ("has no private key",)
-    return () if matches_key(certificate, key) else ("does not belong to its private key",)
+    return () if matches_key(certificate, key) else ("does not match its private key",)
 
 
 def _subject_problems(certificate: x509.Certificate, profile: Profile) -> tuple[str, ...]:
@@ -185,11 +185,11 @@ def _content_problems(leaf: x509.Certificate, profile: Profile) -> tuple[str, ..
             else ()
         ),
         *(
-            (f"is not meant for {_join(frozenset(str(u) for u in missing_usages))}",)
+            (f"lacks the extended key usage {_join(frozenset(str(u) for u in missing_usages))}",)
             if missing_usages
             else ()
         ),
-        *(("is an authority's certificate",) if is_authority(leaf) else ()),
+        *(("is a CA certificate",) if is_authority(leaf) else ()),
     )
 
 

@@ -14,10 +14,11 @@ _NOTHING = "nothing"
 _UNSUPPORTED = ("exec", "auth-provider", "username")
 """Credentials that need another program, or that API servers no longer accept."""
 _PRINT_KUBECONFIG = (
-    "`sudo kubeboot kubeconfig` on a control plane prints one with a certificate: use it with --kubeconfig"
+    "print a kubeconfig with a client certificate by running `sudo kubeboot kubeconfig` on a control plane,"
+    " and pass it with --kubeconfig"
 )
-_USE_CONTEXT = "`kubectl config use-context NAME --kubeconfig FILE` chooses one"
-_VIEW_KUBECONFIG = "`kubectl config view --kubeconfig FILE` shows its content"
+_USE_CONTEXT = "select a context with `kubectl config use-context NAME --kubeconfig FILE`"
+_VIEW_KUBECONFIG = "inspect the file with `kubectl config view --kubeconfig FILE`"
 
 
 class UnusableKubeconfig(ValueError):
@@ -64,12 +65,12 @@ class Kubeconfig:
 
     @property
     def context(self) -> str:
-        """The context's name, as in kubeadm."""
+        """Return the name of the context, as kubeadm forms it."""
         return f"{self.user}@{self.cluster}" if self.user else ""
 
 
 def encode(config: Kubeconfig) -> bytes:
-    """A kubeconfig file; without a user it has a cluster only, as in cluster-info."""
+    """Return the content of a kubeconfig file. Without a user it has only a cluster, as in cluster-info."""
     user = _user(config)
     context = {"cluster": config.cluster, "user": config.user}
     data: dict[str, Any] = {
@@ -84,7 +85,7 @@ def encode(config: Kubeconfig) -> bytes:
 
 
 def decode(data: bytes | str) -> Kubeconfig:
-    """The current context of a kubeconfig, or its only cluster if it has no contexts; else ValueError."""
+    """Parse the current context, or the only cluster if there are no contexts. Raise ValueError otherwise."""
     try:
         document = render.load_untrusted(data)
         context = _current_context(document)
@@ -99,16 +100,14 @@ def decode(data: bytes | str) -> Kubeconfig:
 
 
 def differences(actual: Kubeconfig, expected: Kubeconfig) -> tuple[str, ...]:
-    """Differences in server, trust and credential files, as predicates. Certificates are not examined."""
+    """Describe the differences in server, CA and credential files. Client certificates are not examined."""
     fields = (
         ("points at {} instead of {}", actual.server, expected.server),
         ("verifies its server as {} instead of {}", actual.tls_server_name, expected.tls_server_name),
         ("reads its certificate from {} instead of {}", actual.certificate_file, expected.certificate_file),
         ("reads its key from {} instead of {}", actual.key_file, expected.key_file),
     )
-    trust = (
-        () if _contains_authorities(actual.authority, expected.authority) else ("trusts another authority",)
-    )
+    trust = () if _contains_authorities(actual.authority, expected.authority) else ("trusts a different CA",)
     return (
         *(text.format(has or _NOTHING, wants or _NOTHING) for text, has, wants in fields if has != wants),
         *trust,
@@ -189,7 +188,7 @@ def _impersonation(user: Mapping[str, Any]) -> Impersonation | None:
 
 
 def _require_supported(cluster: Mapping[str, Any], user: Mapping[str, Any]) -> None:
-    """Raise Unusable for unsupported and contradictory fields."""
+    """Raise UnusableKubeconfig for unsupported or contradictory fields."""
     unsupported = next((name for name in _UNSUPPORTED if user.get(name)), "")
     if unsupported:
         raise UnusableKubeconfig(
@@ -203,7 +202,7 @@ def _require_supported(cluster: Mapping[str, Any], user: Mapping[str, Any]) -> N
     authorities = cluster.get("certificate-authority-data") or cluster.get("certificate-authority")
     if authorities and cluster.get("insecure-skip-tls-verify"):
         raise UnusableKubeconfig(
-            "a kubeconfig with an authority and `insecure-skip-tls-verify`: remove one of them"
+            "a kubeconfig with both a CA and `insecure-skip-tls-verify`: remove one of them"
         )
 
 
@@ -214,20 +213,22 @@ def _current_context(document: Mapping[str, Any]) -> Mapping[str, Any]:
     names = [str(row["name"]) for row in contexts]
     if not name:
         raise UnusableKubeconfig(
-            f"a kubeconfig without a current context; it has {', '.join(names)}", _USE_CONTEXT
+            f"a kubeconfig without a current context; its contexts are {', '.join(names)}", _USE_CONTEXT
         )
     if names and name not in names:
-        text = f"a kubeconfig without its current context `{name}`; it has {', '.join(names)}"
+        text = (
+            f"a kubeconfig whose current context `{name}` does not exist; its contexts are {', '.join(names)}"
+        )
         raise UnusableKubeconfig(text, _USE_CONTEXT)
     return _find_entry(document, "context", name)
 
 
 def _find_entry(document: Mapping[str, Any], field: str, name: str | None) -> Mapping[str, Any]:
-    """The entry of this name, or the first one if there are no contexts."""
+    """Return the entry with this name, or the first entry if there are no contexts."""
     rows: Sequence[Mapping[str, Any]] = document.get(f"{field}s") or ()
     row = next((row for row in rows if name is None or row["name"] == name), None)
     if row is None and name and document.get("contexts"):
-        raise UnusableKubeconfig(f"a kubeconfig without the {field} `{name}` of its current context")
+        raise UnusableKubeconfig(f"a kubeconfig whose current context refers to the missing {field} `{name}`")
     entry: Mapping[str, Any] | None = (row or {})[field]
     if entry is None:
         raise UnusableKubeconfig(f"a kubeconfig whose {field} `{name}` is empty")

@@ -12,19 +12,19 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
-# Authorities of Cluster API, and of kubeadm until 2023, have the serial number 0. Kubernetes accepts it.
+# CAs from Cluster API, and from kubeadm until 2023, have the serial number 0. Kubernetes accepts it.
 warnings.filterwarnings("ignore", "Parsed a (negative )?serial number")
 
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\r?\n.*?-----END \1-----\r?\n?", re.DOTALL)
 
 
 def blocks(data: bytes, kind: str) -> tuple[bytes, ...]:
-    """All blocks whose label ends in `kind`, unchanged."""
+    """Return all blocks whose label ends in `kind`, unchanged."""
     return tuple(m[0] for m in _BLOCK.finditer(data) if m[1].endswith(kind.encode()))
 
 
 def certificates(data: bytes) -> tuple[x509.Certificate, ...]:
-    """All certificates, in order; ValueError when one cannot be read, or there is none."""
+    """Return all certificates in order. Raise ValueError if one is unreadable or there are none."""
     parsed = tuple(x509.load_pem_x509_certificate(block) for block in blocks(data, "CERTIFICATE"))
     if not parsed:
         raise ValueError("no certificate")
@@ -32,7 +32,7 @@ def certificates(data: bytes) -> tuple[x509.Certificate, ...]:
 
 
 def private_key(data: bytes) -> PrivateKey:
-    """The first RSA or ECDSA private key; ValueError when there is none."""
+    """Return the first RSA or ECDSA private key. Raise ValueError if there is none."""
     for block in blocks(data, "PRIVATE KEY"):
         try:
             key = serialization.load_pem_private_key(block, None)
@@ -44,13 +44,13 @@ def private_key(data: bytes) -> PrivateKey:
 
 
 def public_keys(data: bytes) -> tuple[PublicKey, ...]:
-    """All RSA and ECDSA public keys."""
+    """Return all RSA and ECDSA public keys."""
     keys = [serialization.load_pem_public_key(block) for block in blocks(data, "PUBLIC KEY")]
     return tuple(key for key in keys if isinstance(key, PublicKey))
 
 
 def has_public_key(data: bytes, key: PrivateKey) -> bool:
-    """Whether the public keys in `data` include that of a private key."""
+    """Return whether `data` includes the public key of a private key."""
     try:
         return spki(key.public_key()) in map(spki, public_keys(data))
     except ValueError:
@@ -58,12 +58,12 @@ def has_public_key(data: bytes, key: PrivateKey) -> bool:
 
 
 def encode_certificate(certificate: x509.Certificate) -> bytes:
-    """A CERTIFICATE block."""
+    """Encode a certificate as a CERTIFICATE block."""
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
 def encode_key(key: PrivateKey) -> bytes:
-    """An EC PRIVATE KEY or RSA PRIVATE KEY block, as kubeadm writes them."""
+    """Encode a key as an EC PRIVATE KEY or RSA PRIVATE KEY block, as kubeadm does."""
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.TraditionalOpenSSL,
@@ -72,10 +72,10 @@ def encode_key(key: PrivateKey) -> bytes:
 
 
 def encode_public_key(key: PublicKey) -> bytes:
-    """A PUBLIC KEY block (PKIX), as in sa.pub."""
+    """Encode a key as a PUBLIC KEY block (PKIX), as in sa.pub."""
     return key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
 def spki(key: PublicKey) -> bytes:
-    """SubjectPublicKeyInfo in DER, which identifies a key; a CA pin is its digest."""
+    """Return the SubjectPublicKeyInfo in DER, which identifies a key. A CA pin is its digest."""
     return key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)

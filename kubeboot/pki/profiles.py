@@ -1,4 +1,4 @@
-"""Tables of a cluster's authorities, certificates and kubeconfig users, with kubeadm's names and paths."""
+"""Tables of a cluster's CAs, certificates and kubeconfig users, with kubeadm's names and paths."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ class Profile:
     usages: tuple[Usage, ...] = CLIENT
     names: tuple[str, ...] = ()
     former_names: tuple[str, ...] = ()
-    """Names that it must not have unless they are in `names`. It may have any other."""
+    """Names that the certificate must not have, unless they are in `names`. Other extra names are allowed."""
 
 
 @dataclasses.dataclass(frozen=True)
 class CertificateSettings:
-    """The settings of a machine and its cluster from which the names in certificates follow."""
+    """The settings of a machine and its cluster that determine the names in certificates."""
 
     node: str
     address: str
@@ -56,7 +56,7 @@ class CertificateSettings:
 
 @dataclasses.dataclass(frozen=True)
 class Authority:
-    """A self-signed authority; `file` is relative to DIRECTORY, without suffix."""
+    """A self-signed CA. `file` is relative to PKI_DIRECTORY and has no suffix."""
 
     name: str
     file: str
@@ -110,7 +110,7 @@ class Certificate:
     names: Callable[[CertificateSettings], tuple[str, ...]] = _no_names
 
     def profile(self, settings: CertificateSettings) -> Profile:
-        """Its content on one machine, without duplicate names."""
+        """Return the certificate's content for one machine, without duplicate names."""
         names = tuple(dict.fromkeys(self.names(settings)))
         common_name = self.common_name.format(node=settings.node)
         return Profile(common_name, usages=self.usages, names=names, former_names=settings.former_sans)
@@ -120,8 +120,8 @@ class Certificate:
 class Identity:
     """A client with a kubeconfig.
 
-    `local`: it uses the API server on its own machine, and its certificate is the one of the same name in
-    CERTIFICATES. The kubeconfigs of the others contain theirs.
+    A `local` client uses the API server on its own machine, and the certificate of the same name in
+    CERTIFICATES. The other clients have their certificates embedded in their kubeconfigs.
     """
 
     name: str
@@ -131,12 +131,12 @@ class Identity:
 
     @property
     def path(self) -> str:
-        """The kubeconfig's path."""
+        """Return the path of the kubeconfig."""
         return f"{KUBECONFIG_DIRECTORY}/{self.name}.conf"
 
     @property
     def profile(self) -> Profile:
-        """The content of its certificate."""
+        """Return the content of the client certificate."""
         return Profile(self.common_name, self.organizations, CLIENT)
 
 
@@ -181,7 +181,7 @@ IDENTITIES = (
 
 
 def component_kubeconfig(name: str) -> str:
-    """The file that the pod of a `local` identity mounts at the path of its kubeconfig."""
+    """Return the file that the pod of a `local` identity mounts at the path of its kubeconfig."""
     return f"{PKI_DIRECTORY}/{name}/client.conf"
 
 
@@ -190,5 +190,5 @@ NODE_USER_PREFIX = "system:node:"
 
 
 def kubelet_profile(node: str) -> Profile:
-    """A kubelet's client certificate, with the user name and group that Node authorization needs."""
+    """Return a kubelet's client profile, with the user name and group that Node authorization needs."""
     return Profile(f"{NODE_USER_PREFIX}{node}", ("system:nodes",), CLIENT)

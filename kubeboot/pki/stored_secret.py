@@ -1,4 +1,4 @@
-"""Whether an API server can decrypt what etcd has, by its EncryptionConfiguration."""
+"""Decryption of values in etcd with an API server's EncryptionConfiguration."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from kubeboot import render
 
 
 def can_decrypt(configuration: bytes, value: bytes) -> bool:
-    """Whether the configuration has the key of a value, `k8s:enc:PROVIDER:VERSION:KEY:…`.
+    """Return whether the configuration has the key for a value of the form `k8s:enc:PROVIDER:VERSION:KEY:…`.
 
-    With secretbox, which kubeboot uses, the key itself is tried. For other providers its name decides.
+    With secretbox, which kubeboot uses, decryption is attempted. For other providers, only the key's name is
+    compared.
     """
     _, _, provider, _, name, _ = value.split(b":", 5)
     keys = [key for known, key in _keys(configuration, provider.decode()) if known == name.decode()]
@@ -22,7 +23,7 @@ def can_decrypt(configuration: bytes, value: bytes) -> bool:
 
 
 def decrypt(configuration: bytes, value: bytes) -> bytes | None:
-    """The plaintext of a stored value; None without its key, or for a provider other than secretbox."""
+    """Decrypt a stored value. Return None if its key is missing or its provider is not secretbox."""
     if not value.startswith(b"k8s:enc:"):
         return value
     *_, name, encrypted = value.split(b":", 5)
@@ -31,7 +32,7 @@ def decrypt(configuration: bytes, value: bytes) -> bytes | None:
 
 
 def _keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
-    """The name of each key of a provider, and the key."""
+    """Yield the name and the secret of each key of a provider."""
     for section in (render.load(configuration) or {}).get("resources", ()):
         for entry in section["providers"]:
             settings = entry.get(provider) or {}

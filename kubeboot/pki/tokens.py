@@ -26,29 +26,29 @@ _PATTERN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
 
 @dataclasses.dataclass(frozen=True)
 class BootstrapToken:
-    """A token: its id is public, its secret is not shown in `repr`."""
+    """A bootstrap token. Its id is public; its secret is not shown in `repr`."""
 
     id: str
     secret: str = dataclasses.field(repr=False)
 
     @property
     def text(self) -> str:
-        """`id.secret`, which must not be logged."""
+        """Return the token as `id.secret`, which must not be logged."""
         return f"{self.id}.{self.secret}"
 
     @property
     def object_name(self) -> str:
-        """The name of its Secret in kube-system."""
+        """Return the name of the token's Secret in kube-system."""
         return SECRET_PREFIX + self.id
 
     @property
     def user(self) -> str:
-        """The API user name of clients with this token."""
+        """Return the API user name of clients that use this token."""
         return f"system:bootstrap:{self.id}"
 
 
 def generate() -> BootstrapToken:
-    """A new random token; its secret has 83 bits."""
+    """Create a random token. Its secret has 83 bits of entropy."""
     return BootstrapToken(_random(6), _random(16))
 
 
@@ -57,7 +57,7 @@ def parse(text: str) -> BootstrapToken:
     match = _PATTERN.fullmatch(text.strip())
     if match is None:
         raise errors.UsageProblem(
-            f"this is not a bootstrap token: {_format_problem(text.strip())}",
+            f"the bootstrap token is invalid: {_format_problem(text.strip())}",
             hint="a token is 6 characters, a dot and 16 characters, each a-z or 0-9; "
             "`kubeboot token create` on a control plane prints a new one",
             reason="KB_TOKEN_FORMAT",
@@ -70,7 +70,7 @@ def _random(length: int) -> str:
 
 
 def _format_problem(text: str) -> str:
-    """What is wrong with a malformed token, without showing it."""
+    """Describe what is wrong with a malformed token, without showing the token."""
     parts = text.split(".")
     if len(parts) != 2:
         return f"it has {len(parts) - 1} dots instead of 1"
@@ -93,7 +93,7 @@ def sign_cluster_info(content: str, token: BootstrapToken) -> str:
 
 
 def verify_cluster_info(signature: str, content: str, token: BootstrapToken) -> bool:
-    """Whether the content was signed with this token."""
+    """Return whether the content was signed with this token."""
     header, dots, encoded_mac = signature.partition("..")
     try:
         header_fields = json.loads(_decode(header))
@@ -113,24 +113,24 @@ def _mac(header: str, content: str, token: BootstrapToken) -> bytes:
 
 
 def encode(data: bytes) -> str:
-    """Base64 as in a JSON Web Token."""
+    """Encode data in Base64 as a JSON Web Token does."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 def _decode(text: str) -> bytes:
     data = text.encode("ascii")
     if b"+" in data or b"/" in data:  # Python accepts them, from 3.15 on with a warning
-        raise ValueError("it is not in the URL-safe alphabet of Base64")
+        raise ValueError("the text is not URL-safe Base64")
     return base64.b64decode(data + b"=" * (-len(data) % 4), altchars=b"-_", validate=True)
 
 
-# Pins (`sha256:<hex>`) of an authority's public key, by which joining machines verify the cluster.
+# Pins (`sha256:<hex>`) of a CA's public key, with which joining machines verify the cluster.
 
 _PIN = re.compile(r"sha256:[0-9a-f]{64}")
 
 
 def pin(certificate: bytes) -> str:
-    """The pin of the first certificate (PEM): the digest of its public key, which a renewed CA keeps."""
+    """Return the pin of the first certificate (PEM): the digest of its public key, which renewal keeps."""
     key = pem.certificates(certificate)[0].public_key()
     return "sha256:" + hashlib.sha256(pem.spki(key)).hexdigest()  # type: ignore[arg-type]
 
@@ -148,7 +148,7 @@ def parse_pin(text: str) -> str:
 
 
 def is_pinned(certificate: bytes, pins: Iterable[str]) -> bool:
-    """Whether the authority is pinned; False for an unreadable certificate."""
+    """Return whether the CA matches one of the pins. An unreadable certificate matches none."""
     try:
         actual = pin(certificate)
     except ValueError:
@@ -157,8 +157,8 @@ def is_pinned(certificate: bytes, pins: Iterable[str]) -> bool:
 
 
 def read_jwt_part(token: bytes, part: int) -> Any:  # noqa: ANN401 - JSON is untyped
-    """The header (0) or the claims (1) of a JSON Web Token, whose signature is not verified.
+    """Return the header (0) or the claims (1) of a JSON Web Token, without verifying its signature.
 
-    IndexError or ValueError for anything else.
+    Raise IndexError or ValueError if the token is malformed.
     """
     return json.loads(_decode(token.split(b".")[part].decode("ascii")))

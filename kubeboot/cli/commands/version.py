@@ -1,4 +1,4 @@
-"""kubeboot version."""
+"""The `kubeboot version` command."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kubeboot.cli.runtime import current_runtime
 )
 @click.pass_context
 def version(ctx: click.Context) -> int:
-    """Print the versions of kubeboot and Python, and the supported ones of Kubernetes."""
+    """Print the versions of kubeboot and Python, and the supported Kubernetes versions."""
     from kubeboot.config import versions
 
     python = platform.python_version()

@@ -15,7 +15,7 @@ _DOCKER_HUB = frozenset(
     {"index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com"}
 )
 """Host names of Docker Hub, which containerd knows as docker.io."""
-_LIKE = "write it like https://mirror.example.org/k8s"
+_LIKE = "use a URL such as https://mirror.example.org/k8s"
 
 
 def _files(spec: ClusterSpec) -> Iterator[Problem]:
@@ -38,31 +38,33 @@ def _mirrors(spec: ClusterSpec) -> Iterator[Problem]:
     for key, mirrors in spec.artifacts.mirrors.items():
         path = ("artifacts", "mirrors", key)
         if wrong := _check_url(key, ("https",)):
-            yield Problem(path, f"`{_masked(key)}` {wrong}", "write it like https://dl.k8s.io")
+            yield Problem(path, f"`{_masked(key)}` {wrong}", "use a URL such as https://dl.k8s.io")
         if not mirrors:
-            yield Problem(path, "has no mirror", "add one, or remove the line")
+            yield Problem(path, "lists no mirror", "add a mirror, or remove this entry")
         for n, text in enumerate(mirrors):
             if wrong := _check_url(text):
                 yield Problem((*path, n), f"`{_masked(text)}` {wrong}", _LIKE)
 
 
 def _delivery(spec: ClusterSpec) -> Iterator[Problem]:
-    """`fetch` cannot use a bundle or directory, which are on the workstation; `bundle` needs a bundle."""
+    """Check that `fetch` is not combined with a bundle or directory, and that `bundle` has a bundle."""
     path, artifacts = ("artifacts", "delivery"), spec.artifacts
     if artifacts.delivery == "fetch" and artifacts.is_offline:
-        yield Problem(path, "is `fetch`, but a bundle or directory is set", "keep one of them")
+        yield Problem(path, "is `fetch`, but a bundle or directory is set", "remove one of the two settings")
     if artifacts.delivery == "bundle" and not artifacts.bundle:
-        yield Problem(path, "is `bundle`, but no bundle is set", "set artifacts.bundle, or --bundle")
+        yield Problem(path, "is `bundle`, but no bundle is set", "set artifacts.bundle, or pass --bundle")
 
 
 def _registries(spec: ClusterSpec) -> Iterator[Problem]:
     for n, registry in enumerate(spec.registries):
         path: FieldPath = ("registries", n)
         if registry.host != ANY_REGISTRY and (wrong := _host(registry.host)):
-            yield Problem((*path, "host"), f"`{_masked(registry.host)}` {wrong}", "write it like docker.io")
+            yield Problem(
+                (*path, "host"), f"`{_masked(registry.host)}` {wrong}", "use a host name such as docker.io"
+            )
         if registry.host in _DOCKER_HUB:
             message = f"`{registry.host}` is Docker Hub, which containerd knows as docker.io"
-            yield Problem((*path, "host"), message, "write it as docker.io")
+            yield Problem((*path, "host"), message, "use docker.io instead")
         for field, texts in (("server", (registry.server,)), ("mirrors", registry.mirrors)):
             for m, text in enumerate(texts):
                 if text is not None and (wrong := _check_url(text)):
@@ -70,34 +72,36 @@ def _registries(spec: ClusterSpec) -> Iterator[Problem]:
                     yield Problem(where, f"`{_masked(text)}` {wrong}", _LIKE)
     for host, count in Counter(registry.host for registry in spec.registries).items():
         if count > 1:
-            yield Problem(("registries",), f"`{_masked(host)}` is listed {count} times", "keep one of them")
+            yield Problem(
+                ("registries",), f"`{_masked(host)}` is listed {count} times", "keep only one entry"
+            )
 
 
 def _host(text: str) -> str | None:
     wrong, _ = syntax.check_repository(text)
-    return wrong or ("is more than a host name" if "/" in text else None)
+    return wrong or ("must be a host name without a path" if "/" in text else None)
 
 
 def _check_url(text: str, schemes: tuple[str, ...] = ("https", "http")) -> str | None:
-    """What is wrong with a base URL; None if it is valid."""
+    """Return the problem with a base URL, or None if the URL is valid."""
     try:
         parts = urlsplit(text)
         port = parts.port
     except ValueError:
         return "is not a URL"
     if parts.scheme not in schemes or not parts.hostname or port == 0:
-        return f"is not a URL of {' or '.join(schemes)}"
+        return f"is not a valid {' or '.join(schemes)} URL"
     if parts.username is not None or parts.password is not None:
-        return "contains a password; put it in a file, and name that in credentialsFile"
+        return "contains credentials; put them in a file, and set credentialsFile to its path"
     if parts.query or parts.fragment:
-        return "has more than a host and a path"
+        return "must not have a query or a fragment"
     if any(not c.isprintable() or c in " \"'\\<>" for c in text):
         return "contains a character that is not allowed in URLs"
     return None
 
 
 def _masked(text: str) -> str:
-    """A URL with its password masked."""
+    """Return a URL with its password masked."""
     head, at, rest = text.rpartition("@")
     return f"{head.partition('://')[0]}://***@{rest}" if at and "://" in head else text
 
