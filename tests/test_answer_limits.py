@@ -33,7 +33,7 @@ def test_an_answer_without_end_is_cut_at_its_largest_size() -> None:
 
 def test_an_answer_of_one_byte_a_second_ends_in_time() -> None:
     sender = Sender(1, 1.0)
-    with pytest.raises(TooSlow, match="only 11 bytes came in time"):
+    with pytest.raises(TooSlow, match="only 11 bytes arrived in time"):
         receive(sender, AnswerLimits(10, 1 << 20, lambda: sender.now), 100)
     assert sender.now < 12.0
 

@@ -38,7 +38,7 @@ def test_a_pipe_is_read_to_its_end_also_when_its_writer_comes_late(tmp_path: Pat
 def test_a_pipe_that_nobody_writes_into_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(user_files, "PIPE_TIMEOUT", 0.01)
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(OSError, match="Nobody writes"):
+    with pytest.raises(OSError, match="No process is writing"):
         user_files.read(tmp_path / "pipe", 10)
 
 

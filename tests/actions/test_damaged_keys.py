@@ -83,7 +83,7 @@ def test_by_force_a_machine_is_reset_that_cannot_tell_the_cluster(keys: dict[str
 
 @pytest.mark.parametrize("file", ["ca.crt", "ca.key", "sa.key", "sa.pub", "front-proxy-ca.key"])
 def test_a_join_with_damaged_keys_is_refused(keys: dict[str, bytes], file: str) -> None:
-    with pytest.raises(errors.KubebootError, match="not this cluster's certificates") as caught:
+    with pytest.raises(errors.KubebootError, match="do not belong to this cluster") as caught:
         cluster_access.obtain_shared_files(NoApi(), damaged(keys, file), None, keys["ca.crt"], None)
     assert caught.value.reason == "KB_OTHER_CLUSTER"
 

@@ -49,7 +49,7 @@ CHANGED = {
     "etcd/data-script": "create /usr/local/lib/kubeboot/etcd-data",
     "etcd/data-service": "create /etc/systemd/system/kubeboot-etcd-data.service",
     "etcd/data-watch": "start kubeboot-etcd-data.path",
-    "etcd/manifest": f"write {WAITING} as etcd's manifest from its next start on",
+    "etcd/manifest": f"write {WAITING}, which becomes etcd's manifest at its next start",
     "kubeconfig/controller-manager": "create /etc/kubernetes/pki/controller-manager/client.conf",
     "kubeconfig/scheduler": "create /etc/kubernetes/pki/scheduler/client.conf",
     "kubelet/config": "change /var/lib/kubelet/config.yaml",
@@ -122,7 +122,7 @@ def test_init_changes_what_is_new_and_nothing_else() -> None:
         "/run/flannel/10-flannel.conflist",
         "/var/lib/etcd-ssd/kubeboot-marker",
         *(
-            change.split()[1]
+            change.split()[1].rstrip(",")
             for change in CHANGED.values()
             if change.split()[1].startswith("/") and not change.endswith("/")
         ),

@@ -43,7 +43,7 @@ def test_init_plans_nothing_anew() -> None:
     with pytest.raises(errors.PreflightFailed, match="is not mounted") as raised:
         type_init(world)
     assert (raised.value.message, raised.value.reason) == (MISSING, "KB_ETCD_DATA_MISSING")
-    assert "etcd then starts by itself" in str(raised.value.hint)
+    assert "etcd then starts automatically" in str(raised.value.hint)
     assert differing(before, essence(world)) == {}
 
 

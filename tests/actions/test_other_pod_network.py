@@ -208,8 +208,8 @@ def test_a_reset_removes_its_own_and_names_what_the_other_network_leaves() -> No
     host.chains.append(Chain("ip", "filter", "cali-FORWARD"))
     host.write("/var/lib/calico/nodename", b"cp-1")
     assert other_pod_network.describe_leftovers(host) == (
-        "your pod network has left the links cali0123456789a, the packet rules in cali-FORWARD, "
-        "/var/lib/calico: a reboot removes links and packet rules; rm -r /var/lib/calico"
+        "your pod network has left behind the interfaces cali0123456789a, the packet rules in cali-FORWARD, "
+        "/var/lib/calico: a reboot removes interfaces and packet rules; rm -r /var/lib/calico"
     )
     plan = leave.plan_reset(host.name, reset_scope.read(host))
     assert not any("cali" in step.title for step in plan.steps)

@@ -109,7 +109,7 @@ def test_a_key_that_is_kept_elsewhere_is_brought_along(host: FakeHost, tmp_path:
     assert caught.value.reason == "KB_CA_KEY_MISSING"
     (tmp_path / "etcd").mkdir()
     (tmp_path / "etcd/ca.key").write_bytes(pem.encode_key(build.new_key()))
-    with pytest.raises(errors.KubebootError, match="does not belong to its private key"):
+    with pytest.raises(errors.KubebootError, match="does not match its private key"):
         go("etcd-server", ca_keys=tmp_path)
     (tmp_path / "etcd/ca.key").write_bytes(key)
     go("etcd-server", ca_keys=tmp_path)

@@ -150,7 +150,7 @@ def test_a_large_hole_is_refused_without_reading_it(written: bytes, scratch: Pat
     found = opened(scratch, written)
     if where == "after its end":
         os.truncate(scratch, 1 << 40)
-        assert "its end is damaged" in refusal(found)
+        assert "the end of the file is damaged" in refusal(found)
         return
     size, rest = 1 << 32, written[2 * oci.BLOCK :]
     with scratch.open("r+b") as file:
@@ -182,7 +182,7 @@ def test_a_missing_blob_is_named(written: bytes, scratch: Path, blob: str) -> No
 def test_an_extra_blob_is_named_though_its_sum_is_right(written: bytes, scratch: Path) -> None:
     extra = oci.blob_name(oci.digest(b"extra"))
     message = refusal(opened(scratch, assembled(contents_of(written) | {extra: b"extra"})))
-    assert f"{extra} is extra" in message
+    assert f"{extra} is unexpected" in message
 
 
 def test_a_blob_under_anothers_name_is_refused_and_named(written: bytes, scratch: Path) -> None:
@@ -236,7 +236,7 @@ def test_damage_shows_before_the_last_chunk(
 def test_an_image_that_is_not_there_is_refused(written: bytes, scratch: Path) -> None:
     found = opened(scratch, written)
     other = dataclasses.replace(found.catalog().image("etcd"), name="registry.k8s.io/etcd:4")
-    with pytest.raises(errors.ConfigInvalid, match="has no image"):
+    with pytest.raises(errors.ConfigInvalid, match=r"the image \S+ with digest \S+ is missing"):
         list(found.image(other))
 
 
@@ -248,7 +248,9 @@ def test_something_else_is_no_bundle(scratch: Path, data: bytes) -> None:
 def test_a_bundle_that_is_not_there_says_so(tmp_path: Path) -> None:
     absent = bundle.Bundle(tmp_path / "none.tar")
     for ask in (absent.verify, absent.catalog, absent.identity):
-        with pytest.raises(errors.ConfigInvalid, match=r"none\.tar: cannot be read: No such file") as caught:
+        with pytest.raises(
+            errors.ConfigInvalid, match=r"none\.tar: the file cannot be read: No such file"
+        ) as caught:
             ask()
         assert caught.value.hint
 

@@ -86,7 +86,7 @@ def test_a_directory_put_together_by_hand_needs_sums_alone(user: User, tmp_path:
 
 
 def test_a_directory_that_knows_too_little_says_what(user: User, tmp_path: Path) -> None:
-    with pytest.raises(errors.ConfigInvalid, match=r"https://dl\..* is not in a lock file") as caught:
+    with pytest.raises(errors.ConfigInvalid, match=r"https://dl\..* no lock file lists it") as caught:
         ReleaseSource(user.internet.release, directory.Directory(tmp_path, LockData())).catalog()
     assert "artifacts pull --to" in str(caught.value.hint)
 
@@ -179,7 +179,7 @@ def test_what_a_registry_says_when_it_refuses_a_push_is_shown(
         pytest.raises(errors.Unreachable) as caught,
     ):
         _push(user, tmp_path / "bundle.tar", f"{server.address}/k8s")
-    assert "answers 403 Forbidden: the quota of project k8s is  exceeded" in caught.value.message
+    assert "returned 403 Forbidden: the quota of project k8s is  exceeded" in caught.value.message
     assert "network" not in str(caught.value.hint) and "quota" in str(caught.value.hint)
 
 
@@ -231,7 +231,7 @@ def test_an_image_whose_digest_a_registry_could_not_have_is_not_pushed(user: Use
     bundle = mock.Mock(spec=Bundle, catalog=lambda: Catalog("v1.37.3", "amd64", (), (image,)))
     ways = user.ways()
     registries = Registries(ways.web, Mirrors(), user.credentials, ways.retries)
-    with pytest.raises(errors.ConfigInvalid, match="cannot be pushed: its digest is that of all"):
+    with pytest.raises(errors.ConfigInvalid, match="cannot be pushed: its digest covers all"):
         push.Pusher(registries, "127.0.0.1:1/k8s", ProgressCallbacks()).push(bundle)
 
 

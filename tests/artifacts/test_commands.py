@@ -171,7 +171,7 @@ def test_a_place_that_is_none_is_a_usage_error(prefix: str) -> None:
 def test_a_bundle_that_is_not_there_is_named(command: str, tmp_path: Path) -> None:
     ran = run("bundle", command, str(tmp_path / "none"))
     assert ran.code == 4
-    assert f"{tmp_path}/none: cannot be read" in ran.err
+    assert f"{tmp_path}/none: the file cannot be read" in ran.err
 
 
 def test_a_place_that_cannot_be_written_is_named(desk: Desk) -> None:

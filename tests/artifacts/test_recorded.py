@@ -115,9 +115,7 @@ def test_a_new_bundle_has_the_pinned_patch_although_an_old_one_is_configured(ear
 
 def test_a_patch_that_is_named_is_never_replaced(earlier_user: User) -> None:
     spec = load(f"artifacts: {{bundle: {earlier_user.root}/site.bundle}}\nkubernetesVersion: v1.37.3")
-    with pytest.raises(
-        errors.ConfigInvalid, match=r"holds Kubernetes v1\.37\.1 for amd64, and not v1\.37\.3"
-    ):
+    with pytest.raises(errors.ConfigInvalid, match=r"contains Kubernetes v1\.37\.1 for amd64, but v1\.37\.3"):
         sources.select_source(sources.with_available_patch(spec), "amd64")
 
 

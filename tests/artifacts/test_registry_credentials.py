@@ -102,16 +102,16 @@ def test_what_is_of_no_use_to_the_kubelet(data: object, why: str | None) -> None
     "data", [7, [], {}, {"auths": 7}, {"auths": {"r": 7}}, {"auths": {"r": {"auth": "%"}}}]
 )
 def test_credentials_that_are_none_are_refused(tmp_path: Path, data: object) -> None:
-    with pytest.raises(errors.ConfigInvalid, match="is not a file of registry credentials"):
+    with pytest.raises(errors.ConfigInvalid, match="is not a registry credentials file"):
         registry.read(login(tmp_path, data))
 
 
 def test_credentials_for_everybody_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(errors.ConfigInvalid, match="can be read by everybody") as caught:
+    with pytest.raises(errors.ConfigInvalid, match="is accessible to all users") as caught:
         registry.read(login(tmp_path, {"auths": {}}, 0o644))
     assert "chmod 600" in str(caught.value.hint)
 
 
 def test_credentials_that_are_not_there_are_named(tmp_path: Path) -> None:
-    with pytest.raises(errors.ConfigInvalid, match="none: cannot be read"):
+    with pytest.raises(errors.ConfigInvalid, match="none cannot be read"):
         registry.read(str(tmp_path / "none"))

@@ -27,7 +27,7 @@ def test_a_bundle_of_another_version_or_architecture_is_refused(tmp_path: Path) 
     spec = ClusterSpec(kubernetes_version="v1.37.3", artifacts=Artifacts(bundle=str(tmp_path / "b")))
     assert sources.select_source(spec, "amd64").catalog().kubernetes_version == "v1.37.3"
     for version, arch in (("v1.36.8", "amd64"), ("v1.37.3", "arm64")):
-        with pytest.raises(errors.ConfigInvalid, match=r"holds Kubernetes v1\.37\.3 for amd64") as caught:
+        with pytest.raises(errors.ConfigInvalid, match=r"contains Kubernetes v1\.37\.3 for amd64") as caught:
             sources.select_source(spec.model_copy(update={"kubernetes_version": version}), arch)
         assert f"--kubernetes-version {version} --arch {arch}" in str(caught.value.hint)
 
@@ -64,7 +64,7 @@ def test_with_locked_a_bundle_holds_what_the_lock_says(tmp_path: Path) -> None:
     lock.path.unlink()
     lock.add(LockData(files | {url["kubelet"]: Entry("0" * 64)}, images))
     with pytest.raises(
-        errors.ConfigInvalid, match=rf"another kubelet v1\.37\.3 than the lock.*instead of {'0' * 64}"
+        errors.ConfigInvalid, match=rf"kubelet v1\.37\.3 .* does not match the lock.*instead of {'0' * 64}"
     ):
         sources.select_source(spec, "amd64")
 
@@ -80,7 +80,7 @@ def test_a_source_that_is_not_there_is_named(tmp_path: Path, field: str) -> None
 def test_a_bundle_that_is_a_directory_is_one(tmp_path: Path) -> None:
     wanted = Artifacts(bundle=str(tmp_path), lock_file=str(tmp_path / "l"))
     source = sources.select_source(ClusterSpec(artifacts=wanted), "amd64")
-    with pytest.raises(errors.ConfigInvalid, match=f"and directory {tmp_path} needs it"):
+    with pytest.raises(errors.ConfigInvalid, match=f"is needed from directory {tmp_path}"):
         source.catalog()
 
 

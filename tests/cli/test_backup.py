@@ -99,10 +99,10 @@ def test_each_secret_opens_it() -> None:
     ("line", "code", "says"),
     [
         (f"restore {FILE} --passphrase-file=key.txt", 1, "the passphrase is wrong"),
-        (f"restore {FILE} --identity=key.txt", 1, "none of the given private keys"),
+        (f"restore {FILE} --identity=key.txt", 1, "not encrypted for any of the given private keys"),
         (f"restore {FILE} --identity=-", 1, "neither an age identity"),
         (f"restore {FILE}", 2, "no terminal"),
-        ("restore key.txt", 1, "does not begin like a backup"),
+        ("restore key.txt", 1, "does not start with the header of a backup"),
         (f"etcd snapshot status ./{FILE}", 1, "kubeboot backup extract"),
         ("backup verify .", 1, "not a regular file"),
         (f"backup create {FILE} --passphrase-file=key.txt", 2, "already exists"),

@@ -147,4 +147,4 @@ def test_every_command_that_reads_a_file_takes_it_in_both_ways(acts: Actions, tm
 def test_the_defaults_are_those_of_no_file(acts: Actions, where: tuple[str, ...]) -> None:
     ran = run("config", "print", "--defaults", *where)
     assert (ran.code, ran.out) == (2, "")
-    assert "--defaults prints the configuration without any file" in ran.err
+    assert "--defaults cannot be combined with a configuration file" in ran.err

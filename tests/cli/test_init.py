@@ -130,7 +130,7 @@ def test_init_says_how_a_balancer_joins(acts: Actions) -> None:
     acts.answers["init"] = told
     ran = run("init", "--load-balancer", "machines", "--control-plane-endpoint", "10.0.0.31")
     assert ran.out == f"{LINE}\n{LINE} --role lb\n"
-    assert "10.0.0.31:8443, so let a load balancer join" in ran.err
+    assert "10.0.0.31:8443, so join a load balancer" in ran.err
     assert acts.asked[0].spec.load_balancer.mode == "machines"
 
 

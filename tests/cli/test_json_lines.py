@@ -70,4 +70,4 @@ def test_a_plan_of_several_machines_has_a_heading_for_each() -> None:
 
 def test_a_plan_that_has_nothing_to_do() -> None:
     events = (RunStarted("init", "x", 1, ("cp-1",)), done("a", "A", "ok"), RunFinished(1, 0, 0, 0, 0.1))
-    assert _planned(events, diffs=False).endswith("nothing would change: all 1 steps are done already\n")
+    assert _planned(events, diffs=False).endswith("nothing would change: all 1 steps are already done\n")

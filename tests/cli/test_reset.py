@@ -26,7 +26,7 @@ def test_reset_asks_and_takes_no_for_an_answer(acts: Actions) -> None:
 def test_reset_goes_on_after_a_yes(acts: Actions) -> None:
     ran = run("reset", stdin="yes\n", tty=True)
     assert (ran.code, [found.dry_run for found in acts.asked]) == (0, [True, False])
-    assert "as it was before" in ran.err
+    assert "has been reset" in ran.err
 
 
 @pytest.mark.parametrize("answer", ["", "\n", "y e s\n", "yesyes\n"])
@@ -44,7 +44,7 @@ def test_reset_does_not_ask_when_it_was_told(acts: Actions, flag: str) -> None:
 def test_reset_without_a_terminal_is_an_error_and_never_a_hang(acts: Actions) -> None:
     ran = run("reset")
     assert (ran.code, acts.asked) == (2, [])
-    assert "hint: give --yes" in ran.err
+    assert "hint: pass --yes" in ran.err
 
 
 def test_what_reset_could_not_remove_makes_it_fail(acts: Actions) -> None:
@@ -60,7 +60,7 @@ def test_what_reset_could_not_remove_makes_it_fail(acts: Actions) -> None:
 def test_reset_on_a_clean_machine_is_happy(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(0, 0, 0.1)
     ran = run("reset", "--yes")
-    assert (ran.code, ran.err) == (0, "there is nothing of kubeboot on this machine\n")
+    assert (ran.code, ran.err) == (0, "nothing to reset: kubeboot has not set up anything on this machine\n")
 
 
 KEPT = "containerd stays for Docker"
@@ -69,7 +69,7 @@ KEPT = "containerd stays for Docker"
 def test_the_result_of_reset_names_what_stays(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(5, 0, 3.0, kept=(KEPT,))
     ran = run("reset", "--yes")
-    assert ran.code == 0 and KEPT in ran.err and "as it was before" not in ran.err
+    assert ran.code == 0 and KEPT in ran.err and "has been reset" not in ran.err
     assert json.loads(run("reset", "--yes", "-o", "json").out)["kept"] == [KEPT]
 
 

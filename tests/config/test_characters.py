@@ -10,10 +10,10 @@ from kubeboot.config.problems import ConfigProblems
 from tests.config.support import load
 
 HEAD = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
-SPACE = "contains U+00A0 (no-break space), which YAML reads as a letter (type a space instead)"
-TAB = "not YAML: the line is indented with a tab, which YAML does not allow (indent with spaces)"
-FENCE = "not YAML: the line is a Markdown code fence (remove the line)"
-QUOTES = 'has typographic quotes, which YAML reads as letters (write `"` instead)'
+SPACE = "contains U+00A0 (no-break space), which YAML treats as ordinary text (type a space instead)"
+TAB = "invalid YAML: the line is indented with a tab, which YAML does not allow (indent with spaces)"
+FENCE = "invalid YAML: the line is a Markdown code fence (remove the line)"
+QUOTES = 'has typographic quotes, which YAML treats as ordinary text (write `"` instead)'
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -31,7 +31,7 @@ def test_encodings_and_line_ends_of_every_system_are_read(encoding: str, end: st
             rf"<stdin>:4: `\xa0\xa0podSubnet` {SPACE}",
         ),
         (f"{HEAD}networking:\n \u00a0podSubnet: a\n", rf"<stdin>:4: networking: `\xa0podSubnet` {SPACE}"),
-        (f"{HEAD}clusterName:\u00a0prod\n", f"<stdin>:3: not YAML: the line {SPACE}"),
+        (f"{HEAD}clusterName:\u00a0prod\n", f"<stdin>:3: invalid YAML: the line {SPACE}"),
         (f"{HEAD}clusterName: prod\u00a0\n", rf"<stdin>:3: clusterName: `prod\xa0` {SPACE}"),
         (f"{HEAD}networking:\n\tpodSubnet: 10.1.0.0/16\n", f"<stdin>:4: {TAB}"),
         (f"{HEAD}networking:\n  podSubnet: 10.1.0.0/16\n\tdnsDomain: a\n", f"<stdin>:5: {TAB}"),
@@ -40,15 +40,15 @@ def test_encodings_and_line_ends_of_every_system_are_read(encoding: str, end: st
         (f"{HEAD}clusterName: “prod”\n", f"<stdin>:3: clusterName: `“prod”` {QUOTES}"),
         (
             f"{HEAD}clusterName:prod\n",
-            "<stdin>:3: not YAML: the line has no space after the colon (write `: `)",
+            "<stdin>:3: invalid YAML: the line has no space after the colon (write `: `)",
         ),
         (
             f"{HEAD}dns:\n  upstream:\n  -10.0.0.1\n  \u2013\u2009a\n",
-            "<stdin>:6: not YAML: the line begins with a typographic dash (write `- `)",
+            "<stdin>:6: invalid YAML: the line begins with a typographic dash (write `- `)",
         ),
         (
             f"{HEAD}<<<<<<< HEAD\nclusterName: a\n=======\nclusterName: b\n>>>>>>> b\n",
-            "<stdin>:3: not YAML: the line is a Git conflict marker (resolve the conflict)",
+            "<stdin>:3: invalid YAML: the line is a Git conflict marker (resolve the conflict)",
         ),
         (
             f"{HEAD}clusterName: a\n\x1a",

@@ -179,7 +179,7 @@ PROBLEMS: list[tuple[ClusterSpec, str, str]] = [
             ("http://192.0.2.31:2379", "not an https URL"),
             ("192.0.2.31:2379", "is not"),
             ("https://192.0.2.31", "has no port"),
-            ("https://192.0.2.31:2379/v3", "more than a host and a port"),
+            ("https://192.0.2.31:2379/v3", "only a host and a port"),
             ("https://0.0.0.0:2379", "cannot be reached"),
             ("https://u:p@192.0.2.31:2379", "is not a URL"),
         )

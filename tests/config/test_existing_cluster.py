@@ -20,7 +20,7 @@ def test_ipv6_can_be_added_to_an_ipv4_cluster() -> None:
     found = existing_cluster.with_added_ipv6(existing, wanted)
     assert found.networking == wanted.networking
     assert existing_cluster.apply_changes(found, wanted).networking == wanted.networking
-    with pytest.raises(errors.ConfigInvalid, match="`kubeboot up` can add an IPv6 range to an IPv4 one"):
+    with pytest.raises(errors.ConfigInvalid, match="add an IPv6 range to an IPv4 range, with `kubeboot up`"):
         existing_cluster.apply_changes(existing, wanted)
 
 

@@ -76,7 +76,7 @@ def test_a_node_s_part_of_the_range_follows_its_flags(text: str, prefix: int, no
     [
         (
             "loadBalancer: {port: 6442}",
-            "loadBalancer.port: the API server and haproxy cannot both have port 6443",
+            "loadBalancer.port: the API server and haproxy cannot both use port 6443",
         ),
         ("loadBalancer: {port: 10255}", "loadBalancer.port: port 10256 is used by kube-proxy's health check"),
         ("loadBalancer: {port: 65535}", "loadBalancer.port: 65535 is the last port"),
@@ -87,7 +87,7 @@ def test_a_node_s_part_of_the_range_follows_its_flags(text: str, prefix: int, no
         ("apiServer: {bindPort: 22}", "apiServer.bindPort: port 22 is used by sshd"),
         (
             "apiServer: {bindPort: 8444}",
-            "apiServer.bindPort: the API server and haproxy cannot both have port 8444",
+            "apiServer.bindPort: the API server and haproxy cannot both use port 8444",
         ),
     ],
 )

@@ -118,8 +118,8 @@ REFUSED = [
     ("json", "[{op: remove, path: /spec/no}]", "`no` of /spec/no does not exist"),
     ("json", "[{op: remove, path: ''}]", "the whole document cannot be removed"),
     ("json", "[{op: replace, path: /spec/no, value: 1}]", "`no` of /spec/no does not exist"),
-    ("json", "[{op: add, path: /spec/containers/2, value: 1}]", "`2` is not an index in a list of 1"),
-    ("json", "[{op: add, path: /spec/containers/01, value: 1}]", "`01` is not an index"),
+    ("json", "[{op: add, path: /spec/containers/2, value: 1}]", "`2` is not a valid index in a list of 1"),
+    ("json", "[{op: add, path: /spec/containers/01, value: 1}]", "`01` is not a valid index"),
     ("json", "[{op: add, path: /kind/a, value: 1}]", "`a` cannot be added"),
     ("json", "[{op: move, from: /spec, path: /spec/a}]", "cannot be moved into itself"),
     (
@@ -244,7 +244,7 @@ def test_a_directory_as_kubeadm_has_it(tmp_path: pathlib.Path) -> None:
         ("etcd_yaml", "[]", "etcd.yaml: a strategic patch must be a mapping"),
         ("etcd__json_yaml", "a: b", "etcd+json.yaml: a json patch must be a list of operations"),
         ("etcd_yaml", "", "etcd.yaml: is empty"),
-        ("etcd_yaml", "a: [", "etcd.yaml: not YAML"),
+        ("etcd_yaml", "a: [", "etcd.yaml: invalid YAML"),
         ("etcd_yaml", "a: 2026-11-21", "etcd.yaml: is a date in YAML"),
     ],
 )

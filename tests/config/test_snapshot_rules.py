@@ -24,10 +24,10 @@ S3 = "s3: {endpoint: 'https://s3.example.org:9000', bucket: backup"
         ("command: 'cp \"$1\" /a\n\n b'", "command", "line break"),
         (S3.replace("https", "http") + "}", "s3.endpoint", "contain the cluster's Secrets"),
         (S3.replace("//", "//key:hidden@") + "}", "s3.endpoint", "put it into credentialsFile"),
-        (S3.replace("9000", "9000/backup") + "}", "s3.endpoint", "more than a host and a port"),
-        (S3.replace("backup", "Back_Up") + "}", "s3.bucket", "not the name of a bucket"),
+        (S3.replace("9000", "9000/backup") + "}", "s3.endpoint", "only a host and a port"),
+        (S3.replace("backup", "Back_Up") + "}", "s3.bucket", "not a valid bucket name"),
         (S3 + ", region: 'EU 1'}", "s3.region", "not a region"),
-        (S3 + ", folder: /prod/}", "s3.folder", "not the beginning"),
+        (S3 + ", folder: /prod/}", "s3.folder", "not a valid object key prefix"),
         (S3 + ", caFile: ca.crt}", "s3.caFile", "not an absolute path"),
     ],
 )

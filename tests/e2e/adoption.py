@@ -123,7 +123,7 @@ def edit(machine: Machine, path: str, old: str, new: str) -> None:
 def require_nothing_left(lab: Lab, *names: str, inventory: Path = INVENTORY) -> None:
     """`plan` and a second `adopt` find nothing to do, and doctor on these machines nothing to mend."""
     kubeboot(lab, "plan", inventory=inventory)
-    assert "adopted already" in kubeboot(lab, "adopt", inventory=inventory).err
+    assert "already been adopted" in kubeboot(lab, "adopt", inventory=inventory).err
     assert {name: ill(lab[name]) for name in names} == {name: [] for name in names}
 
 

@@ -56,7 +56,7 @@ def test_deleted_administrators_are_named_and_restored(lab: Lab, cp: Machine, co
         done = cp.run("kubeboot", examination, check=False)
         assert done.code != 0 and rbac.ADMINISTRATORS in done.out + done.err, done
     repaired = cp.run("kubeboot", "init") if command == "init" else kubeboot(lab, "up")
-    assert "if one was lost" in repaired.err
+    assert "if a copy was lost" in repaired.err
     await_health(cp, seconds=30)
     cp.run("test", "!", "-e", SUPER_ADMIN)
 

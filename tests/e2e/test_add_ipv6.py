@@ -78,7 +78,7 @@ def test_a_running_cluster_gets_ipv6(lab: Lab, cp: Machine, tmp_path: Path) -> N
     config = tmp_path / "cluster.yaml"
     config.write_text(DUAL_STACK)
     command = ("up", "--config", str(config))
-    assert "IPv6 stays" in kubeboot(lab, "plan", "--config", str(config), code=10).out
+    assert "adding IPv6 is permanent" in kubeboot(lab, "plan", "--config", str(config), code=10).out
     assert "nothing was changed" in kubeboot(lab, *command, code=2).err
     before = pods(cp)
     with clients(lab, service["spec"]["clusterIP"]):

@@ -117,7 +117,7 @@ def keeps_volumes(cp: Machine) -> None:
     apply(cp, POD)
     kubectl(cp, "wait", "--for=condition=Ready", "pod/user", "--timeout=60s")
     kubectl(cp, "delete", "pod", "user")
-    assert "1 volumes stay" in cp.run("kubeboot", "addon", "disable", "local-path").err
+    assert "1 volumes are kept" in cp.run("kubeboot", "addon", "disable", "local-path").err
     apply(cp, POD)
     kubectl(cp, "wait", "--for=condition=Ready", "pod/user", "--timeout=60s")
     assert kubectl(cp, "logs", "user").split() == ["kept"]

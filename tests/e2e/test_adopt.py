@@ -208,4 +208,4 @@ def test_the_next_minor_brings_kubeboot_s_containerd(lab: Lab, cp: Machine, host
     require_kept(lab)
     kubeboot(lab, "plan")
     await_health(cp)
-    assert "has ended with" in kubeboot(lab, "adopt", "--undo", code=4).err
+    assert "is no longer possible after" in kubeboot(lab, "adopt", "--undo", code=4).err

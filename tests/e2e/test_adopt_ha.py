@@ -130,7 +130,7 @@ def test_a_dead_member_of_etcd_is_a_finding(lab: Lab, hosts: Path, decided: tupl
     eventually("its end", 120, lambda: not lab["cp-3"].run("pgrep", "-x", "etcd", check=False).out)
     refused = kubeboot(lab, "adopt", *decided, inventory=hosts, code=3).err
     lab["cp-3"].run("mv", "/root/etcd.yaml", ETCD)
-    assert "[ERROR EtcdHealth] etcd's member cp-3" in refused
+    assert "[ERROR EtcdHealth] etcd member cp-3" in refused
     assert lab["cp-1"].run("test", "-e", "/var/lib/kubeboot", check=False).code == 1
     wait_for_api_servers(lab, 300)
 
@@ -216,7 +216,7 @@ def test_killed_anywhere_it_comes_to_the_same_end(
     with without_failed_requests(lab["worker-2"]):
         while not adoption.adopt_until(lab, is_time, *decided, inventory=hosts, home=next(homes)):
             if len(stages) == 5:
-                assert "`kubeboot adopt` with" in kubeboot(lab, "up", inventory=hosts, code=7).err
+                assert "with `kubeboot adopt`" in kubeboot(lab, "up", inventory=hosts, code=7).err
     assert len(stages) >= 8 and len(others) == RANDOM_KILLS
     assert adoption.manifests(lab) == adopted[1]
     adoption.require_nothing_left(lab, *NAMES, inventory=hosts)
@@ -237,7 +237,8 @@ def test_machines_are_reset_and_join_again(lab: Lab, hosts: Path) -> None:
     assert members(lab["cp-3"]) == dict.fromkeys(NAMES, True)
     assert "--request-timeout=70s" in lab["cp-3"].run("cat", API_SERVER).out
     assert (
-        "kubeboot has joined cp-3, worker-1" in kubeboot(lab, "adopt", "--undo", inventory=hosts, code=4).err
+        "cannot be rolled back to kubeadm: cp-3, worker-1"
+        in kubeboot(lab, "adopt", "--undo", inventory=hosts, code=4).err
     )
 
 

@@ -29,13 +29,13 @@ def test_a_machine_alone_needs_no_inventory(lab: Lab, cp: Machine) -> None:
     adoption.deploy(cp, "alone", 1, ALONE_PORT)
     before, started = adoption.files(lab), adoption.started(cp)
     assert (
-        "depend on one Node: default/alone, kube-system/kube-dns"
+        "depend on a single Node: default/alone, kube-system/kube-dns"
         in cp.run("kubeboot", "adopt", "--dry-run").out
     )
     with without_failed_requests(cp, f"http://{cp.address}:{ALONE_PORT}/"):
         cp.run("kubeboot", "adopt")
         assert ill(cp) == []
-        assert "adopted already" in cp.run("kubeboot", "adopt").err
+        assert "already been adopted" in cp.run("kubeboot", "adopt").err
         cp.run("kubeboot", "adopt", "--undo")
     assert (adoption.files(lab) ^ before, adoption.started(cp), held(cp)) == (set(), started, "")
 

@@ -66,7 +66,7 @@ def test_both_in_one_init_and_one_alone(lab: Lab) -> None:
     enable(cp, "shop")
     assert installation("metadata.uid") == uid
 
-    assert "Secret shop/key stays" in cp.run("kubeboot", "addon", "disable", "shop").err
+    assert "Secret shop/key is kept" in cp.run("kubeboot", "addon", "disable", "shop").err
     assert kubectl(cp, "get", "secrets,installations", "-n", "shop", "-o", "name").split() == ["secret/key"]
     kubectl(cp, "delete", "secret", "key", "-n", "shop")
     for name in ("shop", "kinds"):

@@ -27,7 +27,7 @@ timeout 120 sh -c 'until pgrep -x kube-proxy && pgrep -x flanneld; do sleep 1; d
 
 
 def kept_copy(machine: Machine, output: str, subject: str) -> str:
-    found = re.search(rf"{subject} was edited.*? a copy is in ([^\s;]+)", output)
+    found = re.search(rf"{subject} was edited.*? a copy was saved as ([^\s;]+)", output)
     assert found, output
     return machine.run("cat", found[1]).out
 

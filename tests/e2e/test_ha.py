@@ -162,7 +162,7 @@ def test_what_would_break_the_quorum_is_refused(lab: Lab, first: list[str]) -> N
 
 def test_the_dead_machine_is_forgotten(lab: Lab, first: list[str]) -> None:
     done = lab["cp-2"].run("kubeboot", "node", "remove", "cp-1", "--force")
-    assert "and can lose 0" in done.err
+    assert "of which 0 can fail" in done.err
     assert members(lab["cp-2"]) == {"cp-2": True, "cp-3": True}
     names = kubectl(lab["cp-3"], "get", "nodes", "-o", "name").split()
     assert sorted(names) == ["node/cp-2", "node/cp-3", "node/worker-1"]

@@ -246,7 +246,7 @@ def test_while_it_is_down_pods_with_a_policy_get_no_new_connections(
             eventually("nobody gets in", AT_ONCE * 5, lambda: not reachable(pods))
             assert pods["friend"].reaches(pods["stranger"]), "a pod without a policy is as it was"
             found = worker.run("kubeboot", "doctor", check=False).out
-            assert "NetworkPolicies" in found and "no new connections" in found
+            assert "NetworkPolicies" in found and "cannot accept or open new connections" in found
         finally:
             worker.run("systemctl", "start", "kubelet")
         eventually("it is back", 60, lambda: reachable(pods) == {"friend"})

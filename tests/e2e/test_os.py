@@ -112,7 +112,9 @@ def test_the_others_follow_although_the_run_is_killed(
 ) -> None:
     kubectl(lab["cp-1"], "cordon", "cp-2")
     with used_from(lab, lab["worker-2"], failed_requests):
-        for number, step in enumerate(("Install the updates", "Reboot worker-1", "Let the API server end")):
+        for number, step in enumerate(
+            ("Install the updates", "Reboot worker-1", "Wait for the API server to exit")
+        ):
             with running_until(lab, ("os", "upgrade"), step, tmp_path / str(number)) as run:
                 run.kill()
         print(kubeboot(lab, "os", "upgrade", "-v", before=2).err)

@@ -1,4 +1,4 @@
-"""The addon of docs/addons.md on real machines, and an image that they lack."""
+"""The addon of docs/writing-addons.md on real machines, and an image that they lack."""
 
 from __future__ import annotations
 

@@ -208,7 +208,7 @@ def test_a_dead_machine_s_lease_frees_itself(api: client.Client) -> None:
     found = api.get(*lease.LEASE, lease.ETCD_MEMBERSHIP, "kube-system")
     assert lease._take(api, "cp-3", found)
     with (
-        pytest.raises(errors.Occupied, match=r"cp-3 .* is changing etcd's members"),
+        pytest.raises(errors.Occupied, match=r"cp-3 .* is still changing the etcd membership"),
         lease.held(api, "cp-2", lease.Wait(timeout=0.3)),
     ):
         pytest.fail("two hold the lease")

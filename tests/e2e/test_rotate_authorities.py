@@ -59,7 +59,7 @@ def test_etcds_authority_changes_and_returns_without_a_failed_request(lab: Lab) 
         rotate(lab, "etcd-ca", "--until", "sign")
         rotate(lab, "etcd-ca", "--undo")
         assert cp.run("cat", name).out == authority
-        killed_at(lab, "✓ cp-2  End the static pods", "etcd-ca", "-v")
+        killed_at(lab, "✓ cp-2  Stop the static pods", "etcd-ca", "-v")
         rotate(lab, "etcd-ca")
         assert workloads(lab) == pods
     print(f"API: {len(api.good)} writes, {len(api.failed)} failed, longest gap {api.gap:.1f} s")

@@ -102,7 +102,7 @@ def test_the_front_proxys_authority_changes_and_changes_back(lab: Lab) -> None:
     assert status_of(cp, f"{api}/apis", *proxy) == "200"
     killed_at(lab, "3 of 4, sign", "front-proxy-ca")
     assert "rotate-ca front-proxy-ca" in kubeboot(lab, "up", code=7).err
-    assert "the change of front-proxy-ca" in cp.run("kubeboot", "status").out
+    assert "the rotation of front-proxy-ca" in cp.run("kubeboot", "status").out
     rotate(lab, "front-proxy-ca", "--until", "sign")
     rotate(lab, "front-proxy-ca", "--undo")
     assert status_of(cp, f"{api}/apis", *proxy) == "200"

@@ -64,7 +64,7 @@ def test_a_later_docker_keeps_working_through_reset_up_and_down(lab: Lab, cp: Ma
     assert "Service-docker" in cp.run("kubeboot", "doctor", check=False).out
     for option in ("--dry-run", "--yes"):
         done = cp.run("kubeboot", "reset", option)
-        assert "containerd stays for Docker and the containerd namespace moby" in done.out + done.err
+        assert "containerd is kept for Docker and the containerd namespace moby" in done.out + done.err
     cp.run("docker", "exec", "canary", "/bin/sleep", "0")
     assert cp.run("ctr", "-n", "k8s.io", "images", "ls", "-q").out == ""
     assert "k8s.io" not in cp.run("cat", "/proc/mounts").out

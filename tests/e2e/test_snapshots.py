@@ -132,7 +132,7 @@ def test_secrets_by_a_key_that_was_changed_since_are_readable(cp: Machine, serve
 
 def test_a_reset_leaves_them_and_says_where(cp: Machine, server: str) -> None:
     done = cp.run("kubeboot", "reset", "--yes")
-    assert "snapshots of etcd stay in /var/lib/etcd-snapshots (3)" in done.err
+    assert "etcd snapshots remain in /var/lib/etcd-snapshots (3)" in done.err
     assert len(cp.run("ls", "-A", "/var/lib/etcd-snapshots").out.split()) == 3
     left = cp.run(
         "sh", "-c", "find /etc/systemd /usr/local/lib /var/lib/systemd /run -name '*etcd-snapshot*'"

@@ -30,7 +30,7 @@ def test_it_takes_no_pods_until_it_is_upgraded(lab: Lab, tmp_path: Path) -> None
     power(lab, worker, "kill")
     eventually("a Node that does not answer", 120, lambda: ready(lab) == "Unknown")
     upgraded = cp.run("kubeboot", "upgrade", "apply", "1.37")
-    assert f"not on {NEW} yet: worker-1 ({OLD}, takes no pods)" in upgraded.err
+    assert f"do not run {NEW} yet: worker-1 ({OLD}, cordoned)" in upgraded.err
     power(lab, worker, "start")
     eventually("a Node that answers", 120, lambda: ready(lab) == "True")
     assert worker_node(lab)["spec"]["unschedulable"]

@@ -35,7 +35,7 @@ def test_etcd_stays_the_rest_returns_and_the_next_run_finishes(lab: Lab, tmp_pat
     cp.run(*KUBECTL, "create", "configmap", "kept", "--from-literal=a=b")
     cp.run("sh", "-c", REFUSE)
     failed = kubeboot(lab, "upgrade", "apply", "1.37", before=2, code=1)
-    assert "etcd stays at 3.7." in failed.err, failed.err
+    assert "etcd stays at version 3.7." in failed.err, failed.err
     assert etcd_tag(cp).startswith("3.7.") and set(versions(lab).values()) == {OLD}
     eventually("a Ready Node", 120, lambda: " Ready" in cp.run(*KUBECTL, "get", "nodes").out)
     saved = f"/var/lib/etcd-snapshots/before-{NEW}.db"

@@ -20,12 +20,12 @@ from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, images, make_old_cluster, 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1)]
 
 STEPS = (
-    "Copy the executables beside the old ones",
+    "Copy the new executables next to the old ones",
     "Record the upgrade",
-    "Let the API server end",
+    "Wait for the API server to exit",
     "Write kube-apiserver's static pod",
-    "Let the API server end",
-    "End the static pods that the kubelet starts again",
+    "Wait for the API server to exit",
+    "Stop the static pods that the kubelet will recreate",
     "Install kubelet",
 )
 """In their order. After some of them the only API server is stopped, or the kubelet."""

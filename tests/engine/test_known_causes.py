@@ -337,7 +337,7 @@ def test_any_wait_that_ends_tells_the_cause_with_its_witness_and_the_fix() -> No
         "etcd:\nits end\nlikely cause: this machine's etcd data is missing"
     )
     assert "seen in etcd: member 8211f1d0f64f3269" in (error.output or "")
-    assert (error.hint or "").startswith("kubeboot reset, then join again")
+    assert (error.hint or "").startswith("run kubeboot reset, then join again")
 
 
 @every("cause", CAUSES, ids=lambda cause: cause.id)

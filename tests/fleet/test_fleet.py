@@ -271,6 +271,6 @@ def test_a_command_that_there_is_not_is_named_and_nothing_around_it() -> None:
 
 def test_a_whole_line_in_quotes_wants_a_shell() -> None:
     assert exec._hint(("hostname; id -un",), 127) == (
-        "no shell reads the command: write `-- sh -c 'hostname; id -un'`"
+        "the command is not run by a shell; use `-- sh -c 'hostname; id -un'`"
     )
     assert exec._hint(("hostname", "-x"), 127) is exec._hint(("a b",), 1) is None

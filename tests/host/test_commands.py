@@ -122,7 +122,7 @@ def test_removing_what_is_gone_is_no_failure(name: str) -> None:
     tell.verify(Result(1, b"", words), "cp-1")
     with pytest.raises(CommandFailed) as raised:
         tell.verify(Result(1, b"", b"first\nPermission denied\n"), "cp-1")
-    assert str(raised.value).endswith("ended with status 1: Permission denied")
+    assert str(raised.value).endswith("exited with status 1: Permission denied")
     assert (raised.value.host, raised.value.output) == ("cp-1", "first\nPermission denied")
 
 
@@ -156,12 +156,12 @@ def test_a_container_s_process_is_asked_to_end_and_waited_for(tmp_path: Path) ->
 
 
 def test_an_answer_that_makes_no_sense_says_so() -> None:
-    with pytest.raises(CommandFailed, match=r"`ip -details -json address show` has unexpected output"):
+    with pytest.raises(CommandFailed, match=r"`ip -details -json address show` printed unexpected output"):
         commands.links().parse_result(Result(0, b"not json", b""), "cp-1")
 
 
 def test_a_silent_failure_still_has_words() -> None:
-    with pytest.raises(CommandFailed, match="`nft list tables` ended with status 1: no output"):
+    with pytest.raises(CommandFailed, match="`nft list tables` exited with status 1: no output"):
         commands.nft_tables().parse_result(Result(1, b"", b"\n"), "cp-1")
 
 

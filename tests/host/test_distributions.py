@@ -33,8 +33,8 @@ LEAP = 'ID="opensuse-leap";ID_LIKE="suse opensuse"'
         (probed(ROCKY, "yum"), "yum install iproute"),
         (probed(LEAP, "dnf", "zypper"), "zypper install iproute2"),
         (probed('ID="openEuler"', "dnf"), "dnf install iproute"),
-        (probed(ROCKY, "apt-get"), "install the package iproute by hand (no package manager was found"),
-        (probed("ID=arch"), "install this distribution's package that has ip by hand"),
+        (probed(ROCKY, "apt-get"), "install the package iproute manually (no package manager was found"),
+        (probed("ID=arch"), "install this distribution's package that provides ip manually"),
     ],
 )
 def test_the_command_is_that_of_the_machines_own_family(facts: Facts, hint: str) -> None:

@@ -94,7 +94,7 @@ def test_a_file_that_cannot_be_run_fails_as_in_a_shell(
 @pytest.mark.parametrize("stdin", [(), iter([b"x"])], ids=["no input", "a stream"])
 def test_a_child_has_a_deadline(stdin: Iterator[bytes]) -> None:
     began = time.monotonic()
-    with pytest.raises(errors.TimedOut, match="`sleep 100` did not end within"):
+    with pytest.raises(errors.TimedOut, match="`sleep 100` did not finish within"):
         run(("sleep", "100"), stdin, 0.2)
     assert time.monotonic() - began < 50
 

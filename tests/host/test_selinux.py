@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -65,10 +66,12 @@ def host(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
     (tools / "restorecon").chmod(0o755)
     with_tools = ("sh", "-c", f'PATH={shlex.quote(str(tools))}:$PATH; exec "$@"', "sh")
 
-    def run_with_tools(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
-        return run((*with_tools, *(word.replace(real, f"{tools}/enforce") for word in argv)), stdin, deadline)
+    def run_with_tools(argv: tuple[str, ...], *args: Any) -> Result:
+        return run((*with_tools, *(word.replace(real, f"{tools}/enforce") for word in argv)), *args)
 
     monkeypatch.setattr(machine, "_runner", run_with_tools)
+    if isinstance(machine, SshHost):
+        monkeypatch.setattr(machine.connection, "run", run_with_tools)
     monkeypatch.setattr(selinux, "ENFORCE", f"{tools}/enforce")
     monkeypatch.setattr(transfer, "CHECKSUMS_PATH", str(tools / "sums"))
     (tmp_path / "source").write_bytes(b"data")

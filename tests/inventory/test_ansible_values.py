@@ -134,7 +134,7 @@ def test_variables_without_a_value_are_named_with_their_place(tmp_path: Path) ->
     assert raised.value.reason == "KB_INVENTORY" and "hunter2" not in repr(vars(raised.value))
     assert str(raised.value.output).splitlines() == [
         "n1, n2: ansible_become_password is a template that Ansible cannot evaluate (hosts:5)",
-        "n2: ansible_user is a template with a variable that is not defined, nobody (hosts:3)",
+        "n2: ansible_user is a template that uses the undefined variable nobody (hosts:3)",
     ]
     assert "-K" in str(raised.value.hint)
 

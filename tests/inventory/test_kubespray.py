@@ -77,7 +77,7 @@ def test_other_variables_are_listed_once_without_their_values() -> None:
     assert found.ignored == (
         "kubelet_max_pods: use kubelet.maxPods",
         "ndots, vsphere_password: kubeboot has no such setting",
-        "kube_version of w-1: only the value of the first control plane, cp-1, counts",
+        "kube_version of w-1: only the value of the first control plane, cp-1, is used",
     )
     assert inventory_with(ansible_python_interpreter="python3", motd="hello").ignored == ()
 

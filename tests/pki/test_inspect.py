@@ -43,7 +43,7 @@ def test_a_usage_more_is_fine_and_one_less_is_not() -> None:
     both = leaf(dataclasses.replace(WANTED, usages=(Usage.SERVER, Usage.CLIENT)), CA)
     assert problems(both) == ()
     wanted = dataclasses.replace(WANTED, usages=(Usage.SERVER, Usage.CLIENT))
-    assert problems(wanted=wanted) == ("is not meant for client auth",)
+    assert problems(wanted=wanted) == ("lacks the extended key usage client auth",)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_what_it_says_must_be_what_is_wanted(change: dict[str, tuple[str, ...]],
 
 
 def test_another_authority_of_the_same_name_is_noticed() -> None:
-    assert problems(signer=authority().certificate) == ("is not signed by the authority kubernetes",)
+    assert problems(signer=authority().certificate) == ("is not signed by the CA kubernetes",)
 
 
 def test_any_authority_of_a_bundle_may_have_signed() -> None:
@@ -70,8 +70,8 @@ def test_any_authority_of_a_bundle_may_have_signed() -> None:
 
 def test_another_key_is_noticed() -> None:
     other = build.KeyPair(GOOD.certificate, pem.encode_key(build.new_key()))
-    assert problems(other) == ("does not belong to its private key",)
-    assert problems(build.KeyPair(GOOD.certificate, b"rubbish")) == ("does not belong to its private key",)
+    assert problems(other) == ("does not match its private key",)
+    assert problems(build.KeyPair(GOOD.certificate, b"rubbish")) == ("does not match its private key",)
 
 
 def test_a_missing_key_is_noticed() -> None:
@@ -102,7 +102,7 @@ def test_a_certificate_that_ends_with_its_authority_cannot_be_renewed() -> None:
 
 
 def test_an_authority_is_no_leaf() -> None:
-    assert "is an authority's certificate" in problems(CA, Profile("kubernetes", usages=()))
+    assert "is a CA certificate" in problems(CA, Profile("kubernetes", usages=()))
 
 
 @pytest.mark.parametrize("data", [b"", b"-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n"])
@@ -114,12 +114,8 @@ def test_unreadable_files(data: bytes) -> None:
 
 def test_authorities() -> None:
     assert inspect.authority_problems(CA.certificate, CA.key, at=AT) == ()
-    assert inspect.authority_problems(CA.certificate, GOOD.key, at=AT) == (
-        "does not belong to its private key",
-    )
-    assert inspect.authority_problems(GOOD.certificate, GOOD.key, at=AT) == (
-        "is not an authority's certificate",
-    )
+    assert inspect.authority_problems(CA.certificate, GOOD.key, at=AT) == ("does not match its private key",)
+    assert inspect.authority_problems(GOOD.certificate, GOOD.key, at=AT) == ("is not a CA certificate",)
     later = inspect.authority_problems(CA.certificate, CA.key, at=AT + 3650 * DAY)
     assert later == ("expired on 2036-05-29",)
 

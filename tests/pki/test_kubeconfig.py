@@ -119,7 +119,7 @@ def test_differences() -> None:
     assert kubeconfig.differences(found, wanted) == (
         "points at https://10.0.0.1:6443 instead of https://[fd00::11]:6443",
         "reads its key from /x instead of /var/lib/kubelet/pki/kubelet-client-current.pem",
-        "trusts another authority",
+        "trusts a different CA",
     )
     assert kubeconfig.differences(wanted, dataclasses.replace(wanted, tls_server_name="kubernetes")) == (
         "verifies its server as nothing instead of kubernetes",

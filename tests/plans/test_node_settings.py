@@ -92,7 +92,7 @@ def test_names_are_lower_cased(wanted: str, name: str) -> None:
 def test_a_bad_name_is_refused_with_a_better_one(wanted: str, better: str) -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         node_settings.valid_node_name(wanted)
-    assert caught.value.hint == f"set one with --node-name {better}"
+    assert caught.value.hint == f"set a valid name with --node-name {better}"
 
 
 @pytest.mark.parametrize(

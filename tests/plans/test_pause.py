@@ -101,7 +101,7 @@ def test_an_etcd_whose_data_are_newer_stays(members: int) -> None:
     etcd.storage_version = "3.6.0"  # it follows some seconds later
     image, message = fail_after_etcd(etcd, DATA)
     assert image == NEW
-    assert message.endswith("; etcd stays at 3.7.3: on its data 3.6.16 would not start any more")
+    assert message.endswith("; etcd stays at version 3.7.3, because 3.6.16 can no longer start with its data")
 
 
 def test_an_etcd_returns_while_another_member_is_older() -> None:
@@ -130,4 +130,4 @@ def test_an_etcd_whose_data_cannot_be_read_stays() -> None:
     etcd = FakeEtcd(member(1))
     etcd.down = {"m-1"}
     image, message = fail_after_etcd(etcd, b"x" * 9000)
-    assert image == NEW and "etcd stays at 3.7.3" in message
+    assert image == NEW and "etcd stays at version 3.7.3" in message

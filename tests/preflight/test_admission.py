@@ -59,8 +59,8 @@ def findings(api: _Api, *objects: Any, **changed: Any) -> list[Finding]:
 @pytest.mark.parametrize(
     ("refusal", "name", "words"),
     [
-        (DOWN, "WebhookDown", "webhook images.example.org of images does not answer"),
-        (DENIED, "PodDenied", "will deny default/a when it is created again: no latest images"),
+        (DOWN, "WebhookDown", "webhook images.example.org of images does not respond"),
+        (DENIED, "PodDenied", "will deny the pod default/a when the pod is recreated: no latest images"),
     ],
 )
 def test_a_webhook_that_refuses_a_copy_of_a_pod_is_named(refusal: str, name: str, words: str) -> None:

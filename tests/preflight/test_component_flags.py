@@ -99,7 +99,7 @@ def kubelet_findings(
          ("RemovedGate", "remove it there")),
         ({kubelet_service.FLAGS: 'KUBELET_KUBEADM_ARGS="--containerd=/x"\n'}, {},
          ("RemovedFlag", "run `kubeboot up` with the corrected list")),
-        ({kubelet_service.CONFIG: "eventRecordQPS: 0\n"}, {}, ("UnlimitedEvents", "set it to 50")),
+        ({kubelet_service.CONFIG: "eventRecordQPS: 0\n"}, {}, ("UnlimitedEvents", "eventRecordQPS to 50")),
     ],
     ids=["patch", "drop-in", "own flags", "flags", "events"],
 )  # fmt: skip

@@ -68,9 +68,12 @@ def test_the_pods_and_both_of_their_budgets_are_named() -> None:
 @pytest.mark.parametrize(
     ("status", "reason"),
     [
-        ({}, "it needs all 2 to be healthy"),
-        ({"currentHealthy": 0, "desiredHealthy": 1}, "0 of 1 needed are healthy"),
-        ({"conditions": [{"reason": "SyncFailed", "message": "no scale"}]}, "it has no effect yet: no scale"),
+        ({}, "it requires all 2 pods to be healthy"),
+        ({"currentHealthy": 0, "desiredHealthy": 1}, "0 of 1 required pods are healthy"),
+        (
+            {"conditions": [{"reason": "SyncFailed", "message": "no scale"}]},
+            "it is not in effect yet: no scale",
+        ),
     ],
 )
 def test_why_a_budget_allows_nothing(status: dict[str, Any], reason: str) -> None:

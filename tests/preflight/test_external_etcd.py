@@ -110,7 +110,7 @@ def test_old_sick_and_silent_members_are_named(server: Server) -> None:
     server.answer = answering(well(**{"/health": {"health": "false", "reason": "RAFT NO LEADER"}}))
     assert "NO LEADER" in findings(server.url)[f"error:ExternalEtcd-{server.address}"]
     server.answer = lambda request: tls.Reply(200, b"<html>")
-    assert "is not etcd's" in findings(server.url)[f"error:ExternalEtcd-{server.address}"]
+    assert "is not from etcd" in findings(server.url)[f"error:ExternalEtcd-{server.address}"]
     assert list(findings(DEAD)) == ["error:ExternalEtcd-127.0.0.1:1", "warning:ExternalEtcdUnseen"]
 
 

@@ -129,8 +129,8 @@ def test_a_containerd_config_of_another_shape_ends_no_preflight(text: str) -> No
 @pytest.mark.parametrize(
     ("os_id", "firmware", "place"),
     [
-        ("debian", "/boot/firmware/cmdline.txt", "the one line in /boot/firmware/cmdline.txt"),
-        ("debian", "/boot/cmdline.txt", "the one line in /boot/cmdline.txt"),
+        ("debian", "/boot/firmware/cmdline.txt", "the single line in /boot/firmware/cmdline.txt"),
+        ("debian", "/boot/cmdline.txt", "the single line in /boot/cmdline.txt"),
         ("debian", "/boot/grub/grub.cfg", "update-grub"),
         ("rhel", "/boot/grub2/grub.cfg", "grubby"),
     ],

@@ -118,7 +118,9 @@ def test_an_old_patch_of_etcd_3_5_is_replaced_before_the_upgrade() -> None:
     etcd = FakeEtcd(member(1))
     etcd.versions = {"cp-1": "3.5.24"}
     (finding,) = upgrade.find_problems(dataclasses.replace(context(etcd=etcd), etcd_version="3.6.16"))
-    assert finding.message == "etcd member cp-1 runs 3.5.24, and 3.6.16 needs 3.5.32 or later first"
+    assert (
+        finding.message == "etcd member cp-1 runs 3.5.24, but the upgrade to 3.6.16 requires 3.5.32 or later"
+    )
     assert finding.hint.startswith("run `kubeboot up`")
 
 
@@ -174,11 +176,11 @@ def test_pods_with_different_selinux_labels_on_one_volume(pods: tuple[Any, ...],
 @pytest.mark.parametrize(
     ("correction", "hint"),
     [
-        (Correction(), "run `kubeboot up` with A, then this command again"),
-        (Correction("sudo kubeboot init"), "run `sudo kubeboot init` with A, then this command again"),
+        (Correction(), "run `kubeboot up` with A, then run this command again"),
+        (Correction("sudo kubeboot init"), "run `sudo kubeboot init` with A, then run this command again"),
         (
             Correction(is_under_way=True),
-            "`kubeboot upgrade abort` goes back; then run `kubeboot up` with A, and upgrade again",
+            "roll back with `kubeboot upgrade abort`; then run `kubeboot up` with A, and upgrade again",
         ),
     ],
 )

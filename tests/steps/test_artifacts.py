@@ -34,7 +34,7 @@ def with_binary(data: bytes, mode: int = 0o755) -> FakeHost:
 
 BINARIES = {
     "absent": (FakeHost, "install kubectl 1.0 as /usr/local/bin/kubectl"),
-    "other bytes": (lambda: with_binary(b"old"), "replace /usr/local/bin/kubectl by kubectl 1.0"),
+    "other bytes": (lambda: with_binary(b"old"), "replace /usr/local/bin/kubectl with kubectl 1.0"),
     "other mode": (lambda: with_binary(b"kubectl 1.0 ", 0o700), "/usr/local/bin/kubectl: mode 0700 → 0755"),
 }
 

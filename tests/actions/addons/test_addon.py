@@ -44,7 +44,7 @@ def test_what_stays_is_named_before_an_addon_is_removed(api: FakeApi) -> None:
     meta = {"name": "plugins", "namespace": "headlamp"}
     api.put({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})
     said = run(api, addon.disable, "headlamp")
-    assert said == ["Namespace headlamp stays: it has ConfigMap headlamp/plugins"]
+    assert said == ["Namespace headlamp is kept: it still contains ConfigMap headlamp/plugins"]
 
 
 def test_somebody_is_told_that_another_class_stays_the_default(api: FakeApi) -> None:
@@ -52,7 +52,7 @@ def test_somebody_is_told_that_another_class_stays_the_default(api: FakeApi) -> 
     meta = {"name": "ceph", "annotations": annotations}
     api.put({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": meta})
     said = run(api, addon.enable, "local-path")
-    assert said == ["ceph stays the default StorageClass, beside local-path"]
+    assert said == ["ceph stays the default StorageClass; local-path is added beside it"]
 
 
 def test_an_addon_is_not_enabled_over_somebodys_objects(api: FakeApi) -> None:

@@ -152,7 +152,7 @@ def test_the_page_reads_other_api_paths_only_within_its_service() -> None:
         ("monitoring", {"victoria-metrics"}, "victoria-metrics"),
         ("victoria-logs", {"victoria-logs"}, "victoria-logs"),
         ("monitoring", {"victoria-logs"}, "victoria-metrics is not enabled"),
-        ("metallb", {"metallb"}, "metallb has no page"),
+        ("metallb", {"metallb"}, "metallb has no web page"),
     ],
 )
 def test_a_page_is_found_by_its_addons_name_or_alias(name: str, enabled: set[str], expected: str) -> None:

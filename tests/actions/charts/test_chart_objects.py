@@ -34,8 +34,11 @@ def test_limits_hold_for_each_object(monkeypatch: MonkeyPatch) -> None:
 @every(
     ("text", "words"),
     [
-        (f"{HEAD}data: {{a: {'b' * 1_600_000}}}", "a.yaml: ConfigMap a is larger than the 1.5 MiB"),
-        (f"{HEAD}data: {base64.b64encode(os.urandom(1_100_000)).decode()}", "stores 1 MiB of an addon"),
+        (
+            f"{HEAD}data: {{a: {'b' * 1_600_000}}}",
+            "a.yaml: ConfigMap a is larger than etcd's limit of 1.5 MiB",
+        ),
+        (f"{HEAD}data: {base64.b64encode(os.urandom(1_100_000)).decode()}", "limit for an addon is 1 MiB"),
         (f"{HEAD}data: .inf", "a.yaml: line 6: JSON has no"),
         ("{stringData: {a: hunter2}, kind: Secret}", "as strings: a Secret$"),
         ("{apiVersion: apps/v1, kind: Deployment, metadata: {name: a}}", "spec of Deployment a must be"),

@@ -130,9 +130,9 @@ def test_pods_restart_when_an_option_changes_their_configuration() -> None:
     [
         (["ui.size"], "the chart has no value `ui.size`"),
         (["ingress.hosts.1.host"], "the chart has no value"),
-        (["ui.message", "message=ui.color"], "`message` is there already"),
-        (["enabled=ingress.enabled"], "`enabled` is there already"),
-        (["1st=replicaCount"], "`1st` is no name"),
+        (["ui.message", "message=ui.color"], "`message` is already taken"),
+        (["enabled=ingress.enabled"], "`enabled` is already taken"),
+        (["1st=replicaCount"], "`1st` is invalid"),
         (["replicaCount", "tag"], "^tag "),
     ],
 )
@@ -149,7 +149,7 @@ def test_a_value_that_the_chart_computes_with_is_refused(monkeypatch: pytest.Mon
     use_chart(monkeypatch, doubled, VALUES)
     with pytest.raises(
         errors.ConfigInvalid,
-        match=r"^replicaCount cannot be an option: the chart does not write it as it is.*Deployment shop/web",
+        match=r"^replicaCount cannot be an option: the chart does not insert .* in Deployment shop/web",
     ):
         import_with("ui.message", "replicaCount")
 

@@ -143,7 +143,7 @@ def test_a_chart_becomes_an_addon_with_the_same_objects(helm: Path) -> None:
 
 def test_an_addon_that_is_there_stays_unless_it_is_to_be_replaced(helm: Path) -> None:
     import_chart.import_chart(ImportOptions("shop.tgz"))
-    with pytest.raises(errors.UsageProblem, match="addons/shop exists: nothing was changed"):
+    with pytest.raises(errors.UsageProblem, match="addons/shop already exists: nothing was changed"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
     (helm / "template").write_text(RENDERED.replace("nginx:1.29.1", "nginx:1.29.2"))
     done = import_chart.import_chart(ImportOptions("shop.tgz", replace=True))
@@ -206,7 +206,7 @@ def test_pods_that_need_their_machine_may_have_it(helm: Path, pod: str) -> None:
 
 def test_kubeboots_own_addons_cannot_be_hidden(helm: Path) -> None:
     """One of the same name would never be used."""
-    with pytest.raises(errors.UsageProblem, match="an addon `metallb` already"):
+    with pytest.raises(errors.UsageProblem, match="a built-in addon named `metallb`"):
         import_chart.import_chart(ImportOptions("shop.tgz", name="metallb"))
 
 
@@ -227,7 +227,7 @@ def test_what_helm_says_is_the_error(helm: Path) -> None:
 
 def test_without_helm_the_error_says_where_it_is(helm: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
-    with pytest.raises(errors.UsageProblem, match="`helm`, which is not installed here"):
+    with pytest.raises(errors.UsageProblem, match="`helm`, which is not installed on this computer"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
 
 
@@ -275,7 +275,7 @@ def test_a_chart_with_dots_in_its_name_needs_another(helm: Path) -> None:
     (helm / "show").write_text("name: crds.example.org")
     with pytest.raises(errors.ConfigInvalid) as caught:
         import_chart.import_chart(ImportOptions("shop.tgz"))
-    assert str(caught.value.hint).startswith("--name")
+    assert str(caught.value.hint).endswith("--name NAME")
 
 
 def test_too_long_a_manifest_is_refused_before_it_is_parsed(helm: Path) -> None:

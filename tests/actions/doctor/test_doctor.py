@@ -325,7 +325,10 @@ def test_a_clock_is_blamed_only_if_no_certificate_can_be_right() -> None:
     leaf, kubelet = early("pki/apiserver.crt", renewer="timer"), early("kubelet.pem", renewer="kubelet")
     one, two = cluster_checks.certificates(_status(certificates=(leaf, kubelet))(well()))
     assert (one.level, one.hint) == ("error", "sudo kubeboot certs renew")
-    assert "is not valid before 2028-12-20 14:00 UTC: a clock was ahead when it was signed" in one.message
+    assert (
+        "is not valid before 2028-12-20 14:00 UTC: the clock of the machine that signed it was ahead"
+        in one.message
+    )
     assert two.hint == "sudo systemctl start kubeboot-certificates.service"
     (worker,) = cluster_checks.certificates(
         dataclasses.replace(_status(certificates=(kubelet,))(well()), control_plane=False)
@@ -333,7 +336,7 @@ def test_a_clock_is_blamed_only_if_no_certificate_can_be_right() -> None:
     assert worker.hint == RERUN_COMMANDS["init"]
     authority = early("pki/ca.crt", authority=True)
     for said in cluster_checks.certificates(_status(certificates=(leaf, authority))(well())):
-        assert "timedatectl" in said.hint and said.message.endswith("by this machine's clock")
+        assert "timedatectl" in said.hint and said.message.endswith("according to this machine's clock")
 
 
 def test_a_worker_whose_certificate_has_expired_joins_again() -> None:
@@ -350,13 +353,13 @@ def test_after_a_boot_nobody_has_to_renew_what_ended_meanwhile(renewer: Any) -> 
     expired = (CertificateStatus("/etc/kubernetes/pki/apiserver.crt", -35, renewer=renewer),)
     context = _status(certificates=expired)(well())
     (failed,) = cluster_checks.certificates(context)
-    assert failed.message.endswith("has expired, and its renewal fails")
+    assert failed.message.endswith("has expired, and its automatic renewal is failing")
     timer, service = certificate_timer.TIMER, certificate_timer.SERVICE
     units = host_of(context).systemd.units
     units[timer], units[service] = Unit(timer, active="active"), Unit(service, never_ran=True)
     (soon,) = cluster_checks.certificates(context)
-    assert soon.message.endswith("has expired, and is renewed some minutes after the boot")
-    assert soon.hint == "wait; or at once: sudo systemctl start kubeboot-certificates.service"
+    assert soon.message.endswith("has expired, and will be renewed automatically a few minutes after boot")
+    assert soon.hint == "wait, or renew it now: sudo systemctl start kubeboot-certificates.service"
 
 
 def test_etcd_without_its_certificate_or_process_is_a_finding_and_a_worker_has_none() -> None:

@@ -35,7 +35,9 @@ def test_requests_that_lead_to_nothing() -> None:
     assert found(asking(old), (kubelets.requests,)) == ["error:KubeletRequest-w"]
     refused = ServingRequest("w", "csr-1", NOW, "10.0.0.9 belongs to worker-2")
     (finding,) = kubelets.requests(asking(refused))
-    assert finding.message == "the kubelet of w gets no serving certificate: 10.0.0.9 belongs to worker-2"
+    assert (
+        finding.message == "the kubelet of w was refused a serving certificate: 10.0.0.9 belongs to worker-2"
+    )
     assert "kubectl certificate approve csr-1" in finding.hint
 
 

@@ -114,7 +114,7 @@ def test_leaked_addresses_are_counted_and_only_they_are_freed(leaked: int, level
     for number in range(leaked):
         host.write(f"{directory}/10.244.0.{number + 3}", b"gone\r\neth0")
     (finding,) = network.free_addresses(context)
-    assert finding.level == level and f"no sandbox uses {leaked} of" in finding.message
+    assert finding.level == level and f"{leaked} of the {leaked + 1} addresses" in finding.message
     pod_addresses.step(NodeSettings("cp-1", "", "worker")).apply(Target(host, api_of(context)), Values())
     assert host.listdir(directory) == ("10.244.0.2", "lock") and found(context) == []
 

@@ -65,8 +65,10 @@ def test_a_new_machine_needs_the_settings_that_cannot_change() -> None:
     stored = ClusterSpec(kubernetes_version="v1.36.8", networking=networking)
     with pytest.raises(errors.ConfigInvalid) as raised:
         restore.require_same_settings(own, stored)
-    assert "networking.podSubnet is 10.50.0.0/16 there and 10.244.0.0/16 here" in raised.value.message
-    assert "kubernetesVersion is v1.36.8 there and v1.37.3 here" in raised.value.message
+    assert (
+        "networking.podSubnet is 10.50.0.0/16 in the snapshot and 10.244.0.0/16 here" in raised.value.message
+    )
+    assert "kubernetesVersion is v1.36.8 in the snapshot and v1.37.3 here" in raised.value.message
 
 
 CURRENT, BEFORE, LOST = (shared_certs.new_encryption_config(name) for name in ("key-7", "key1", "key1"))

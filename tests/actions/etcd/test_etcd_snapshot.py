@@ -187,7 +187,7 @@ def test_a_stream_that_breaks_off_leaves_nothing(server: Server, tmp_path: Path)
         return Reply(found.status, found.body[:-60]) if request.path.endswith("snapshot") else found
 
     server.answer = breaks
-    with pytest.raises(errors.KubebootError, match="etcd says"):
+    with pytest.raises(errors.KubebootError, match="etcd reports"):
         save(tmp_path / "etcd.db")
     assert list(tmp_path.iterdir()) == []
 

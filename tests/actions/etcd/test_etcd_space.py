@@ -37,7 +37,7 @@ e() {
 
 def test_what_takes_the_space_is_told_in_words() -> None:
     assert space.describe(OBJECTS) == (
-        "its database has 48 of 48 MiB, about 43 MiB for objects: 43 MiB for 53 configmaps (most in default)"
+        "its database uses 48 of 48 MiB, about 43 MiB for objects: 43 MiB for 53 configmaps (most in default)"
     )
 
 
@@ -57,7 +57,10 @@ def test_objects_are_deleted_first_or_get_a_larger_quota() -> None:
     )
     advice = RoomAdvice("e() { :; }", ClusterSpec(etcd=Etcd(extra_args=arguments)), "kubeboot init")
     hint = advice.hint(OBJECTS, alarmed=True)
-    assert "compaction alone makes no room" in hint and "`kubectl get configmaps -n default`" in hint
+    assert (
+        "compaction alone will not free enough space" in hint
+        and "`kubectl get configmaps -n default`" in hint
+    )
     config, _, rest = hint.partition("&& echo '")[2].partition("' | ")
     assert json.loads(config)["etcd"]["extraArgs"] == [
         {"name": "snapshot-count", "value": "5000"},

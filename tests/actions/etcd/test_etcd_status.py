@@ -82,7 +82,7 @@ def test_an_alarm_is_not_health_and_no_leader_is_no_alarm() -> None:
     alarmed = {**SAID, "errors": ["memberID:1 alarm:NOSPACE "]}
     found = status.read_status(Told(*THREE, m1=alarmed, m2=SAID, m3=NO_LEADER))
     assert [bool(one.alarms) for one in found.members] == [True, False, False]
-    assert found.members[2].problem == "it has no leader"
+    assert found.members[2].problem == "the member has no leader"
     assert not found.healthy
 
 
@@ -121,7 +121,7 @@ def test_nothing_is_repaired_without_somebody_who_agrees(command: tuple[str, ...
     with replaced(f"etcd {name}", mock.Mock(return_value=done)) as action:
         refused = run("etcd", *command)
         no = run("etcd", *command, stdin="no\n", tty=True)
-        assert (refused.code, no.code) == (2, 0) and "no terminal to ask on" in refused.err
+        assert (refused.code, no.code) == (2, 0) and "no terminal to confirm this on" in refused.err
         assert "is lost" in no.err or "are lost" in no.err
         assert all(call.args[0].dry_run for call in action.call_args_list)
         yes = run("etcd", *command, "--yes")
@@ -237,5 +237,5 @@ def test_an_even_number_of_voters_is_warned_of(count: int, warns: bool) -> None:
     found = FakeEtcd(*(member(n) for n in range(1, count + 1)), member(9, learner=True))
     assert etcd_member.warn_if_even(found, said.append, ": join one more") == count
     bears = (count - 1) // 2
-    text = f"etcd has {count} members and can lose {bears}: join one more"
+    text = f"etcd has {count} members, of which {bears} can fail: join one more"
     assert said == ([Notice("warning", text)] if warns else [])

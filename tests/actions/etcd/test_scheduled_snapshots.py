@@ -94,7 +94,7 @@ def test_without_any_there_is_no_latest(world: World) -> None:
         scheduled.find_path(world.host, "latest")
 
 
-@pytest.mark.parametrize(("hours", "problem"), [(12, None), (14, "14h old, and one is due every 12h")])
+@pytest.mark.parametrize(("hours", "problem"), [(12, None), (14, "14h old, but a snapshot is due every 12h")])
 def test_one_that_is_too_old_is_a_finding(world: World, hours: int, problem: str | None) -> None:
     world.host.write(f"{DIRECTORY}/{NEWER}", b"")
     found = scheduled.read_status(world.host, NOW + datetime.timedelta(hours=hours))
@@ -149,7 +149,7 @@ def test_one_that_is_saved_and_not_copied_is_an_error_that_says_both(world: Worl
 
 def test_without_the_timer_a_file_must_be_named(world: World) -> None:
     world.host.stop(snapshots.TIMER)
-    with pytest.raises(errors.UsageProblem, match="no snapshots by schedule"):
+    with pytest.raises(errors.UsageProblem, match="scheduled snapshots are not active"):
         scheduled.save_now(world.host)
 
 

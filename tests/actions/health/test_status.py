@@ -73,7 +73,9 @@ def test_a_machine_that_an_upgrade_left_out_is_named(record: Upgrade, behind: st
     found = look(node, {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})
     assert [each.behind for each in found.nodes] == [behind]
     text = status_command._text(found)
-    assert ("cp-1 has v1.36.8, the cluster v1.37.3: run `sudo kubeboot upgrade node`" in text) is bool(behind)
+    assert (
+        "cp-1 runs v1.36.8, but the cluster runs v1.37.3: run `sudo kubeboot upgrade node`" in text
+    ) is bool(behind)
 
 
 @pytest.mark.parametrize(

@@ -71,7 +71,7 @@ def test_an_address_that_two_machines_have_had_names_neither() -> None:
 
 def test_members_of_one_name_are_told_apart_by_their_ids() -> None:
     twins = (member(1), dataclasses.replace(member(2), id="255"), member(2))
-    with pytest.raises(errors.UsageProblem, match="2 members cp-2: ff and 2"):
+    with pytest.raises(errors.UsageProblem, match="2 members named cp-2: ff and 2"):
         remove_node.find_removed_node("cp-2", FakeApi(), twins)
     assert remove_node.find_removed_node("ff", FakeApi(), twins).identity.member_id == "255"
 
@@ -136,7 +136,7 @@ def test_an_api_that_is_gone_with_etcds_quorum_says_how_to_get_it_back(leader: s
 
 
 @pytest.mark.parametrize(
-    ("others", "hint"), [((), "the cluster would end"), (("10.0.0.12",), "kubeboot reset")]
+    ("others", "hint"), [((), "would destroy the cluster"), (("10.0.0.12",), "kubeboot reset")]
 )
 def test_who_removes_its_own_machine_is_sent_to_reset_only_where_the_cluster_goes_on(
     others: tuple[str, ...], hint: str

@@ -243,7 +243,7 @@ def test_a_shim_without_a_container_is_ended_and_somebody_else_s_is_not() -> Non
     }
     do = Target(host, NoApi())
     step = sweeping("sweep/shims")
-    assert step.check(do.view, Values()) == Drift("end 1 containerd-shim processes", "remove")
+    assert step.check(do.view, Values()) == Drift("stop 1 containerd-shim processes", "remove")
     step.apply(do, Values())
     assert step.check(do.view, Values()) == Ok()
     assert 8 in host.process_table

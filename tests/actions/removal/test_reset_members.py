@@ -139,7 +139,7 @@ def test_a_copy_leaves_the_machine_that_it_was_copied_from_alone(around: Around)
     host.known_facts = Facts(hostname="cp-1", nics=(Nic("eth0", addresses=("192.0.2.99/24",)),))
     around.apis, around.etcd = {THIRD: api(MINE, THIRD)}, FakeEtcd(member(1), member(3))
     found = leave_cluster.plan_leaving(host)
-    assert found.steps == () and "cp-1 runs at https://192.0.2.11:2380" in found.remark
+    assert found.steps == () and "cp-1, which runs at https://192.0.2.11:2380" in found.remark
 
 
 def test_the_last_one_leaves_nobody_though_haproxy_remembers_others(around: Around) -> None:

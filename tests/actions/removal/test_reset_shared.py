@@ -162,7 +162,7 @@ def test_a_dry_run_names_what_stays() -> None:
     add_docker(host)
     run_reset(host, events, dry_run=True)
     assert any(
-        isinstance(event, Notice) and "containerd stays for Docker" in event.message for event in events
+        isinstance(event, Notice) and "containerd is kept for Docker" in event.message for event in events
     )
 
 

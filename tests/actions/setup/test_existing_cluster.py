@@ -78,7 +78,7 @@ def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted() -> None:
     world = World("cp-1")
     error = unchanged(world, lambda: type_init(world, "kubernetesVersion: v1.33.13"))
     assert (error.reason, error.exit_code) == ("KB_VERSION", 4)
-    assert "a new cluster cannot have Kubernetes v1.33.13" in error.message
+    assert "cannot create a new cluster with Kubernetes v1.33.13" in error.message
     assert "1.34 or later" in str(error.hint)
     assert type_init(world, "kubernetesVersion: v1.34.12").changed > 0
 
@@ -213,7 +213,7 @@ def test_a_machine_that_was_renamed_stays_the_node_that_it_is() -> None:
     assert [node["metadata"]["name"] for node in world.api.list("v1", "Node")] == ["cp-1"]
     error = unchanged(world, lambda: type_init(world, "node: {name: new-name}"))
     assert error.reason == "KB_IMMUTABLE" and "a Node cannot be renamed" in error.message
-    assert error.hint == "leave the name out"  # a reset of the only control plane would end the cluster
+    assert error.hint == "omit the node name"  # a reset of the only control plane would end the cluster
 
 
 def test_a_taint_that_somebody_took_away_stays_away() -> None:

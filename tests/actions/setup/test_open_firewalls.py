@@ -43,7 +43,7 @@ def test_it_is_opened_for_the_answers_of_neighbours_before_anything_else(machine
     told = open_way()
     assert "icmpv6 type { 130-136, 143 }" in (machine.read(firewall.SCRIPT) or b"").decode()
     assert machine.unit(firewall.UNIT).active == "active"
-    assert any(isinstance(event, Notice) and "opened first" in event.message for event in told)
+    assert any(isinstance(event, Notice) and "opened now" in event.message for event in told)
     assert {"run": "join"}.items() <= next(iter(journal.read_entries(machine))).items()
 
 

@@ -135,7 +135,7 @@ def test_a_package_that_does_not_bring_its_tool_is_a_clear_error() -> None:
 @pytest.mark.parametrize(
     ("read_only", "commands", "fix"),
     [
-        (False, set(), "install the package nftables by hand (no package manager was found"),
+        (False, set(), "install the package nftables manually (no package manager was found"),
         (True, {"dnf"}, "install the package nftables in this system's image (/usr is read-only)"),
         (True, {"dnf", "rpm-ostree"}, "rpm-ostree install nftables, and reboot"),
     ],

@@ -44,8 +44,8 @@ def kubeadms(*, control_plane: bool = True, runs: bool = True) -> FakeHost:
 @pytest.mark.parametrize(
     ("host", "said"),
     [
-        (kubeadms(), "a control plane of a cluster that kubeadm made (v1.36.8)"),
-        (kubeadms(control_plane=False), "a worker of a cluster that kubeadm made"),
+        (kubeadms(), "a control plane of a cluster created by kubeadm (v1.36.8)"),
+        (kubeadms(control_plane=False), "a worker of a cluster created by kubeadm"),
         (FakeHost(), None),
     ],
     ids=["control plane", "worker", "new machine"],
@@ -81,5 +81,5 @@ def test_nobody_is_told_to_take_a_living_cluster_apart(runs: bool) -> None:
     hint = str(told.value.hint)
     assert told.value.reason == "KB_NOT_KUBEBOOT" and "reset" not in hint
     assert "`kubeboot adopt`" in hint
-    assert ("if that cluster no longer exists: mv /etc/kubernetes" in hint) is not runs
+    assert ("if that cluster no longer exists, run `mv /etc/kubernetes" in hint) is not runs
     assert host.changes == []

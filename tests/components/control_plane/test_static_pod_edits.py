@@ -52,7 +52,7 @@ def test_an_added_flag_is_named_with_the_line_that_keeps_it(spec: ClusterSpec) -
     edits = static_pod_edits.find_edits(pod, host)
     assert edits is not None
     assert str(edits) == (
-        f"{MANIFEST} was edited by hand: it has --event-ttl=2h0m0s, unlike the configuration"
+        f"{MANIFEST} was edited by hand: compared with the configuration, it has --event-ttl=2h0m0s"
     )
     kept = "{name: v, value: '2'}, " if spec is VERBOSE else ""
     line = f"apiServer: {{extraArgs: [{kept}{{name: event-ttl, value: 2h0m0s}}]}}"
@@ -64,8 +64,8 @@ def test_an_added_flag_is_named_with_the_line_that_keeps_it(spec: ClusterSpec) -
     [
         ("Node,RBAC", "Node,RBAC,Webhook", "has --authorization-mode=Node,RBAC,Webhook"),
         ('    - "--allow-privileged=true"\n', "", "lacks --allow-privileged=true"),
-        ("cpu: 250m", "cpu: 500m", "has another container.resources"),
-        ("hostNetwork: true", "hostNetwork: true\n  hostAliases: []", "has another spec.hostAliases"),
+        ("cpu: 250m", "cpu: 500m", "has a different container.resources"),
+        ("hostNetwork: true", "hostNetwork: true\n  hostAliases: []", "has a different spec.hostAliases"),
     ],
 )
 def test_every_other_change_is_named(old: str, new: str, words: str) -> None:

@@ -43,7 +43,7 @@ def test_a_lost_authority_is_not_replaced_while_its_leaves_are_there(done: FakeH
     found = check(done, steps()["pki/etcd-ca"])
     assert isinstance(found, Blocked)
     assert found.message == f"{PKI}/etcd/ca.crt, which signed etcd/server.crt, is missing or damaged"
-    assert "restore it from a backup" in (found.hint or "")
+    assert "restore the file from a backup" in (found.hint or "")
 
 
 def test_a_lost_certificate_is_made_again_from_its_key(done: FakeHost) -> None:
@@ -85,8 +85,8 @@ def test_a_key_of_somebody_else_does_not_make_an_authority(done: FakeHost) -> No
 @pytest.mark.parametrize(
     ("file", "data", "told"),
     [
-        ("ca.key", b"rubbish", "ca.crt does not belong to its private key"),
-        ("ca.key", authority().key, "ca.crt does not belong to its private key"),
+        ("ca.key", b"rubbish", "ca.crt does not match its private key"),
+        ("ca.key", authority().key, "ca.crt does not match its private key"),
     ],
 )
 def test_a_damaged_authority_is_not_replaced(done: FakeHost, file: str, data: bytes, told: str) -> None:
@@ -186,7 +186,10 @@ def test_a_bundle_that_has_it_is_left_alone(host: FakeHost) -> None:
 
 def test_a_bundle_that_lacks_a_new_authority_is_replaced(host: FakeHost) -> None:
     host.write(f"{PKI}/ca.crt", CA)
-    assert converges(_worker(CA + OTHER), host).summary == "ca.crt lacks a CA certificate of the cluster"
+    assert (
+        converges(_worker(CA + OTHER), host).summary
+        == "ca.crt is missing one of the cluster's CA certificates"
+    )
 
 
 def test_a_machine_of_another_cluster_is_not_taken_over(host: FakeHost) -> None:

@@ -189,5 +189,5 @@ def test_stricter_modes_are_left_alone(done: FakeHost) -> None:
 
 
 def test_a_leaf_cannot_be_judged_before_its_authority_is_known(done: FakeHost) -> None:
-    assert check(done, steps()["pki/apiserver"]) == Later("the authority ca")
+    assert check(done, steps()["pki/apiserver"]) == Later("the CA certificate ca")
     assert isinstance(check(FakeHost("cp-1"), steps()["pki/apiserver"]), Drift)

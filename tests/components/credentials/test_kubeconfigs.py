@@ -198,7 +198,7 @@ def test_steps_show_no_secret() -> None:
 @pytest.mark.parametrize("name", ["admin", "kubelet"])
 def test_nothing_is_known_before_the_authority(done: FakeHost, name: str) -> None:
     step = steps()[f"kubeconfig/{name}"]
-    assert check(done, step, Values()) == Later("the authority ca")
+    assert check(done, step, Values()) == Later("the cluster CA")
     assert isinstance(check(FakeHost("cp-1"), step, Values()), Drift)
 
 
@@ -225,8 +225,7 @@ def test_an_old_certificate_is_renewed(done: FakeHost, days: int, told: str) -> 
 def test_another_authority_means_another_certificate(done: FakeHost) -> None:
     drift = converges(steps()["kubeconfig/admin"], done, vals(authority()))
     assert drift.summary == (
-        "admin.conf trusts another authority "
-        "and has a certificate that is not signed by the authority kubernetes"
+        "admin.conf trusts a different CA and has a certificate that is not signed by the CA kubernetes"
     )
 
 

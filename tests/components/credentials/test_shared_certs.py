@@ -113,13 +113,13 @@ def test_a_machine_that_joins_gets_what_the_others_have() -> None:
 
 @pytest.mark.parametrize("file", ["ca.key", "front-proxy-ca.key", "etcd/ca.crt", "sa.key", "sa.pub"])
 def test_an_upload_of_another_clusters_keys_is_refused_before_anything_is_done(file: str) -> None:
-    with pytest.raises(errors.KubebootError, match="not this cluster's") as raised:
+    with pytest.raises(errors.KubebootError, match="do not belong to this cluster") as raised:
         joining(GIVEN | {file: shared()[file]}, GIVEN["ca.crt"])
     assert raised.value.reason == "KB_OTHER_CLUSTER"
 
 
 def test_an_upload_of_another_cluster_altogether_is_refused() -> None:
-    with pytest.raises(errors.KubebootError, match=r"ca\.crt is another authority") as raised:
+    with pytest.raises(errors.KubebootError, match=r"ca\.crt is a different CA") as raised:
         joining(shared(), GIVEN["ca.crt"])
     assert raised.value.reason == "KB_OTHER_CLUSTER"
 

@@ -92,7 +92,7 @@ def test_data_that_is_there_is_not_missing() -> None:
         (member(content=(), mounts=()), "/dev/sdb1 is not mounted at /srv/etcd", "add it to /etc/fstab"),
         (member(mounts=()), "/dev/sdb1 is not mounted at /srv/etcd", "add it to /etc/fstab"),
         (member(content=()), "/srv/etcd is empty", "snapshot restore latest"),
-        (member(), "not what etcd had when it last ran", f"sudo touch {MARKER}"),
+        (member(), "not the data that etcd used when it last ran", f"sudo touch {MARKER}"),
     ],
     ids=["no disk", "an old copy below it", "an empty disk", "another disk"],
 )
@@ -109,7 +109,7 @@ def test_a_disk_of_fstab_is_mounted_by_its_directory() -> None:
     host.write("/etc/fstab", b"# disks\nUUID=1 / ext4\nUUID=2 /srv/etcd ext4 nofail 0 2\n")
     missing = data.find_missing(host)
     assert missing is not None and missing.hint.startswith(
-        "`sudo mount /srv/etcd`: etcd then starts by itself"
+        "run `sudo mount /srv/etcd`; etcd then starts automatically"
     )
 
 

@@ -157,7 +157,7 @@ def test_who_keeps_etcd_from_taking_anybody_is_named(monkeypatch: pytest.MonkeyP
     )
     etcd = FakeEtcd(member(1), member(3), member(4))
     etcd.down = {"cp-3"}
-    with pytest.raises(errors.KubebootError, match="while cp-3 does not answer") as raised:
+    with pytest.raises(errors.KubebootError, match="while cp-3 is not responding") as raised:
         step("etcd/learner").apply(on(etcd), Values())
     assert (raised.value.reason, etcd.changes, etcd.held) == ("KB_ETCD_UNHEALTHY", [], 0)
 
@@ -217,9 +217,9 @@ def reads(status: int) -> FakeHost:
     [
         (member(2, learner=True, started=False), reads(200), "has not started"),
         (member(2, learner=True), FakeHost("cp-2"), "refused"),
-        (member(2, learner=True), reads(503), "answers 503"),
+        (member(2, learner=True), reads(503), "status 503"),
         (member(2, learner=True), reads(200), None),
-        (member(3), reads(200), "has no member for this machine"),
+        (member(3), reads(200), "no longer has a member for this machine"),
     ],
 )
 def test_a_learner_takes_part_before_it_may_vote(learner: Member, host: FakeHost, last: str | None) -> None:
@@ -294,7 +294,7 @@ def test_a_new_machine_does_not_remove_the_member_whose_address_it_has() -> None
     found = step("etcd/learner").check(on(etcd).view, Values())
     assert isinstance(found, Blocked) and found.reason == "KB_ETCD_ADDRESS"
     assert "`sudo kubeboot node remove cp-9`" in str(found.hint)
-    with pytest.raises(errors.KubebootError, match="member cp-9 at this machine's address"):
+    with pytest.raises(errors.KubebootError, match="member cp-9 is registered at this machine's address"):
         step("etcd/learner").apply(on(etcd), Values())
     assert etcd.changes == []
 
@@ -330,7 +330,7 @@ def test_machines_that_have_exchanged_their_addresses_take_nothing_from_each_oth
     target = on(etcd, of_member(2) if has_data else None)
     found = step("etcd/learner").check(target.view, Values())
     assert isinstance(found, Blocked) and found.reason == "KB_ETCD_ADDRESS"
-    assert "the member cp-3 at this machine's address 192.0.2.12" in found.message
+    assert "member cp-3 is registered at this machine's address 192.0.2.12" in found.message
     with pytest.raises(errors.KubebootError, match="cp-3"):
         step("etcd/learner").apply(target, Values())
     correct = learner.CorrectAddress(id="etcd/address", title="", on="cp-2", peer_url=PEER)

@@ -170,7 +170,7 @@ def test_its_last_words_explain_why_it_has_nothing() -> None:
     COPY.apply(on(host), Values())
     takes_part(host, 503)
     host.write(prefill.LOG, b"".join(b"line %d\n" % n for n in range(20)))
-    assert "answers 503" in str(look(host))
+    assert "responds with status 503" in str(look(host))
     assert COPY.settle is not None
     assert COPY.settle.explain(on(host).view).splitlines() == ["etcd:", *(f"line {n}" for n in range(12, 20))]
 

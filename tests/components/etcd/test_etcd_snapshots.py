@@ -43,7 +43,7 @@ def test_each_step_is_done_and_undone() -> None:
 
 def test_machines_save_them_some_minutes_apart() -> None:
     neighbours = (NodeSettings(f"cp-{n}", f"192.0.2.{n}", "control_plane") for n in (11, 12, 13))
-    calendars = [snapshots.timer(Snapshots(), node).split("OnCalendar=")[1] for node in neighbours]
+    calendars = [snapshots.calendar(Snapshots(), node)[0] for node in neighbours]
     assert [text.split(":")[1] for text in calendars] == ["15", "18", "21"]
 
 
@@ -115,7 +115,7 @@ def test_a_reset_leaves_the_snapshots_and_names_them() -> None:
     upgrade = f"{DIRECTORY}/before-v1.37.3.db"
     world.host.write(upgrade, b"all")
     said = snapshots.describe_remaining(world.host, undo_list) or ""
-    assert f"stay in {DIRECTORY} (2)" in said and said.endswith(f": rm -r {DIRECTORY}")
+    assert f"remain in {DIRECTORY} (2)" in said and said.endswith(f": rm -r {DIRECTORY}")
     other = f"{DIRECTORY}/etcd-000002-20261220T120000Z-cp-2-5f0c1e9a.db"
     world.host.write(other, b"all")
     said = snapshots.describe_remaining(world.host, undo_list) or ""

@@ -82,4 +82,4 @@ def test_a_large_database_needs_room() -> None:
     host.files[MEMBER.database] = File(bytes(8 << 20))
     found = STEP.check(Target(host, NoApi()).view, Values())
     assert isinstance(found, Blocked) and found.reason == "KB_DISK"
-    assert found.message == f"{DIRECTORY} has 15 MiB free, and a snapshot of etcd needs 16 MiB"
+    assert found.message == f"{DIRECTORY} has 15 MiB free, but an etcd snapshot needs 16 MiB"

@@ -92,7 +92,7 @@ def test_another_nodes_certificate_is_replaced(done: FakeHost) -> None:
 
 def test_another_clusters_certificate_is_replaced(done: FakeHost) -> None:
     drift = converges(signed(), done, vals(authority()))
-    assert drift.summary == "kubelet-client-current.pem is not signed by the authority kubernetes"
+    assert drift.summary == "kubelet-client-current.pem is not signed by the CA kubernetes"
 
 
 def started(host: FakeHost) -> None:
@@ -142,7 +142,7 @@ def test_a_link_that_leads_nowhere_is_mended(done: FakeHost) -> None:
 def test_a_plain_file_becomes_a_link_to_the_same_certificate(done: FakeHost) -> None:
     held = together(leaf(PROFILE, CA))
     done.write(CURRENT_LINK, held, 0o600)
-    assert "the kubelet needs a link" in converges(signed(), done, vals(CA)).summary
+    assert "the kubelet needs a symlink" in converges(signed(), done, vals(CA)).summary
     assert (done.symlinks[CURRENT_LINK], done.read(OWN_FILE)) == (OWN_FILE, held)
 
 
@@ -169,5 +169,5 @@ def test_killed_between_file_and_link_nothing_is_keyed_twice(write: int, after: 
 
 
 def test_nothing_is_known_before_the_authority(done: FakeHost) -> None:
-    assert check(done, signed(), Values()) == Later("the authority ca")
+    assert check(done, signed(), Values()) == Later("the cluster CA")
     assert isinstance(check(FakeHost("cp-1"), signed(), Values()), Drift)

@@ -150,8 +150,11 @@ def _answer_is_lost(api: FakeApi, op: str, obj: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("status", "told"),
     [
-        ({}, "not approved yet"),
-        ({"conditions": [{"type": "Approved"}]}, "approved, not signed yet"),
+        ({}, "the certificate signing request is not approved yet"),
+        (
+            {"conditions": [{"type": "Approved"}]},
+            "the certificate signing request is approved but not signed yet",
+        ),
     ],
 )
 def test_the_wait_says_what_is_missing(status: dict[str, Any], told: str) -> None:
@@ -196,7 +199,7 @@ def test_a_request_that_was_tidied_away_is_made_again() -> None:
     worker()[0].apply(Target(host, api), Values())
     key = host.read(certificate.KEY)
     api.objects.clear()
-    assert look(host, api, worker()[0]) == "the request does not exist any more"
+    assert look(host, api, worker()[0]) == "the certificate signing request no longer exists"
     assert isinstance(check(host, worker()[0], api=api), Drift)
     worker()[0].apply(Target(host, api), Values())
     assert host.read(certificate.KEY) == key
@@ -206,7 +209,7 @@ def test_a_certificate_of_another_authority_is_not_stored() -> None:
     host, api = FakeHost("w-1"), cluster()
     asked, stored = worker(authority().certificate)
     asked.apply(Target(host, api), Values())
-    with pytest.raises(errors.KubebootError, match="issued is not signed by the authority"):
+    with pytest.raises(errors.KubebootError, match="issued is not signed by the CA"):
         stored.apply(Target(host, api), Values())
     assert OWN_FILE not in host.files
 

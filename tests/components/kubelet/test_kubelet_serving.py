@@ -62,7 +62,7 @@ def test_kubelets_that_cannot_be_verified(host: FakeHost) -> None:
     with answering(host, W1, "worker-1", signer=other), answering(host, W2, "worker-2"):
         found = serving.problems(host, [CP, W1, W2, NodeInfo("new")], CA.certificate)
     assert set(found) == {"cp-1", "worker-1", "worker-2", "new"}
-    assert found["cp-1"] == "it does not answer: Connection refused: 10.0.0.11:10250"
+    assert found["cp-1"] == "it does not respond: Connection refused: 10.0.0.11:10250"
     assert "not trusted: self" in found["worker-1"] or "not trusted: unable to get" in found["worker-1"]
     assert "not valid for '10.0.0.22'" in found["worker-2"]
     assert found["new"] == "it has no address yet"
@@ -98,7 +98,7 @@ def decide(
 def test_an_older_cluster_verifies_kubelets_once_all_have_certificates(host: FakeHost) -> None:
     with answering(host, W1, "worker-1", "10.0.0.21"):
         on, (not_yet,) = decide(host, CP, W1, W2)
-        assert on is None and "those of worker-2 have no certificate of the cluster" in not_yet
+        assert on is None and "(worker-2) have no certificate from the cluster CA" in not_yet
         on, (from_now,) = decide(host, CP, W1)
         assert on and "from now on" in from_now
 

@@ -79,7 +79,7 @@ def test_the_old_pod_does_not_count_as_listening() -> None:
     view = dataclasses.replace(world.target(name).view, api=api)
     assert (
         haproxy_stand_in.PodListens(name).unmet_reason(view, Values())
-        == "it still runs with its old manifest"
+        == "the pod is still running with its old manifest"
     )
 
 
@@ -116,4 +116,4 @@ def test_the_pod_listens_when_its_master_has_a_worker() -> None:
     world.host.start_container(haproxy_stand_in.container("haproxy:1"))
     assert listens.unmet_reason(view, Values()) is None
     del world.host.process_table[HAPROXY_PIDS[1]]
-    assert listens.unmet_reason(view, Values()) == "it is starting"
+    assert listens.unmet_reason(view, Values()) == "the pod is starting"

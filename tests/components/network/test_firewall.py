@@ -113,7 +113,7 @@ def test_chains_are_opened_once_and_again_when_they_are_loaded_anew() -> None:
     assert step.check(target.view, Values()) == Ok()
     host.chains[:] = list(DROPS)
     again = step.check(target.view, Values())
-    assert isinstance(again, Drift) and "was reloaded" in again.summary
+    assert isinstance(again, Drift) and "after a firewall reload" in again.summary
     step.apply(target, Values())
     assert step.check(target.view, Values()) == Ok()
 

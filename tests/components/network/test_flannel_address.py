@@ -27,7 +27,7 @@ def test_flannel_is_started_again_when_the_address_that_it_uses_is_gone() -> Non
     assert step.check(target.view, Values()) == Ok()
     host.link_table["eth0"] = Link("eth0", addresses=("192.0.2.92/24",))
     assert step.check(target.view, Values()) == Drift(
-        "restart flannel, which uses 192.0.2.21 and not 192.0.2.92", "change"
+        "restart flannel, which uses 192.0.2.21 instead of 192.0.2.92", "change"
     )
     step.apply(target, Values())
     assert 7 not in host.process_table and step.check(target.view, Values()) == Ok()

@@ -39,7 +39,7 @@ def test_flannel_starts_again_while_it_lacks_the_range_of_another_node() -> None
     step = LearnIpv6Ranges(id="ipv6/routes", title="", on="w-1", node="w-1")
     target = Target(host, FakeApi(node("w-1", 1), node("w-2", 2), node("off", 3, has_ipv6=False)))
     assert step.check(target.view, Values()) == Drift(
-        "restart flannel: it has no IPv6 range itself yet", "change"
+        "restart flannel: flannel has no IPv6 range for this Node yet", "change"
     )
     host.write(SUBNET_FILE, b"FLANNEL_IPV6_SUBNET=fd00:244:0:1::1/64\n")
     assert step.check(target.view, Values()) == Drift(
@@ -54,6 +54,6 @@ def test_flannel_starts_again_while_it_lacks_the_range_of_another_node() -> None
 
 def test_flannel_starts_again_only_when_all_others_have_ipv6() -> None:
     view = Target(FakeHost(), FakeApi(node("w-1", 1), node("w-2", 2, has_ipv6=False))).view
-    assert AnnouncesIpv6().unmet_reason(view, Values()) == "it has none on w-2"
+    assert AnnouncesIpv6().unmet_reason(view, Values()) == "flannel has no IPv6 address on w-2"
     view.api.put(node("w-2", 2))  # type: ignore[attr-defined]
     assert AnnouncesIpv6().unmet_reason(view, Values()) is None

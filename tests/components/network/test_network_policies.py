@@ -86,7 +86,7 @@ def test_switched_off_it_is_removed() -> None:
     api = FakeApi(*addon_objects(NAME, ClusterSpec()))
     assert set(steps(OFF)) == {"removed"}
     removal = steps(OFF)["removed"]
-    assert "no NetworkPolicy is enforced" in converges(removal, FakeHost(), api=api).summary
+    assert "will no longer be enforced" in converges(removal, FakeHost(), api=api).summary
     assert not api.objects
     assert removal.settle is not None
     assert removal.settle.unmet_reason(View(FakeHost(), api), Values()) is None
@@ -130,8 +130,8 @@ def test_a_bundle_of_an_earlier_version_has_no_image_of_it() -> None:
         (False, False, False, ""),
         (True, True, True, ""),
         (True, False, True, "enforces no NetworkPolicy"),
-        (True, True, False, "no new connections"),
-        (False, True, False, "no new connections"),
+        (True, True, False, "cannot accept or open new connections"),
+        (False, True, False, "cannot accept or open new connections"),
     ],
 )
 def test_doctor_sees_one_that_does_not_work(runs: bool, rules: bool, answers: bool, said: str) -> None:

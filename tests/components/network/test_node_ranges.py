@@ -92,7 +92,7 @@ def test_a_node_keeps_its_range_and_what_belongs_to_it() -> None:
     scene = Scene()
     found = scene.step.check(scene.target.view, Values())
     assert isinstance(found, Drift)
-    assert found.summary == "create Node w-1 again, with the pod ranges 10.244.3.0/24 and one of IPv6"
+    assert found.summary == "recreate Node w-1 with the pod ranges 10.244.3.0/24 and an IPv6 range"
     before = scene.found()["metadata"]["uid"]
     scene.step.apply(scene.target, Values())
     scene.sound()

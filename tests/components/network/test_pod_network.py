@@ -65,7 +65,7 @@ def test_a_kubelet_whose_node_was_deleted_is_started_again() -> None:
     host, api = machine(), FakeApi()
     host.on_start[KUBELET_UNIT] = lambda host: api.put(a_node()) and None
     found = registered().check(Target(host, api).view, Values())
-    assert isinstance(found, Drift) and "registers only once" in found.summary
+    assert isinstance(found, Drift) and "registers only at startup" in found.summary
     registered().apply(Target(host, api), Values())
     assert api.get("v1", "Node", "w-1") is not None
     assert host.stat(SUBNET_FILE) is host.stat(PATH) is None and "cni0" not in host.link_table

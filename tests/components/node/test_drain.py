@@ -79,7 +79,7 @@ def test_what_others_may_run_is_evicted_and_nothing_else() -> None:
 def test_a_pod_that_nobody_starts_again_is_named_before() -> None:
     found = draining().check(clusters.on(FakeApi(clusters.a_node(), pod("lonely"))).view, Values())
     assert isinstance(found, Drift) and found.summary.endswith(
-        "these have no controller that starts them again: here/lonely"
+        "these have no controller to recreate them: here/lonely"
     )
 
 
@@ -106,7 +106,7 @@ def test_a_pod_that_does_not_end_is_asked_once_and_named() -> None:
     with pytest.raises(errors.TimedOut) as caught:
         draining().apply(clusters.on(api), Values())
     assert evicted(api) == ["Pod here/web"]
-    assert caught.value.output == "here/web: is still ending"
+    assert caught.value.output == "here/web: is still terminating"
 
 
 def test_a_machine_that_dies_meanwhile_is_not_waited_for() -> None:
@@ -221,7 +221,7 @@ def test_two_budgets_of_a_pod_are_named() -> None:
     with pytest.raises(errors.KubebootError) as caught:
         draining().apply(clusters.on(api), Values())
     assert caught.value.message == (
-        "here/web cannot be evicted: it has the PodDisruptionBudgets all and web, and Kubernetes allows one"
+        "here/web cannot be evicted: it matches the PodDisruptionBudgets all and web, but only one is allowed"
     )
     assert "kubectl -n here delete pdb web" in str(caught.value.hint) and caught.value.reason == "KB_DRAIN"
 
@@ -275,7 +275,7 @@ def test_a_pod_has_its_own_time_to_end() -> None:
     api = FakeApi(clusters.a_node(), database)
     api.ending = True
     found = draining().check(clusters.on(api).view, Values())
-    assert isinstance(found, Drift) and found.summary.endswith("; these may take 600 s to end: here/db")
+    assert isinstance(found, Drift) and found.summary.endswith("; these may take 600 s to terminate: here/db")
     pauses: list[float] = []
 
     def pause(seconds: float) -> None:
@@ -299,7 +299,9 @@ def test_who_holds_a_pod_that_does_not_end_is_named() -> None:
     api.ending = True
     with pytest.raises(errors.TimedOut) as caught:
         draining().apply(clusters.on(api), Values())
-    assert caught.value.output == "here/web: is still ending, waits for the finalizers example.org/backup"
+    assert (
+        caught.value.output == "here/web: is still terminating, waiting for the finalizers example.org/backup"
+    )
 
 
 def test_a_pod_that_only_its_finalizers_keep_is_forgotten() -> None:

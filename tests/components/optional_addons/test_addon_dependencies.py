@@ -117,7 +117,7 @@ def test_custom_objects_go_before_their_operator_and_keep_their_kind() -> None:
         kinds=[a_definition("Installation")], shop=[NAMESPACE, INSTALLATION, a_deployment(meta=IN_SHOP)]
     )
     assert [enable(api, name, spec).failures for name in spec.addons] == [(), ()]
-    assert list(stays(api, "kinds").values()) == ["there is Installation default"]
+    assert list(stays(api, "kinds").values()) == ["it is still used by Installation default"]
     assert disable(api, "shop").failures == ()
     deleted = [change.subject for change in api.changes if change.op == "delete"]
     assert deleted[:2] == ["Installation default", "Deployment shop/web"]

@@ -97,7 +97,7 @@ def test_the_last_of_two_addons_takes_their_namespace_along() -> None:
     )
     enable(api, "mine", spec)
     enable(api, "other", spec)
-    assert stays(api, "mine") == {"Namespace mine": "other has it too"}
+    assert stays(api, "mine") == {"Namespace mine": "it is also part of other"}
     assert disable(api, "mine").failures == ()
     assert ("apps/v1", "Deployment", "mine", "other") in api.objects
     assert disable(api, "other").failures == ()
@@ -180,7 +180,7 @@ def test_a_label_that_the_addon_needs_on_somebodys_namespace_is_asked_for() -> N
     api = a_cluster()
     put(api, "Namespace", "logging")
     words = blocked(api, "victoria-logs")
-    assert "Namespace logging, which kubeboot did not make, lacks the labels" in words
+    assert "Namespace logging, which is not managed by kubeboot, lacks the labels" in words
     label = "pod-security.kubernetes.io/enforce=privileged"
     assert f"`kubectl label --overwrite namespace logging {label}`" in words
     put(api, "Namespace", "logging", metadata={"labels": dict([label.split("=")])})
@@ -251,7 +251,10 @@ def test_an_option_that_is_refused_is_not_recorded() -> None:
     assert enable(api, "victoria-metrics").failures == ()
     before = api.snapshot()
     words = blocked(api, "victoria-metrics", size="20Gi")
-    assert "PersistentVolumeClaim monitoring/victoria-metrics" in words and "the volume has 10Gi" in words
+    assert (
+        "PersistentVolumeClaim monitoring/victoria-metrics" in words
+        and "the existing volume has 10Gi" in words
+    )
     assert enable(api, "victoria-metrics", size="20Gi").failures
     assert api.snapshot() == before
     assert enable(api, "victoria-metrics").changed == 0

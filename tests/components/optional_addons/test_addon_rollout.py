@@ -39,7 +39,7 @@ def test_a_machine_that_is_off_needs_no_pod() -> None:
             "Deployment",
             {"replicas": 2, "updatedReplicas": 1, "availableReplicas": 1},
             {"replicas": 1},
-            "Deployment mine/web: 1 old pods still run",
+            "Deployment mine/web: 1 old pods are still running",
         ),
         (
             "Deployment",

@@ -140,8 +140,8 @@ def test_one_question_that_is_lost_is_asked_again() -> None:
         ((), "Connection refused"),
         ((refused,), "administratively prohibited"),
         ((server(answer(code=2)),), "server failure"),
-        ((server(answer("192.0.2.80")),), "is 192.0.2.80"),
-        ((server(answer()),), "is nothing"),
+        ((server(answer("192.0.2.80")),), "resolves to 192.0.2.80"),
+        ((server(answer()),), "resolves to nothing"),
     ],
 )
 def test_why_dns_does_not_answer(servers: tuple[Callable[[], socket.socket], ...], words: str) -> None:

@@ -1,4 +1,4 @@
-"""The addon in docs/addons.md, made by following that page alone: its two files, and no change of code."""
+"""The addon in docs/writing-addons.md works with only the two files that the page shows."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes.optional_addons import a_cluster, disable, enable
 
-PAGE = pathlib.Path(__file__).parents[3] / "docs" / "addons.md"
+PAGE = pathlib.Path(__file__).parents[3] / "docs" / "writing-addons.md"
 FILE = re.compile(r"^`(addons/\S+)`\n\n```\n(.*?)^```", re.DOTALL | re.MULTILINE)
 
 

@@ -99,7 +99,7 @@ def test_secrets_are_read_with_both_keys_and_written_with_the_first() -> None:
 def test_another_kind_of_encryption_is_left_alone(changed: dict[str, Any]) -> None:
     document = render.load(shared_certs.new_encryption_config())
     document["resources"][0] |= changed
-    with pytest.raises(errors.ConfigInvalid, match="changed by hand"):
+    with pytest.raises(errors.ConfigInvalid, match="edited manually"):
         rotation_steps.current_pair("encryption", {"encryption.yaml": render.dump(document).encode()})
 
 

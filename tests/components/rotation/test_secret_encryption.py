@@ -72,7 +72,7 @@ def test_every_secret_gets_the_new_key_wherever_the_api_servers_keep_it(prefix: 
         ("d", "k8s\0"),
     ):
         cluster.add(name, mark)
-    assert cluster.check() == Drift("encrypt 3 Secrets again", "change")
+    assert cluster.check() == Drift("re-encrypt 3 Secrets", "change")
     cluster.step().apply(cluster.target, Values())
     assert [change.subject for change in cluster.api.changes] == ["Secret x/a", "Secret x/c", "Secret x/d"]
     assert cluster.check() == Ok()

@@ -422,8 +422,8 @@ def test_a_member_counts_when_it_answers_with_its_new_version() -> None:
     view = Target(host, FakeApi(), etcd).view
     etcd.versions = {"cp-1": "3.6.16"}
     runs = etcd_version.MemberRuns("cp-1")
-    assert runs.unmet_reason(view, Values()) == "its manifest does not exist yet"
+    assert runs.unmet_reason(view, Values()) == "the etcd manifest does not exist yet"
     host.files[NEW.pod.path] = File(manifest("registry.k8s.io/etcd:3.7.3-0"), 0o600)
-    assert runs.unmet_reason(view, Values()) == "it still runs 3.6.16"
+    assert runs.unmet_reason(view, Values()) == "etcd is still running version 3.6.16"
     etcd.versions = {}
     assert runs.unmet_reason(view, Values()) is None

@@ -72,7 +72,7 @@ def test_one_of_several_is_not_corrected_without_quorum() -> None:
         evaluate(machine("cp-1", NEW, OLD, "10.0.0.12", "10.0.0.13"))
     assert refused.value.reason == "KB_ETCD_QUORUM"
     assert "cp-1 (10.0.0.11 → 10.0.0.61)" in refused.value.message
-    assert "of 10.0.0.12, 10.0.0.13:" in refused.value.message
+    assert "(10.0.0.12, 10.0.0.13)" in refused.value.message
     assert "`sudo kubeboot etcd recover` on cp-1" in str(refused.value.hint)
 
 
@@ -89,7 +89,7 @@ def test_etcds_data_say_whether_there_are_others(
     members = tuple(member(number) for number in range(1, count + 1))
     monkeypatch.setattr(etcd_snapshot, "read_members", lambda file, path: (7, members))
     if refused:
-        with pytest.raises(MovedTogether, match=r"of 192\.0\.2\.12, 192\.0\.2\.13"):
+        with pytest.raises(MovedTogether, match=r"planes \(192\.0\.2\.12, 192\.0\.2\.13"):
             evaluate(plane)
     else:
         assert evaluate(plane).moved == {OLD: NEW}

@@ -122,12 +122,16 @@ def test_without_most_members_nothing_is_changed(site: Site) -> None:
 
 def test_a_copy_of_a_member_is_refused(site: Site) -> None:
     copies = (state(1, "192.0.2.61"), state(2, "192.0.2.62"), state(3, "192.0.2.63", member_id=2))
-    with pytest.raises(errors.Occupied, match="cp-2 and cp-3 have the data of one member") as refused:
+    with pytest.raises(
+        errors.Occupied, match="cp-2 and cp-3 have the data of the same etcd member"
+    ) as refused:
         site.correct(*copies)
     assert (refused.value.reason, site.runs) == ("KB_ETCD_DATA", [])
 
 
 def test_the_address_of_a_member_that_is_off_is_refused_and_the_rules_stay(site: Site) -> None:
-    with pytest.raises(errors.Occupied, match=r"cp-2 has the address 192\.0\.2\.13, at which etcd has cp-3"):
+    with pytest.raises(
+        errors.Occupied, match=r"cp-2 has the address 192\.0\.2\.13, which etcd still has on record for cp-3"
+    ):
         site.correct(state(1, "192.0.2.61"), state(2, "192.0.2.13"))
     assert "moved/end" not in {step for _, step in site.runs}

@@ -54,7 +54,7 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(begin.kubelets, "read", lambda *_: begin.KubeletChange())
     monkeypatch.setattr(begin.kubelets, "read_runtime_endpoint", lambda *_: "")
     monkeypatch.setattr(begin.settings, "read_shared_kubelet", lambda *_: {})
-    monkeypatch.setattr(begin.keeping, "keep_common_flags", lambda run: None)
+    monkeypatch.setattr(begin.kept_settings, "keep_common_flags", lambda run: None)
     monkeypatch.setattr(checks.report, "compare", lambda *_: checks.report.Comparison())
     monkeypatch.setattr(checks, "find_problems", lambda *_: ())
     monkeypatch.setattr(health, "_read_api_server", lambda machine, *, adopting: _Running(machine))
@@ -91,7 +91,7 @@ def test_workers_come_first_and_static_pods_last(fleet: World, monkeypatch: pyte
     be(monkeypatch, fleet, Adoption())
     result = run(fleet, apply.adopt)
     assert list(dict.fromkeys(stage for _, stage in fleet.worked)) == [
-        "preparing", "recording", "granting rights", "approving certificates", "replacing the kubelet",
+        "preparing", "recording", "granting permissions", "approving certificates", "replacing the kubelet",
         "updating the cluster's objects", "replacing the API server", "replacing etcd", "finishing",
     ]  # fmt: skip
     kubelets = [name for name, stage in fleet.worked if stage == "replacing the kubelet"]
@@ -161,7 +161,7 @@ def test_one_worker_goes_first_then_a_tenth(workers: int, sizes: list[int]) -> N
 
 def test_a_cluster_of_kubeboot_is_not_adopted(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, None)
-    with pytest.raises(errors.ConfigInvalid, match="kubeboot made this cluster") as told:
+    with pytest.raises(errors.ConfigInvalid, match="created by kubeboot") as told:
         run(fleet, apply.adopt)
     assert (told.value.reason, fleet.worked) == ("KB_ADOPTION", [])
 
@@ -178,16 +178,20 @@ def test_the_way_back_ends_with_the_machine_that_has_the_record(
 ) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
     run(fleet, rollback.undo)
-    returned = [name for name, stage in fleet.worked if stage == "giving it back to kubeadm"]
+    returned = [name for name, stage in fleet.worked if stage == "rolling back to kubeadm"]
     assert returned == ["w-1", "w-2", "w-3", "cp-3", "cp-2", "cp-1"]
 
 
 @pytest.mark.parametrize(
     ("adoption", "upgrade", "why"),
     [
-        (Adoption(), None, "was not adopted"),
-        (None, None, "kubeboot made this cluster"),
-        (dataclasses.replace(BEGUN, finished=True), Upgrade("v1.36.8", "v1.37.3"), "has ended with"),
+        (Adoption(), None, "has not been adopted"),
+        (None, None, "created by kubeboot"),
+        (
+            dataclasses.replace(BEGUN, finished=True),
+            Upgrade("v1.36.8", "v1.37.3"),
+            "no longer possible after",
+        ),
     ],
 )
 def test_without_a_way_back_nothing_happens(
@@ -210,7 +214,7 @@ def test_machines_that_were_only_prepared_are_given_back(
     be(monkeypatch, fleet, Adoption())
     monkeypatch.setattr(rollback, "_read_journal", lambda task: MachineJournal(exists=task.name == "w-2"))
     run(fleet, rollback.undo)
-    assert [name for name, stage in fleet.worked if stage.startswith(("giving", "recording"))] == ["w-2"]
+    assert [name for name, stage in fleet.worked if stage.startswith(("rolling", "recording"))] == ["w-2"]
 
 
 def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
@@ -218,14 +222,14 @@ def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
 ) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
     monkeypatch.setattr(rollback, "_read_journal", lambda task: MachineJournal(True, (), task.name != "w-2"))
-    with pytest.raises(errors.ConfigInvalid, match="kubeboot has joined w-2 itself"):
+    with pytest.raises(errors.ConfigInvalid, match="cannot be rolled back to kubeadm: w-2"):
         run(fleet, rollback.undo)
     assert fleet.worked == []
 
 
 @pytest.mark.parametrize(
     ("command", "stage"),
-    [(apply.adopt, "replacing the kubelet"), (rollback.undo, "giving it back to kubeadm")],
+    [(apply.adopt, "replacing the kubelet"), (rollback.undo, "rolling back to kubeadm")],
 )
 def test_a_kubelet_that_was_left_stopped_comes_before_any_check_of_health(
     fleet: World, monkeypatch: pytest.MonkeyPatch, command: Callable[..., FleetResult], stage: str

@@ -22,7 +22,7 @@ FILES = dict.fromkeys(sealed.shared_files(external_etcd=False), b"x")
     ("missing", "reason", "why"),
     [
         ("ca.key", "KB_CA_KEY_MISSING", r"cp-1 lacks ca\.key in /etc/kubernetes/pki"),
-        ("", "KB_NO_CONTROL_PLANE", "none of its API servers answers"),
+        ("", "KB_NO_CONTROL_PLANE", "none of its API servers responds"),
     ],
 )
 def test_the_cause_is_named(missing: str, reason: str, why: str) -> None:

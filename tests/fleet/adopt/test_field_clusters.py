@@ -200,7 +200,7 @@ def refused() -> AdoptionPlan:
         ("ControlPlaneImage", "v1.38.0 -> registry.k8s.io/kube-apiserver:v1.37.3"),
         ("Manifest-kube-apiserver", "--enable-bootstrap-token-auth: (not set) -> true"),
         ("ControlPlaneUser", "etcd runs as user 990"),
-        ("File--etc-kubernetes-resolv.conf", "move yours away"),
+        ("File--etc-kubernetes-resolv.conf", "move yours"),
         ("Sysctl-net.bridge.bridge-nf-call-iptables", "0 -> 1"),
         ("DeletedObject", "kubeadm:node-autoapprove-bootstrap"),
         ("ObjectRefused", "webhook denied"),

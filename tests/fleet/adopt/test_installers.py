@@ -61,7 +61,7 @@ def test_the_installer_is_named(metadata: Any, files: dict[str, str], name: str,
     for path, text in files.items():
         host.write(path, text.encode())
     [found] = recognition.find_problems([{"metadata": {"name": "w-1", **metadata}}], host)
-    assert found.message.startswith(name) and found.level == level
+    assert name in found.message and found.level == level
 
 
 def test_a_timer_that_renews_certificates_with_kubeadm_must_stop_first() -> None:

@@ -74,8 +74,8 @@ def test_a_pod_that_fits_is_no_finding(spec: dict[str, Any]) -> None:
         ),
         ([{"containers": [{"ports": [{"hostPort": 8444}]}]}], "host port 8444"),
         ([{}] * 3, "more pods than"),
-        ([{"nodeSelector": {"disk": "slow"}}], "labels that shop/pod-0 require"),
-        ([requiring({"key": "gone", "operator": "Exists"})], "labels that shop/pod-0 require"),
+        ([{"nodeSelector": {"disk": "slow"}}], "labels required by shop/pod-0"),
+        ([requiring({"key": "gone", "operator": "Exists"})], "labels required by shop/pod-0"),
     ],
 )
 def test_one_that_would_be_ended_is_one(specs: list[dict[str, Any]], words: str) -> None:

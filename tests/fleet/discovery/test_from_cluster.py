@@ -111,7 +111,7 @@ FILES = {
     "Patches.directory": REFUSED,
     "AddonTemplates.directory": REFUSED,
     **{f"Artifacts.{name}": LEFT_OUT for name in ("bundle", "directory", "caFile", "credentialsFile")},
-    **{f"Artifacts.{name}": LEFT_OUT for name in ("lockFile", "cacheDir")},
+    **{f"Artifacts.{name}": LEFT_OUT for name in ("lockFile", "cacheDir", "bundleKeyFile")},
     **{f"Hooks.{name}": LEFT_OUT for name in Hooks.model_fields},
     "SshOptions.keyFile": LEFT_OUT,
     "ClusterSpec.registryCredentialsFile": OF_MACHINES,

@@ -92,7 +92,9 @@ def test_an_inventory_with_such_words_is_refused_at_once() -> None:
     machine = Machine("../cp", frozenset({"control_plane"}), Access(user="a b"))
     with pytest.raises(errors.ConfigInvalid) as raised:
         require_usable(Inventory("hosts.ini", (machine,)))
-    assert "cannot be a name" in str(raised.value.output) and "cannot be a user" in str(raised.value.output)
+    assert "is not a valid name" in str(raised.value.output) and "is not a valid user" in str(
+        raised.value.output
+    )
 
 
 def test_what_all_of_an_inventorys_machines_are_reached_by_holds_for_one_that_leaves() -> None:

@@ -74,7 +74,7 @@ def test_nodes_get_ranges_when_every_machine_has_ipv6(fleet: World, monkeypatch:
     assert changed[:4] == [*PLANES, "w-1"] and set(changed[4:]) == {"w-2", "w-3"}
     assert set(fleet.states(result).values()) == {"changed"}
     told = [event.message for event in fleet.told if isinstance(event, Notice)]
-    assert told[0].startswith("IPv6 stays:") and "fd00:244::/56" in told[0]
+    assert told[0].startswith("adding IPv6 is permanent:") and "fd00:244::/56" in told[0]
 
 
 def test_the_next_run_goes_on_without_a_question(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,7 +85,7 @@ def test_the_next_run_goes_on_without_a_question(fleet: World, monkeypatch: pyte
 
 def test_nothing_changes_unless_the_user_agrees(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, None)
-    with pytest.raises(errors.UsageProblem, match="IPv6 cannot be removed from a cluster again"):
+    with pytest.raises(errors.UsageProblem, match="adding IPv6 cannot be undone"):
         run(fleet, agrees=False, networking=BOTH)
     assert fleet.worked == []
 

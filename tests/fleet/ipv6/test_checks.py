@@ -43,4 +43,4 @@ def test_what_cannot_be_replaced_or_numbered_is_named() -> None:
     nodes = (node("cp-1", finalizers=["example.org/x"]), node("w-1"))
     found = find("10.244.0.0/16,fd00:244::/64", *nodes, network="none")
     assert list(found) == ["PodNetwork", "NodeFinalizers", "CIDRFull"]
-    assert "fd00:244::/64 has ranges for 1 Nodes, and the cluster has 2" in found["CIDRFull"]
+    assert "fd00:244::/64 has pod CIDRs for 1 Nodes, but the cluster has 2" in found["CIDRFull"]

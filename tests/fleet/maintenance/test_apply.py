@@ -139,7 +139,7 @@ def test_a_machine_that_stays_away_stops_this_run_and_the_next() -> None:
     with pytest.raises(errors.TimedOut, match="w-1 has not come back"):
         site.maintain(**REBOOT)
     assert site.rebooted == ["w-1"] and site.cordoned == {"w-1"}
-    assert "`kubeboot os reboot` with the same inventory continues" in site.status()
+    assert "with `kubeboot os reboot` and the same inventory" in site.status()
     assert not site.maintain("w-2", **REBOOT).failed and site.cordoned == {"w-1"}
     site.hosts["w-1"].unreachable = False
     assert not site.maintain(**REBOOT).failed and not site.cordoned and site.rebooted.count("w-1") == 1

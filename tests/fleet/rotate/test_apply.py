@@ -77,10 +77,10 @@ def test_all_accept_the_new_one_before_any_uses_it(
 ) -> None:
     result = run(world, monkeypatch)
     assert stages(world) == [
-        "storing", "accepting both", "signing with the new one", "renewing tokens in Secrets",
-        "renewing pods' tokens", "refusing the old one", "finishing",
+        "storing", "trusting both keys", "signing with the new key", "renewing tokens in Secrets",
+        "renewing pods' tokens", "distrusting the old key", "finishing",
     ]  # fmt: skip
-    assert [name for name, stage in world.worked if stage == "accepting both"] == [*PLANES]
+    assert [name for name, stage in world.worked if stage == "trusting both keys"] == [*PLANES]
     assert list(dict.fromkeys(record.stage for record in records)) == list(STAGES)
     assert records[-1].finished and records[-1].signed_at
     assert set(world.states(result).values()) == {"changed"}
@@ -90,17 +90,17 @@ def test_a_key_of_secrets_is_refused_only_when_none_has_it(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run(world, monkeypatch, dataclasses.replace(RECORD, subject="encryption", stage="distrust"))
-    assert stages(world)[:2] == ["encrypting Secrets again", "refusing the old one"]
+    assert stages(world)[:2] == ["re-encrypting Secrets", "distrusting the old key"]
 
 
 def test_it_stops_where_it_is_told_to_and_goes_on_from_there(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run(world, monkeypatch, until="trust")
-    assert stages(world) == ["storing", "accepting both"] and not records[-1].finished
+    assert stages(world) == ["storing", "trusting both keys"] and not records[-1].finished
     world.worked.clear()
     run(world, monkeypatch, dataclasses.replace(RECORD, stage="sign"))
-    assert stages(world)[0] == "signing with the new one"
+    assert stages(world)[0] == "signing with the new key"
     assert records[-1].finished
 
 
@@ -108,9 +108,9 @@ def test_it_stops_where_it_is_told_to_and_goes_on_from_there(
     ("stage", "work"),
     [
         ("create", ["finishing"]),
-        ("trust", ["refusing the new one", "finishing"]),
-        ("sign", ["signing with the old one", "renewing tokens in Secrets", "renewing pods' tokens",
-                  "refusing the new one", "finishing"]),
+        ("trust", ["distrusting the new key", "finishing"]),
+        ("sign", ["signing with the old key", "renewing tokens in Secrets", "renewing pods' tokens",
+                  "distrusting the new key", "finishing"]),
         ("clean", ["finishing"]),
     ],
 )  # fmt: skip
@@ -129,7 +129,7 @@ def test_a_server_that_does_not_accept_the_new_one_ends_the_run(
     monkeypatch.setattr(checks, "api_servers", lambda cluster: ("https://192.0.2.11:6443",))
     monkeypatch.setattr(checks, "server_problem", lambda *_: "it verifies tokens with other keys")
     result = run(world, monkeypatch)
-    assert stages(world) == ["storing", "accepting both"] and records[-1].stage == "trust"
+    assert stages(world) == ["storing", "trusting both keys"] and records[-1].stage == "trust"
     assert {host.message for host in result.hosts} == {"it verifies tokens with other keys"}
 
 
@@ -139,7 +139,7 @@ def test_pods_out_of_reach_get_their_new_tokens_before_the_old_ones_are_refused(
     world.addresses = {name: f"192.0.2.{number}" for number, name in enumerate((*NAMES, "w-9"))}
     monkeypatch.setattr(rotate_stages.tokens, "longest_seconds", lambda api, node: 3607)
     result = run(world, monkeypatch)
-    assert "refusing the old one" not in stages(world)
+    assert "distrusting the old key" not in stages(world)
     assert "pods on w-9, which this run does not reach" in str(result.hosts[0].message)
 
 
@@ -181,9 +181,13 @@ def test_a_new_change_has_a_new_key_and_says_who_began_it() -> None:
         (a_run(planes=("192.0.2.11", "192.0.2.12")), {}, "192.0.2.12"),
         (a_run(), {"undo": True}, "nothing to undo"),
         (a_run(), {"subject": "encryption"}, "does not encrypt Secrets"),
-        (a_run(current=RECORD), {"subject": "encryption"}, "the change of sa, which alice@ws1"),
-        (a_run(current=dataclasses.replace(RECORD, undone=True)), {}, "the way back"),
-        (a_run(current=dataclasses.replace(RECORD, stage="distrust")), {"undo": True}, "cannot be undone"),
+        (a_run(current=RECORD), {"subject": "encryption"}, "the rotation of sa, which alice@ws1"),
+        (a_run(current=dataclasses.replace(RECORD, undone=True)), {}, "the rollback"),
+        (
+            a_run(current=dataclasses.replace(RECORD, stage="distrust")),
+            {"undo": True},
+            "can no longer be rolled back",
+        ),
         (a_run(current=dataclasses.replace(RECORD, stage="sign")), {}, "no control plane has the copies"),
     ],
 )
@@ -262,4 +266,4 @@ def test_the_plan_has_the_stages_that_are_left() -> None:
     begun = dataclasses.replace(RECORD, stage="sign")
     assert [each.stage for each in preview.describe(begun, PLANES, 2).stages] == ["sign", "distrust"]
     back = preview.describe(dataclasses.replace(RECORD, stage="trust", undone=True), PLANES, 2)
-    assert [each.title for each in back.stages] == ["no server accepts the new one any more"]
+    assert [each.title for each in back.stages] == ["servers no longer accept the new key"]

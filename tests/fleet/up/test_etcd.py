@@ -150,7 +150,7 @@ def test_a_member_leaves_etcd_by_its_name_before_it_is_reset(etcd: FakeEtcd) -> 
     (task,) = remove._leave_tasks(None, machines(), Machine("cp-2", ETCD), machine("cp-2"))  # type: ignore[arg-type]
     (step,) = task.plan.steps
     see = View(task.machine.host, NoApi(), task.access.etcd)
-    assert step.check(see, Values()) == Drift("remove cp-2 from etcd's members", "remove")
+    assert step.check(see, Values()) == Drift("remove the etcd member cp-2", "remove")
     assert task.name == "cp-1"
 
 
@@ -225,4 +225,4 @@ def test_a_member_of_another_name_leaves_by_its_address_if_it_is_silent(etcd: Fa
     etcd.down = {"cp-2"}
     (task,) = remove._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
     see = View(task.machine.host, NoApi(), task.access.etcd)
-    assert task.plan.steps[0].check(see, Values()) == Drift("remove cp-2 from etcd's members", "remove")
+    assert task.plan.steps[0].check(see, Values()) == Drift("remove the etcd member cp-2", "remove")

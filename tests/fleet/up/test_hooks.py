@@ -195,7 +195,7 @@ def test_the_error_is_the_failed_tasks() -> None:
 def test_a_playbook_that_cannot_be_read_fails_with_ansibles_last_words() -> None:
     _, teller = told({"event": "verbose", "stdout": "ERROR! the playbook is empty\n"})
     assert "the playbook is empty" in teller.failure("failed").message
-    assert "took too long" in told()[1].failure("timeout").message
+    assert "timed out" in told()[1].failure("timeout").message
 
 
 def test_machines_of_a_cluster_file_as_ansible_sees_them(tmp_path: Path) -> None:

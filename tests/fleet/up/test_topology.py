@@ -43,15 +43,19 @@ def test_balancers_choose_the_mode_and_the_first_is_the_endpoint() -> None:
         (
             {},
             {"cp": "control_plane", "e": "etcd+worker"},
-            "e: a machine for etcd or a load balancer can have no",
+            "e: a dedicated etcd or load balancer machine cannot have",
         ),
-        ({}, {"cp": "control_plane", "l": "load_balancer+worker"}, "l: a machine"),
-        ({}, {"cp": "control_plane+etcd", "e": "etcd"}, "etcd is on cp and on dedicated machines"),
+        ({}, {"cp": "control_plane", "l": "load_balancer+worker"}, "l: a dedicated"),
+        (
+            {},
+            {"cp": "control_plane+etcd", "e": "etcd"},
+            r"both on control planes \(cp\) and on dedicated machines",
+        ),
         ({"etcd": Etcd(external=ELSEWHERE)}, {"cp": "control_plane", "e": "etcd"}, "etcd.external"),
         (
             {"load_balancer": LoadBalancer(mode="local")},
             {"cp": "control_plane", "l": "load_balancer"},
-            "mode `local`",
+            "mode to `local`",
         ),
     ],
 )

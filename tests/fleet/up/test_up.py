@@ -293,6 +293,6 @@ def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted(
 ) -> None:
     asked = world.options(PLANES, ())
     spec = asked.spec.model_copy(update={"kubernetes_version": "v1.33.13"})
-    with pytest.raises(errors.ConfigInvalid, match="a new cluster cannot have") as raised:
+    with pytest.raises(errors.ConfigInvalid, match="cannot create a new cluster with") as raised:
         command(dataclasses.replace(asked, spec=spec), world.told.append, world._open)
     assert (raised.value.reason, world.worked) == ("KB_VERSION", [])

@@ -127,8 +127,8 @@ def test_a_runtime_that_the_new_containerd_ignores_stops_the_upgrade() -> None:
     ("version", "log", "error"),
     [
         ("3.5.33", "No custom content found in both v2store and WAL records.", ""),
-        ("3.5.33", "Error: detected custom content in v2store", "keys of the API of version 2"),
-        ("3.5.33", "Error: detected custom v2 content in WAL records", "keys of the API of version 2"),
+        ("3.5.33", "Error: detected custom content in v2store", "keys of the v2 API"),
+        ("3.5.33", "Error: detected custom v2 content in WAL records", "keys of the v2 API"),
         ("3.5.33", "Error: failed to open WAL", "could not read"),
         ("3.6.16", 'Error: unknown command "check"', ""),
     ],

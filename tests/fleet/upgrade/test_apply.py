@@ -127,9 +127,11 @@ def test_etcds_data_are_saved_before_the_first_member_changes(
 
     monkeypatch.setattr(checks, "find_snapshot_place", find_place)
     apply(fleet)
-    work = [entry for entry in fleet.worked if entry[1] in ("saving etcd's data", "replacing the kubelet")]
+    work = [
+        entry for entry in fleet.worked if entry[1] in ("saving an etcd snapshot", "replacing the kubelet")
+    ]
     kubelets = [(name, "replacing the kubelet") for name in ("w-1", "w-2", "w-3", *PLANES)]
-    assert work == [*kubelets[:3], *([("cp-1", "saving etcd's data")] * saves), *kubelets[3:]]
+    assert work == [*kubelets[:3], *([("cp-1", "saving an etcd snapshot")] * saves), *kubelets[3:]]
     notices = [event for event in fleet.told if isinstance(event, Notice) and "/s/v1.37.3" in event.message]
     assert [notice.host for notice in notices] == ["cp-1"] * saves
 
@@ -212,7 +214,7 @@ def test_a_node_whose_pods_do_not_move_is_uncordoned(fleet: World, monkeypatch: 
 
 def test_a_new_machine_joins_by_up(fleet: World) -> None:
     fleet.members.discard("w-3")
-    with pytest.raises(errors.ConfigInvalid, match="w-3 do not belong to the cluster"):
+    with pytest.raises(errors.ConfigInvalid, match="not in the cluster yet: w-3"):
         apply(fleet)
     assert fleet.worked == []
 
@@ -247,7 +249,7 @@ def test_an_upgrade_over_two_minors_is_two_upgrades(fleet: World, two_minors: li
     result = upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
     assert two_minors == ["v1.36.8", "v1.37.3"]
     announced = [
-        event.message for event in fleet.told if isinstance(event, Notice) and ": API" in event.message
+        event.message for event in fleet.told if isinstance(event, Notice) and "API servers" in event.message
     ]
     assert [message.split(":")[0] for message in announced] == ["v1.36.8", "v1.37.3"]
     assert fleet.described.kubernetes_version == "v1.37.3"
@@ -283,7 +285,7 @@ def test_an_interruption_between_two_minors_is_not_a_success(
         stage._run.runner.stop.set()
 
     monkeypatch.setattr(upgrade_stages.ClusterUpgrade, "finish", finish_interrupted)
-    with pytest.raises(errors.Interrupted, match=r"has v1.36.8, on its way to v1.37.3"):
+    with pytest.raises(errors.Interrupted, match=r"v1.37.3 was interrupted; the control plane has v1.36.8"):
         upgrade.apply(from_1_35(fleet), "1.37", fleet.told.append, fleet._open)
 
 
@@ -466,7 +468,9 @@ def test_daemon_sets_of_others_are_named_when_kubeboots_own_are_complete(
     warnings = [
         event.message for event in fleet.told if isinstance(event, Notice) and event.level == "warning"
     ]
-    assert warnings == ["not kubeboot's, so the run does not wait for them: kube-system/gpu"]
+    assert warnings == [
+        "the run does not wait for these DaemonSets, which kubeboot does not manage: kube-system/gpu"
+    ]
 
 
 @pytest.mark.parametrize("offline", [True, False])
@@ -495,8 +499,8 @@ def test_a_machine_that_was_off_is_named_and_gets_no_pods_without_services(
     upgrade.apply(made, "1.37", fleet.told.append, fleet._open)
     assert held == (["w-9", "v1.37.3"] if offline else [])
     last = [event for event in fleet.told if isinstance(event, Notice)][-1]
-    assert last.level == "warning" and "not on v1.37.3 yet: w-9 (v1.36.8)" in last.message
-    assert "`sudo kubeboot upgrade node` there" in last.message
+    assert last.level == "warning" and "do not run v1.37.3 yet: w-9 (v1.36.8)" in last.message
+    assert "`sudo kubeboot upgrade node` on each of them" in last.message
 
 
 def test_an_api_server_that_an_interrupted_upgrade_stopped_starts_first(

@@ -108,9 +108,12 @@ def test_an_edited_manifest_stops_the_upgrade_before_it_is_written_anew() -> Non
     with pytest.raises(errors.PreflightFailed) as raised:
         cluster.require_ready()
     output = raised.value.output or ""
-    assert "kube-apiserver.yaml was edited by hand: it has --event-ttl=2h0m0s" in output
+    assert (
+        "kube-apiserver.yaml was edited by hand: compared with the configuration, it has --event-ttl=2h0m0s"
+        in output
+    )
     line = "apiServer: {extraArgs: [{name: event-ttl, value: 2h0m0s}]}"
-    assert f"to keep it, run `kubeboot up` with `{line}`, then this command again" in output
+    assert f"to keep it, run `kubeboot up` with `{line}`, then run this command again" in output
 
 
 def test_what_a_later_minor_refuses_is_found_before_the_first_one_begins() -> None:
@@ -129,7 +132,10 @@ def test_a_stop_of_etcd_that_a_later_minor_would_skip_is_found_before_the_first_
     assert cluster.check(first, later=later, etcd={"v1.36.8": "3.6.11", "v1.37.3": "3.7.0"}) == ()
     (finding,) = cluster.check(first, later=later, etcd={"v1.36.8": "3.6.8", "v1.37.3": "3.7.0"})
     assert (finding.name, finding.level) == ("EtcdTooOld", "error")
-    assert "v1.36.8 comes with etcd 3.6.8, and etcd 3.7.0 of v1.37.3 needs 3.6.11" in finding.message
+    assert (
+        "v1.36.8 comes with etcd 3.6.8, but the upgrade to etcd 3.7.0 in v1.37.3 requires 3.6.11"
+        in finding.message
+    )
     assert "bundle create --kubernetes-version v1.37.3 --also-version v1.36.8" in finding.hint
 
 
@@ -197,7 +203,7 @@ def test_an_edited_configuration_of_a_kubelet_stops_the_upgrade() -> None:
     cluster.host.files[kubelet_service.CONFIG] = File(text.format(250).encode(), 0o600)
     (finding,) = cluster.check()
     assert (finding.name, finding.host) == ("EditedFile", "cp-1")
-    assert "it has another maxPods than the cluster's kubelets" in finding.message
+    assert "differs from the cluster's kubelet configuration in maxPods" in finding.message
 
 
 def test_a_run_that_is_under_way_says_what_it_loses() -> None:
@@ -209,7 +215,7 @@ def test_a_run_that_is_under_way_says_what_it_loses() -> None:
     (notice,) = cluster.emitted
     line = "apiServer: {extraArgs: [{name: event-ttl, value: 2h0m0s}]}"
     assert (notice.level, notice.host) == ("warning", "cp-1")
-    assert notice.message.endswith(f"afterwards `kubeboot up` with `{line}` brings it back")
+    assert notice.message.endswith(f"to restore the edit, run `kubeboot up` with `{line}`")
 
 
 @pytest.mark.parametrize(
@@ -218,7 +224,7 @@ def test_a_run_that_is_under_way_says_what_it_loses() -> None:
         (None, {}, "run `kubeboot up`"),
         (None, {"is_local": True}, "run `sudo kubeboot init`"),
         (Upgrade("v1.36.8", "v1.37.3", finished=True), {}, "run `kubeboot up`"),
-        (APPLY, {}, "`kubeboot upgrade abort` goes back; then run `kubeboot up`"),
+        (APPLY, {}, "roll back with `kubeboot upgrade abort`; then run `kubeboot up`"),
     ],
     ids=["before", "without an inventory", "after the last one", "while it is under way"],
 )

@@ -140,7 +140,7 @@ def test_the_plan_names_the_skipped_minors_and_the_limit_of_a_rollback() -> None
     assert [(step["replacesKubelets"], step["rollsBackTo"]) for step in steps] == [
         (False, V[34]), (False, V[35]), (True, V[36]),
     ]  # fmt: skip
-    assert text.count("after the pods have moved") == 1
+    assert text.count("after draining the Node") == 1
     assert f"once the stages for {V[36]} have begun, the cluster cannot return to {V[34]}" in text
 
 

@@ -41,7 +41,7 @@ def test_a_plan_over_two_minors_names_both_and_the_notes_of_both() -> None:
     assert data["notes"] == data["steps"][-1]["notes"] != data["steps"][0]["notes"]
     assert "stages, for v1.36.8 and then for v1.37.3:\n  1. copy images: cp-1" in text
     assert all(step["notes"] in text for step in data["steps"])
-    assert text.endswith("`kubeboot upgrade apply v1.37.3` does it")
+    assert text.endswith("to upgrade, run `kubeboot upgrade apply v1.37.3`")
 
 
 @pytest.mark.parametrize(
@@ -68,4 +68,4 @@ def test_etcds_data_are_saved_before_the_stage_that_changes_it(
     stages = [stage for stage in upgrade.stages(place) if stage.machines]
     assert [stage.title.split()[0].strip(",") for stage in stages[3:]] == end
     (save,) = (stage for stage in stages if stage.title.startswith("save"))
-    assert (save.title, save.machines) == ("save etcd's data in /s/before-v1.37.3.db", (roles[-1],))
+    assert (save.title, save.machines) == ("save an etcd snapshot to /s/before-v1.37.3.db", (roles[-1],))

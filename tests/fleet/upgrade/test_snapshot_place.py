@@ -59,4 +59,4 @@ def test_the_snapshot_needs_room_beside_what_else_is_copied(others: int, own_dis
     assert place is not None
     lack = place.find_lack(host, others << 20)
     assert (lack is None) is fits
-    assert lack is None or lack.message == f"{DIRECTORY} has 20 MiB free, and a snapshot of etcd needs 21 MiB"
+    assert lack is None or lack.message == f"{DIRECTORY} has 20 MiB free, but an etcd snapshot needs 21 MiB"

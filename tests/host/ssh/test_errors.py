@@ -127,7 +127,7 @@ def test_a_stalled_machine_is_given_up_in_time(sshd: Sshd) -> None:
         assert host.read("/etc/hostname")
         sshd.freeze()
         began = time.monotonic()
-        with pytest.raises(ConnectionLost, match="no answer"):
+        with pytest.raises(ConnectionLost, match="no response"):
             host.connection.run(("true",), (), 100.0)
         assert time.monotonic() - began < 50
 
@@ -136,7 +136,7 @@ def test_a_stall_in_the_middle_of_a_command_is_noticed_too(sshd: Sshd, tmp_path:
     with reached(sshd, QUICK) as host:
         ended = _started(host, tmp_path)
         sshd.freeze()
-        with pytest.raises(ConnectionLost, match="no answer"):
+        with pytest.raises(ConnectionLost, match="no response"):
             ended()
 
 
@@ -150,7 +150,7 @@ def test_silence_of_a_machine_that_lives_is_no_fault(sshd: Sshd) -> None:
 def test_a_command_has_a_deadline_which_is_stretched_as_all_are(sshd: Sshd) -> None:
     with reached(sshd, dataclasses.replace(PATIENT, scale=3.0)) as host:
         began = time.monotonic()
-        with pytest.raises(errors.TimedOut, match=r"did not end within 0\.3 s"):
+        with pytest.raises(errors.TimedOut, match=r"did not finish within 0\.3 s"):
             host.connection.run(("sleep", "100"), (), 0.1)
         assert time.monotonic() - began < 50
         assert host.read("/etc/hostname")
@@ -177,7 +177,7 @@ def test_a_status_that_comes_late_is_waited_for(sshd: Sshd, tmp_path: Path) -> N
 
 
 def test_a_command_that_is_killed_has_no_status(sshd: Sshd) -> None:
-    with reached(sshd) as host, pytest.raises(ConnectionLost, match="in the middle of a command"):
+    with reached(sshd) as host, pytest.raises(ConnectionLost, match="while a command was running"):
         host.connection.run(("sh", "-c", "kill -9 $$"), (), 60.0)
 
 

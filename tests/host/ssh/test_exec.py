@@ -86,7 +86,7 @@ def said(channel: paramiko.Channel) -> tuple[int, bytes]:
 
 @pytest.mark.parametrize("channel", [cut], indirect=True)
 def test_half_an_output_is_no_answer_though_its_status_is_good(channel: paramiko.Channel) -> None:
-    with pytest.raises(EOFError, match="before the output had ended"):
+    with pytest.raises(EOFError, match="before the command's output was complete"):
         said(channel)
 
 

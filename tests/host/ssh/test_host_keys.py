@@ -108,7 +108,7 @@ def test_a_pin_is_the_only_key_that_counts(sshd: Sshd, how: str) -> None:
         error = failing(host)
     assert error.reason == "KB_HOST_KEY"
     assert str(error).count("SHA256:") == 2
-    assert "change its pin" in str(error.hint)
+    assert "update its pinned key" in str(error.hint)
 
 
 def test_a_pin_counts_where_the_configuration_wants_no_check(sshd: Sshd) -> None:

@@ -118,7 +118,7 @@ def test_a_tree_is_copied(server: sshd.Sshd, tmp_path: Path, here: str, there: s
         path.chmod(mode)
     (source / "loop").symlink_to(".")
     done = support.run("cp", *configure(server), "-r", f"{here}{source}/", f"{there}{target.parent}")
-    assert done.code == 0 and "loop is left out" in done.err and "copied 2 files" in done.err, done.err
+    assert done.code == 0 and "loop was skipped" in done.err and "copied 2 files" in done.err, done.err
     files = (path for path in target.rglob("*") if path.is_file())
     found = {
         str(path.relative_to(target)): (path.read_bytes(), path.stat().st_mode & 0o7777) for path in files
@@ -129,12 +129,12 @@ def test_a_tree_is_copied(server: sshd.Sshd, tmp_path: Path, here: str, there: s
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [
-        ("a b", 2, "between this computer and one machine"),
-        ("cp-1:a cp-1:b", 2, "between this computer and one machine"),
+        ("a b", 2, "between this computer and exactly one remote machine"),
+        ("cp-1:a cp-1:b", 2, "between this computer and exactly one remote machine"),
         ("cp-9:a .", 4, "no group or machine `cp-9`"),
         ("cp-1:{0}/sudo cp-1:{0}/none .", 1, "none does not exist"),
         ("cp-1:{0} .", 1, "--recursive"),
-        ("cp-1:{0}/sudo none/", 1, "there is no directory none/"),
+        ("cp-1:{0}/sudo none/", 1, "the directory none/ does not exist"),
     ],
 )
 def test_a_copy_that_cannot_work_writes_nothing(

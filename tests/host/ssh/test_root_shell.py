@@ -133,7 +133,7 @@ def test_many_commands_take_one_session(sshd: Sshd, tmp_path: Path) -> None:
 def test_a_shell_that_has_ended_is_no_answer_and_the_next_command_has_another(sshd: Sshd) -> None:
     with reached(sshd) as host:
         assert host.read("/etc/hostname")
-        with pytest.raises(ConnectionLost, match="in the middle of a command"):
+        with pytest.raises(ConnectionLost, match="while a command was running"):
             host.connection.run(("sh", "-c", 'kill -9 "$PPID"'), (), 9.0)
         assert host.read("/etc/hostname")
     assert sessions(sshd) == 2

@@ -121,7 +121,7 @@ def test_room_that_nobody_makes_is_not_waited_for_without_an_end(monkeypatch: py
     pool, there = Pool(1), set[Door]()
     with (
         pool.using(Door(there, [])),
-        pytest.raises(errors.TimedOut, match="all 1 connections"),
+        pytest.raises(errors.TimedOut, match="all 1 SSH connections"),
         pool.using(Door(there, [])),
     ):
         pytest.fail("there was no room")

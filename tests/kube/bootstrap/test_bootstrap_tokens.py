@@ -91,7 +91,7 @@ def test_it_is_settled_when_the_present_cluster_info_is_signed() -> None:
     api = FakeApi()
     step = token_step(GIVEN)
     assert step.settle is not None
-    assert step.settle.unmet_reason(on(api).view, Values()) == "the token does not exist any more"
+    assert step.settle.unmet_reason(on(api).view, Values()) == "the bootstrap token no longer exists"
     step.apply(on(api), Values())
     assert step.settle.unmet_reason(on(api).view, Values()) == "ConfigMap cluster-info does not exist yet"
     run(made(), api)
@@ -136,7 +136,7 @@ def test_tokens_are_listed_by_expiry() -> None:
 def test_create_and_delete() -> None:
     api = FakeApi()
     bootstrap_tokens.create(api, bootstrap_tokens.StoredToken(GIVEN))
-    with pytest.raises(errors.KubebootError, match="a token abcdef already exists"):
+    with pytest.raises(errors.KubebootError, match="a token with the ID abcdef already exists"):
         bootstrap_tokens.create(api, bootstrap_tokens.StoredToken(GIVEN))
     assert bootstrap_tokens.find(api, "abcdef") == bootstrap_tokens.StoredToken(GIVEN)
     assert bootstrap_tokens.delete(api, "abcdef")

@@ -147,15 +147,19 @@ CLUSTER = {"server": "https://192.0.2.1:6443"}
         (written(CLUSTER, {"exec": {"command": "aws"}}), "with `exec`", "sudo kubeboot kubeconfig"),
         (written(CLUSTER, {"auth-provider": {"name": "gcp"}}), "with `auth-pr", "sudo kubeboot kubeconfig"),
         (written(CLUSTER, {**ME, "as-groups": ["g"]}), "`as-groups`, but without `as`", "config view"),
-        (written(CLUSTER, ME, **{"current-context": ""}), "current context; it has x", "use-context"),
+        (
+            written(CLUSTER, ME, **{"current-context": ""}),
+            "current context; its contexts are x",
+            "use-context",
+        ),
         (
             written(CLUSTER, ME, **{"current-context": "y"}),
-            "without its current context `y`; it has x",
+            "current context `y` does not exist; its contexts are x",
             "use-context",
         ),
         (written(CLUSTER, None), "whose user `u` is empty", "config view"),
-        (written(CLUSTER, ME, users=[]), "without the user `u`", "config view"),
-        (written(CLUSTER, ME, clusters=None), "without the cluster `c`", "config view"),
+        (written(CLUSTER, ME, users=[]), "the missing user `u`", "config view"),
+        (written(CLUSTER, ME, clusters=None), "the missing cluster `c`", "config view"),
         (
             written({**CLUSTER, "certificate-authority-data": "nonsense!"}, ME),
             "its certificate-authority-data is not base64",
@@ -163,7 +167,7 @@ CLUSTER = {"server": "https://192.0.2.1:6443"}
         ),
         (
             written({**CLUSTER, "certificate-authority-data": "Q0E=", "insecure-skip-tls-verify": True}, ME),
-            "an authority and `insecure-skip-tls-verify`",
+            "a CA and `insecure-skip-tls-verify`",
             "config view",
         ),
         (written({**CLUSTER, "proxy-url": "socks5://a:secret@b"}, ME), "begin with http://", "reached direc"),

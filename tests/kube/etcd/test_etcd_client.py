@@ -67,7 +67,7 @@ def test_a_dead_member_is_asked_once(client: Clients, server: Server) -> None:
 
 
 def test_no_member_at_all_is_said_so(client: Clients) -> None:
-    with pytest.raises(EtcdUnavailable, match="no etcd member answers"):
+    with pytest.raises(EtcdUnavailable, match="no etcd member responds"):
         client(DEAD).members()
 
 
@@ -158,7 +158,7 @@ def test_a_member_without_a_leader_is_not_healthy(client: Clients, server: Serve
 def test_a_member_is_not_well_because_another_has_its_address(client: Clients, server: Server) -> None:
     made = client(server.url)
     voter, _ = made.members()
-    for who, problem in ((voter.id, None), ("7", f"{server.url} is another member by now, not cp-1")):
+    for who, problem in ((voter.id, None), ("7", f"{server.url} now belongs to another member, not cp-1")):
         server.answer = lambda request, who=who: tls.reply({"header": {"member_id": who}, "leader": "7"})  # type: ignore[misc]
         assert made.health_problem(voter) == problem
     with pytest.raises(errors.Unreachable, match="another member"):

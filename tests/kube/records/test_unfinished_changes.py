@@ -104,7 +104,7 @@ def test_each_cell_is_as_documented(command: str, kind: ChangeKind) -> None:
         return
     with pytest.raises(errors.Occupied, match=r"alice@ws1 started .* is still in progress") as refused:
         require_allowed(command, [record])
-    assert refused.value.reason == reason and str(refused.value.hint).startswith(f"`{resume}`")
+    assert refused.value.reason == reason and f"with `{resume}` and" in str(refused.value.hint)
 
 
 def test_the_documentation_has_no_other_cells() -> None:
