@@ -129,7 +129,7 @@ def test_the_other_control_planes_join_again(lab: Lab, cp: Machine) -> None:
 def test_one_of_three_goes_on_alone(lab: Lab, cp: Machine) -> None:
     kubectl(cp, "create", "configmap", "survives")
     power(lab, "kill", "cp-2", "cp-3")
-    eventually("lost quorum", 30, lambda: status(cp)["hasQuorum"] is False)
+    eventually("the quorum is lost", 30, lambda: status(cp)["hasQuorum"] is False)
     assert cp.run("kubeboot", "etcd", "status", check=False).code == 1
     cp.run("kubeboot", "etcd", "snapshot", "save", "/root/alone.db")
     killed = cp.run(

@@ -213,7 +213,7 @@ def test_the_other_machine_joins_again_and_when_it_dies_one_goes_on_alone(
     refused = etcd.run("kubeboot", "etcd", "recover", "--yes", check=False)
     assert refused.code == 7 and "KB_ETCD_HAS_QUORUM" in refused.err
     subprocess.run(("docker", "kill", f"kubeboot-{lab.name}-etcd-4"), check=True, stdout=subprocess.DEVNULL)
-    eventually("lost quorum", 30, lambda: status(etcd)["hasQuorum"] is False)
+    eventually("the quorum is lost", 30, lambda: status(etcd)["hasQuorum"] is False)
     began = time.monotonic()
     etcd.run("kubeboot", "etcd", "recover", "--yes")
     print(f"recovered in {time.monotonic() - began:.1f} s")

@@ -23,7 +23,7 @@ STEPS = (
     "Copy the new executables next to the old ones",
     "Record the upgrade",
     "Wait for the API server to exit",
-    "Write kube-apiserver's static pod",
+    "Write the kube-apiserver static pod manifest",
     "Wait for the API server to exit",
     "Stop the static pods that the kubelet will recreate",
     "Install kubelet",
@@ -33,7 +33,7 @@ STAGES = (
     "Record the upgrade",
     "Start the API server again",
     "Wait for the addons on every Node",
-    "Wait for cp-1 with v1.37.3",
+    "Wait for cp-1 to run v1.37.3",
 )
 """The last step of each."""
 
