@@ -2,8 +2,8 @@
 
 The paths, flags and names are those of kubernetes-sigs/kubespray: roles/etcd, roles/kubernetes,
 roles/kubernetes-apps/ansible and roles/container-engine/containerd. Where the lab lacks something, a stand-in
-has its name and its addresses: haproxy for nginx, CoreDNS for NodeLocal DNSCache, and `calico_layout`. The
-machines' kernel may have no IPVS, so kube-proxy uses iptables beside a link `kube-ipvs0`.
+has its name and its addresses: haproxy for nginx, and CoreDNS for NodeLocal DNSCache. The machines' kernel
+may have no IPVS, so kube-proxy uses iptables beside a link `kube-ipvs0`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kubeboot import render
 from kubeboot.components.cluster import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.bench import machines
-from tests.e2e import adoption, calico_layout, kubeadm_cluster
+from tests.e2e import adoption, calico, kubeadm_cluster
 from tests.e2e.harness import Lab, Machine
 from tests.e2e.test_adopt_own_parts import HAPROXY, static_pod
 from tests.e2e.test_ha import eventually, kubectl
@@ -130,7 +130,6 @@ def make(lab: Lab, version: str) -> None:
     def before_init() -> None:
         for machine in lab.machines:
             _lay_out(machine)
-        calico_layout.connect(lab.machines)
         _start_etcd(lab, version)
         cp.run("tee", "-a", kubeadm_cluster.CONFIG, stdin=f"clusterDNS: [{DNS_CACHE}]\n".encode())
 
@@ -141,7 +140,7 @@ def make(lab: Lab, version: str) -> None:
         adoption.edit(machine, manifest, text, text.replace("node-cp-1", f"node-{machine.name}"))
     _use_local_proxies(lab, version)
     _deploy_dns(cp, version)
-    calico_layout.create_objects(cp)
+    calico.install(lab)
     kubeadm_cluster.wait_until_ready(machines.of(lab.name)[cp.name])
     for name in ("kube-proxy", "nodelocaldns"):
         kubectl(cp, "-n", "kube-system", "rollout", "status", f"daemonset/{name}", "--timeout=300s")
@@ -174,7 +173,7 @@ def write_inventory(lab: Lab, directory: Path) -> Path:
         "kube_config_dir": "/etc/kubernetes",
         "kube_network_node_prefix": 24,
         "kube_network_plugin": "calico",
-        "kube_pods_subnet": calico_layout.POD_SUBNET,
+        "kube_pods_subnet": calico.POD_SUBNET,
         "kube_proxy_mode": "ipvs",
         "kube_service_addresses": SERVICE_SUBNET,
         "loadbalancer_apiserver_port": 6443,
@@ -266,7 +265,7 @@ def _settings(lab: Lab) -> dict[str, Any]:
         "certificatesDir": SSL,
         "controlPlaneEndpoint": f"{planes[0].address}:6443",
         "dns": {"disabled": True},
-        "networking": {"podSubnet": calico_layout.POD_SUBNET, "serviceSubnet": SERVICE_SUBNET},
+        "networking": {"podSubnet": calico.POD_SUBNET, "serviceSubnet": SERVICE_SUBNET},
         "etcd": {"local": None, "external": {"endpoints": endpoints, **etcd}},
         "apiServer": {**server, "certSANs": names},
         "controllerManager": _component(

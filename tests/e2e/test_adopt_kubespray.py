@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import adoption, calico_layout, kubespray_cluster
+from tests.e2e import adoption, calico, kubespray_cluster
 from tests.e2e.adoption import without_failed_requests
 from tests.e2e.harness import Lab, Machine, await_health
 from tests.e2e.kubespray_cluster import DNS_CACHE, KUBELET, OPEN_FILES
@@ -42,7 +42,7 @@ def owners_parts(lab: Lab) -> list[str]:
     return [
         kubectl(lab["cp-1"], "-n", "kube-system", "get", *WORKLOADS, "-o", "jsonpath={.items[*].spec}"),
         *(machine.run("sh", "-c", OWNERS, check=False).out for machine in lab.machines),
-        *map(calico_layout.state, lab.machines),
+        *map(calico.state, lab.machines),
     ]
 
 
