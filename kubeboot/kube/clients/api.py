@@ -41,6 +41,10 @@ class ApiConnectionError(ApiUnavailable):
     """The connection was refused or broke; a retry may succeed."""
 
 
+class ApiTimeout(ApiUnavailable):
+    """The API server did not respond in time."""
+
+
 class AnswerTooLarge(ApiUnavailable):
     """A response exceeds the size limit of its request."""
 

@@ -67,8 +67,8 @@ class Client:
             answer = self._session.request("GET", path, timeout=READYZ_TIMEOUT, max_size=MAX_READYZ)
         except errors.KubebootError as error:
             return error.message
+        self._retries.record_readiness(is_ready=answer.status == 200)
         if answer.status == 200:
-            self._retries.mark_available()
             return None
         return readyz_failure(f"{self.server}{path}", answer.status, answer.body)
 

@@ -21,7 +21,7 @@ from urllib.parse import unquote, urlsplit
 
 from kubeboot import errors, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
-from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiUnavailable
+from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiTimeout, ApiUnavailable
 from kubeboot.pki import addresses
 
 if TYPE_CHECKING:
@@ -392,7 +392,7 @@ def request_error(server: str, error: Exception) -> Exception:
             )
             return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=TLS_FAILED)
     if any(isinstance(c, TimeoutError | httpcore2.TimeoutException) for c in causes):
-        return ApiUnavailable(_no_answer(server, "timed out"), hint=_CHECK_ROUTE)
+        return ApiTimeout(_no_answer(server, "timed out"), hint=_CHECK_ROUTE)
     if isinstance(error, OSError | httpcore2.NetworkError | httpcore2.ProtocolError):
         return _network_error(server, error, causes)
     return error

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 
 from kubeboot.kube.clients.answers import is_temporary
-from kubeboot.kube.clients.api import ApiConnectionError
+from kubeboot.kube.clients.api import ApiConnectionError, ApiTimeout
 from kubeboot.kube.clients.http import Response
 
 FIRST_PAUSES = (0.2, 0.5, 1.0)
@@ -19,6 +19,12 @@ RETRY_PAUSE, RETRIES = 0.5, 17
 """Further retries for a server that is known to exist: about ten seconds in total."""
 MAX_RETRY_AFTERS, MAX_RETRY_AFTER_SECONDS = 10, 90.0
 """How often a server's Retry-After is followed, as in client-go, and for how many seconds in total."""
+RECOVERY_SECONDS = 150.0
+"""For how long timeouts are retried after a server has become ready again.
+
+An API server has one etcd client for each resource, and another for /readyz. After an outage of etcd, each
+reconnects with its own backoff of up to two minutes, plus jitter. Until then, its requests hang.
+"""
 
 
 class RetryPolicy:
@@ -32,9 +38,18 @@ class RetryPolicy:
         self._scale = scale
         self._gave_up = False
         """The first request that gives up waits for an outage, those after it do not."""
+        self._was_unready = False
+        self._recovers_until = 0.0
 
-    def mark_available(self) -> None:
-        """Record that the server answers."""
+    def record_readiness(self, *, is_ready: bool) -> None:
+        """Record the server's response to a readiness check."""
+        if is_ready:
+            self._mark_available()
+            if self._was_unready:
+                self._recovers_until = time.monotonic() + RECOVERY_SECONDS
+        self._was_unready = not is_ready
+
+    def _mark_available(self) -> None:
         self._known, self._gave_up = True, False
 
     def _give_up(self) -> None:
@@ -59,9 +74,13 @@ class RetryPolicy:
                 if seconds is None:
                     self._give_up()
                     raise
+            except ApiTimeout:
+                if time.monotonic() >= self._recovers_until:
+                    raise
+                seconds = RETRY_PAUSE
             else:
                 if not is_temporary(answer):
-                    self.mark_available()
+                    self._mark_available()
                     return answer
                 if answer.retry_after:
                     retry_afters, seconds_left = retry_afters - 1, seconds_left - answer.retry_after

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 
 import pytest
 
 from kubeboot.kube.clients import client, http, retries
-from kubeboot.kube.clients.api import ApiConnectionError, ApiError, ApiUnavailable
+from kubeboot.kube.clients.api import ApiConnectionError, ApiError, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.kube.clients.retries import RetryPolicy
 from tests.fakes import tls
@@ -43,6 +45,22 @@ def test_a_known_api_is_waited_for_ten_seconds(away: Response | ApiConnectionErr
     waits: list[float] = []
     assert patient(waits).call(sends(*[away] * 20, OK)) is OK
     assert 9.0 < sum(waits) < 11.0
+
+
+def test_timeouts_are_retried_only_while_a_server_recovers(monkeypatch: pytest.MonkeyPatch) -> None:
+    policy, hangs = patient([]), ApiTimeout("timed out")
+    policy.record_readiness(is_ready=True)
+    with pytest.raises(ApiTimeout):
+        policy.call(sends(hangs, OK))
+
+    policy.record_readiness(is_ready=False)
+    policy.record_readiness(is_ready=True)
+    assert policy.call(sends(hangs, hangs, OK)) is OK
+
+    later = time.monotonic() + retries.RECOVERY_SECONDS
+    monkeypatch.setattr(retries, "time", SimpleNamespace(monotonic=lambda: later))
+    with pytest.raises(ApiTimeout):
+        policy.call(sends(hangs, OK))
 
 
 def test_a_slow_machine_is_given_more_time() -> None:
