@@ -41,8 +41,8 @@ class RunResult:
 class InitOptions(RunOptions):
     """Options of `init`. A token is created if `token` is None; it never expires if `token_ttl` is zero.
 
-    `etcd`: the client certificate for an external etcd, whose endpoints are in `spec`. `doubts`: problems in
-    `spec` that are errors only for a new cluster.
+    `etcd`: the client certificate for an external etcd, whose endpoints are in `spec`.
+    `default_conflicts`: problems in `spec` that are errors only for a new cluster.
     """
 
     spec: ClusterSpec
@@ -50,7 +50,7 @@ class InitOptions(RunOptions):
     token_ttl: datetime.timedelta = datetime.timedelta(hours=24)
     certificate_key: Secret[str] | None = None
     etcd: EtcdAccess | None = None
-    doubts: tuple[Problem, ...] = ()
+    default_conflicts: tuple[Problem, ...] = ()
 
 
 @dataclasses.dataclass(frozen=True)

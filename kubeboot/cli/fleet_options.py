@@ -91,7 +91,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         _report_kubespray(current_runtime(ctx), inventory, loaded)
     run_options = FleetOptions(
         spec=loaded.spec,
-        doubts=loaded.default_conflicts,
+        default_conflicts=loaded.default_conflicts,
         inventory=inventory,
         catalogs=catalogs,
         limit=params["limit"],

@@ -34,7 +34,7 @@ class FleetOptions:
     timeout_scale: float = 1.0
     catalogs: Mapping[str, Catalog] = dataclasses.field(default_factory=dict)
     """With --from: binaries and images of the cluster's machines, by architecture."""
-    doubts: tuple[Problem, ...] = ()
+    default_conflicts: tuple[Problem, ...] = ()
     """Problems of `spec` that only matter for a new cluster."""
 
 

@@ -57,7 +57,7 @@ def type_init(
     with _here(world, checked), mock.patch.object(etcd_local, "connect", lambda *given: members):
         loaded = read(text)
         options = InitOptions(
-            loaded.spec, TOKEN, doubts=loaded.default_conflicts, timeout_scale=SCALE, **more
+            loaded.spec, TOKEN, default_conflicts=loaded.default_conflicts, timeout_scale=SCALE, **more
         )
         return init.init(options, (told if told is not None else []).append)
 

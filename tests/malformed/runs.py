@@ -52,7 +52,7 @@ FIELDS: Mapping[str, str] = {
 
 def _gone(options: object = None, *_: object, **__: object) -> NoReturn:
     """There is no cluster, whose word would count more than a default, and no machine."""
-    existing_cluster.require_no_default_conflicts(getattr(options, "doubts", ()))
+    existing_cluster.require_no_default_conflicts(getattr(options, "default_conflicts", ()))
     raise errors.Unreachable("nobody there")
 
 

@@ -92,7 +92,7 @@ def _resolve_settings(
     options: InitOptions, host: LocalView, facts: Facts, emit: Emit
 ) -> tuple[ClusterSpec, NodeSettings]:
     """Apply the requested settings on top of those that this machine and its cluster have."""
-    request = settings.Request(options.spec, options.skip, options.doubts)
+    request = settings.Request(options.spec, options.skip, options.default_conflicts)
     if facts.uid != 0:  # only root can read either; preflight reports that
         spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
         return settings.resolve_machine(spec, settings.Machine(facts, "control_plane"))

@@ -157,7 +157,7 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
         token_ttl=datetime.timedelta(hours=24) if ttl is None else ttl,
         certificate_key=key,
         etcd=etcd,
-        doubts=loaded.default_conflicts,
+        default_conflicts=loaded.default_conflicts,
         **config_flags.run_fields(params, run),
     )
 

@@ -138,7 +138,7 @@ def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ip
     wanted = settings.Request(
         options.spec,
         options.skip,
-        options.doubts,
+        options.default_conflicts,
         has_inferred_endpoint=is_inferred,
         has_etcd_machines=bool(options.inventory.with_role("etcd")),
     )
