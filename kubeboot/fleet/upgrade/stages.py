@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import time
 from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
@@ -38,6 +39,12 @@ from kubeboot.plans import upgrade as plans
 from kubeboot.preflight.upgrade_context import UpgradeContext
 from kubeboot.steps import waits
 
+WATCH_RECOVERY = 120.0
+"""Seconds until all clients watch again after an API outage.
+
+client-go backs off for up to a minute before it reconnects, and again before it relists an expired watch.
+"""
+
 
 class ClusterUpgrade(StagedRun):
     """An upgrade or its rollback. After a failure, the remaining machines are reported as skipped."""
@@ -47,6 +54,7 @@ class ClusterUpgrade(StagedRun):
     ) -> None:
         super().__init__(run, tasks, upgrade.record.destination)
         self._upgrade, self._record, self._options = upgrade, upgrade.record, options
+        self._proxies_stale_until = 0.0
 
     def stages(self, place: SnapshotPlace | None = None) -> tuple[Stage, ...]:
         """Return the stages in order, which differs in a rollback. `place` is the snapshot's location.
@@ -147,6 +155,8 @@ class ClusterUpgrade(StagedRun):
             )
             self._run_when_healthy(task, plan, "replacing the API server")
         self._require_api_servers()
+        if len(self._control_planes()) == 1 and "kube-proxy" not in self._network_addons:
+            self._proxies_stale_until = time.monotonic() + WATCH_RECOVERY
 
     def replace_clients(self) -> None:
         """Replace controller managers and schedulers alone, unless they are replaced with their kubelets."""
@@ -250,10 +260,22 @@ class ClusterUpgrade(StagedRun):
 
     def _replace_together(self, batch: Sequence[Task]) -> None:
         self._require_healthy()
-        replace = functools.partial(self._replace_kubelet, draining=self._find_draining(batch))
+        if draining := self._find_draining(batch):
+            self._wait_for_proxies()
+        replace = functools.partial(self._replace_kubelet, draining=draining)
         _, failed = connect.map_parallel({task.name: task for task in batch}, replace)
         self._run.results.fail(failed)
         self._stop_at_failure()
+
+    def _wait_for_proxies(self) -> None:
+        """Wait until a user-managed Service proxy watches again, or it would send traffic to evicted pods.
+
+        Proxies do not report the state of their watches. kubeboot's kube-proxy has just been restarted.
+        """
+        if (seconds := self._proxies_stale_until - time.monotonic()) > 0:
+            self._announce(f"waiting {seconds:.0f} s for your Service proxy to reconnect to the API server")
+            self._run.runner.stop.wait(seconds)
+            self._require_healthy()
 
     def _replace_kubelet(self, task: Task, draining: Collection[str]) -> None:
         """Replace everything on one machine. `draining` are the machines that are drained first."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import itertools
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -534,3 +535,25 @@ def test_the_only_api_server_may_still_start(fleet: World, monkeypatch: pytest.M
     monkeypatch.setattr(health, "first_ready_api", lambda machines, _: next(answers))
     apply(fleet, "cp-1", "w-1")
     assert list(answers) == []
+
+
+@pytest.mark.parametrize(
+    ("planes", "has_kube_proxy", "waits"), [(PLANES[:1], False, 1), (PLANES[:1], True, 0), (PLANES, False, 0)]
+)
+def test_the_first_drain_waits_for_a_user_managed_proxy_after_an_api_outage(
+    fleet: World, monkeypatch: pytest.MonkeyPatch, planes: tuple[str, ...], has_kube_proxy: bool, waits: int
+) -> None:
+    clock = itertools.chain((0.0, upgrade_stages.WATCH_RECOVERY - 0.01), itertools.repeat(1e9))
+    monkeypatch.setattr(upgrade_stages, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+    wanted = options(fleet, *planes, "w-1", "w-2")
+    networking = fleet.described.networking.model_copy(update={"kube_proxy": has_kube_proxy})
+    fleet.described = fleet.described.model_copy(update={"networking": networking})
+    before_waits = []
+
+    def emit(event: object) -> None:
+        if isinstance(event, Notice) and "Service proxy to reconnect" in event.message:
+            before_waits.append(stages(fleet))
+
+    assert not upgrade.apply(wanted, "1.37", emit, fleet._open).failed
+    assert ["draining" in each for each in before_waits] == [False] * waits
+    assert "draining" in stages(fleet)
