@@ -34,6 +34,8 @@ DIR_MODE = 0o700
 LOCK = "/run/kubeboot.lock"
 _CACHED = 4
 """The number of cached journals. One command reads the same content several times."""
+_LARGE_FILE = 1 << 20
+"""Larger files, such as executables, are saved on their machine without a transfer to the workstation."""
 Kind = Literal["undo", "before"]
 
 
@@ -207,14 +209,18 @@ class Journal:
     def _save_file(self, change: Undo) -> None:
         if not isinstance(change, RestoreFile):
             return
+        saved, stat = f"{SAVED_FILES_DIR}/{change.sha256}", self._host.stat(change.path)
+        self._host.mkdir(SAVED_FILES_DIR, DIR_MODE)
+        if stat is not None and stat.size > _LARGE_FILE:
+            self._host.copy_file(change.path, saved, change.sha256, 0o600)
+            return
         old = self._host.read(change.path) or b""
         if hashlib.sha256(old).hexdigest() != change.sha256:
             raise errors.KubebootError(
                 f"another program changed {change.path} while kubeboot was checking it",
                 hint="find out which program writes it, then run the same command again",
             )
-        self._host.mkdir(SAVED_FILES_DIR, DIR_MODE)
-        self._host.write(f"{SAVED_FILES_DIR}/{change.sha256}", old, 0o600)
+        self._host.write(saved, old, 0o600)
 
     def _repair_last_line(self, data: bytes) -> None:
         """Remove an incomplete last line: the next entry would be appended to it."""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import threading
 import time
 from collections.abc import Sequence
+from unittest import mock
 
 import pytest
 
@@ -157,3 +159,13 @@ def test_an_adopted_machine_can_be_reset_and_given_back() -> None:
         runs,
     }
     assert host.read(f"{engine_journal.SAVED_FILES_DIR}/{digest}") == b"kubeadm's"
+
+
+def test_a_large_file_is_saved_without_a_transfer() -> None:
+    host, data = FakeHost(), bytes(2 << 20)
+    sha256 = hashlib.sha256(data).hexdigest()
+    host.write("/usr/local/bin/kubelet", data, 0o755)
+    connection = mock.Mock(wraps=host)
+    Journal(connection).record_undo("a", (RestoreFile("/usr/local/bin/kubelet", sha256, 0o755, "0:0"),))
+    assert host.read(f"{engine_journal.SAVED_FILES_DIR}/{sha256}") == data
+    assert not connection.read.called and not connection.write.called

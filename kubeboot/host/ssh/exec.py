@@ -157,8 +157,9 @@ class RemoteProcess:
             *CONNECTION_ERRORS
         ):  # the command or the connection ended: the reader knows which
             while (chunk := self._next_chunk(source)) is not None:
-                self.channel.sendall(chunk)
-                self.last_activity = time.monotonic()
+                for start in range(0, len(chunk), _CHUNK):  # paramiko copies the remainder after every packet
+                    self.channel.sendall(chunk[start : start + _CHUNK])
+                    self.last_activity = time.monotonic()
             if self.failure is not None:
                 self.channel.sendall(b"\0")
             if self.finished is None:
