@@ -296,12 +296,15 @@ class _InputThread:
 
     def _feed(self) -> None:
         try:
-            with contextlib.suppress(BrokenPipeError), self._pipe:
+            with contextlib.suppress(BrokenPipeError):
                 for chunk in self._chunks:
                     self._pipe.write(chunk)
         except BaseException as err:
             self._error = err
             self._child.kill()
+        finally:
+            with contextlib.suppress(BrokenPipeError):
+                self._pipe.close()  # only after the kill, or the child could finish first
 
     def end(self) -> None:
         """Wait for the thread; raise the error of the input's source."""
