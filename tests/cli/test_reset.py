@@ -26,7 +26,7 @@ def test_reset_asks_and_takes_no_for_an_answer(acts: Actions) -> None:
 def test_reset_goes_on_after_a_yes(acts: Actions) -> None:
     ran = run("reset", stdin="yes\n", tty=True)
     assert (ran.code, [found.dry_run for found in acts.asked]) == (0, [True, False])
-    assert "has been reset" in ran.err
+    assert "has been reset\n" in ran.err
 
 
 @pytest.mark.parametrize("answer", ["", "\n", "y e s\n", "yesyes\n"])
@@ -69,7 +69,7 @@ KEPT = "containerd stays for Docker"
 def test_the_result_of_reset_names_what_stays(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(5, 0, 3.0, kept=(KEPT,))
     ran = run("reset", "--yes")
-    assert ran.code == 0 and KEPT in ran.err and "has been reset" not in ran.err
+    assert ran.code == 0 and KEPT in ran.err and "has been reset\n" not in ran.err
     assert json.loads(run("reset", "--yes", "-o", "json").out)["kept"] == [KEPT]
 
 

@@ -131,7 +131,7 @@ class EnsureKubeletCertificate(Step):
             return ClientIdentity(self.profile, signer.reveal().certificate, self.clock).check(view)
         if view.host.stat(CURRENT_LINK) is None:
             return Drift(f"create {CURRENT_LINK}")
-        return Later("the authority ca")
+        return Later("the cluster CA")
 
     def undo(self, view: View) -> Sequence[Undo]:
         return undo(view)
