@@ -12,6 +12,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+_UNDECLARED_LICENCES = {"pyrage": "MIT"}
+"""The licences of packages that state them only in a LICENSE file, which cyclonedx-py does not identify."""
+
 
 def write(top: Path, wheels: Iterable[Path], to: Path) -> None:
     """Write the SBOM of the project in `top` and these wheels. It contains no timestamp and no path."""
@@ -36,7 +39,9 @@ def _install_metadata(wheels: Iterable[Path], directory: Path) -> None:
         with zipfile.ZipFile(wheel) as archive:
             for name in archive.namelist():
                 if name.endswith(".dist-info/METADATA") and name.count("/") == 1:
-                    archive.extract(name, site)
+                    metadata = Path(archive.extract(name, site))
+                    if licence := _UNDECLARED_LICENCES.get(name.partition("-")[0]):
+                        metadata.write_bytes(f"License: {licence}\n".encode() + metadata.read_bytes())
 
 
 def require_licences(sbom: Mapping[str, Any]) -> None:
