@@ -53,7 +53,9 @@ def test_a_run_on_the_machine_admits_it_and_no_other() -> None:
     world = made_with({})
     for node in ("cp-1", "cp-2"):
         world.api.put(removed_nodes.policy(node))
-    type_init(world)
+    # The run restarts the kubelet. A real API server survives that, but the simulated one would not.
+    with mock.patch.object(world, "_kubelet"):
+        type_init(world)
     assert [node for node in ("cp-1", "cp-2") if removed_nodes.find_policy(world.api, node)] == ["cp-2"]
 
 

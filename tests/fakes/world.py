@@ -179,16 +179,9 @@ class World:
             self._leave(f"{KUBELET}/cpu_manager_state", f"{KUBELET}/pods/1/token", "/var/log/pods/1/0.log")
         if self.has("etcd"):
             self.host.dialers["127.0.0.1", METRICS_PORT] = said_ready
-        if self.signer is None and not self._pods_outlive_the_kubelet():
+        if self.signer is None:
             both = (self.etcd_machine or self).has("etcd") and self.has("kube-apiserver")
             self.api.unavailable = None if both else "connection refused"
-
-    def _pods_outlive_the_kubelet(self) -> bool:
-        """A stopped kubelet leaves the API server as it is, until a reset removes the runtime or the pods."""
-        has_manifests = all(
-            f"{MANIFEST_DIR}/{pod}.yaml" in self.host.files for pod in ("etcd", "kube-apiserver")
-        )
-        return has_manifests and self.runs("containerd.service") and not self.runs("kubelet.service")
 
     def _controllers(self) -> None:
         if self.signer is None:
