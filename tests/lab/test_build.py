@@ -292,7 +292,8 @@ def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
     recipe = locked.executables["runc"].recipe
     assert isinstance(recipe, lock.GoRecipe)
     command = build_source.go_command("go", recipe, [recipe.package], tmp_path)
-    assert command[:6] == ["go", "build", "-v", "-trimpath", "-buildvcs=false", "-mod=readonly"]
+    assert command[:3] == ["go", "build", "-v"]
+    assert {"-trimpath", "-buildvcs=false", "-mod=readonly"} <= {*command}
     assert command[6] == "-tags=netgo,osusergo,seccomp"
     assert "-extldflags -static" in command[8] and "-X main.version=1.5.4" in command[8]
     assert command[-2:] == [f"{tmp_path}/", "github.com/opencontainers/runc"]

@@ -20,6 +20,8 @@ from lablib import build_cross, build_go, lock, progress, tools
 
 _TAGS = ("netgo", "osusergo")
 """Without C these change nothing; with them, packages compiled with and without C are the same ones."""
+_FLAGS = ("-trimpath", "-mod=readonly", "-gcflags=all=-dwarf=false")
+"""The linker drops debug information, so the compiler need not spend time on it."""
 _TESTS = shutil.ignore_patterns("*_test.go", "testdata")
 _HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
 _STATIC = "-linkmode external -extldflags -static"
@@ -68,7 +70,7 @@ def go_command(go: str, recipe: lock.GoRecipe, packages: Sequence[str], target: 
     """The one command; nothing of this machine gets into its output."""
     variables = [f"-X {name}={value}" for name, value in sorted(recipe.variables.items())]
     ldflags = " ".join(["-s", "-w", "-buildid=", *([_STATIC] if recipe.static_c else []), *variables])
-    flags = ["-trimpath", "-buildvcs=false", "-mod=readonly", _tags(recipe)]
+    flags = [*_FLAGS, "-buildvcs=false", _tags(recipe)]
     return [go, "build", "-v", *flags, "-ldflags", ldflags, "-o", f"{target}/", *packages]
 
 
@@ -139,7 +141,7 @@ def _listed(
         progress.move(f"fetching sources: {fetched} modules ({line.split()[2]})")
         return True
 
-    command = [go, "list", "-deps", "-trimpath", "-mod=readonly", _tags(recipe), "-f", _LIST, *packages]
+    command = [go, "list", "-deps", *_FLAGS, _tags(recipe), "-f", _LIST, *packages]
     sizes = {}
     for line in tools.watch(command, see, cwd=directory, env=environment).splitlines():
         stale, package, name, dependencies, home, *files = line.split(" ")
