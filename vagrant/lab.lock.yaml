@@ -133,7 +133,8 @@ debian:
   bookworm:
     suites: [bookworm, bookworm-updates]
     security: bookworm-security
-    packages: [busybox, ca-certificates, coreutils, dash, grep, haproxy, iptables, keepalived, libgcc-s1, netbase, nftables]
+    packages: [busybox, ca-certificates, coreutils, dash, grep, haproxy, ipset, iptables, keepalived, libgcc-s1, netbase,
+               nftables]
 
 # Executables that a machine gets, and where.
 binaries:

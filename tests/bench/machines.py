@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -12,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from lablib import build, lock
+from lablib import build, lock, machine_state
 
 TOP = Path(__file__).parents[2]
 LAB = TOP / "vagrant" / "lab"
@@ -76,6 +77,20 @@ class Machine:
         self.run("sh", "-c", f"mkdir -p $(dirname {path}) && cat >{path} && chmod {mode} {path}", stdin=data)
 
 
+@dataclasses.dataclass(frozen=True)
+class VirtualMachine(Machine):
+    """The lab's virtual machine, which is only reachable over SSH."""
+
+    ssh_config: Path
+
+    def argv(self, *argv: str) -> tuple[str, ...]:
+        return ("ssh", "-F", str(self.ssh_config), self.name, shlex.join(("sudo", *argv)))
+
+    def read(self, path: str) -> bytes | None:
+        done = subprocess.run(self.argv("cat", path), input=b"", capture_output=True, check=False)
+        return None if done.returncode else done.stdout
+
+
 @contextmanager
 def booted(workers: int, purpose: str, control_planes: int = 1) -> Iterator[dict[str, Machine]]:
     """Control planes and some workers, gone afterwards."""
@@ -106,11 +121,13 @@ def _lab(*argv: str) -> str:
 
 
 def _machines(name: str) -> Iterator[Machine]:
-    import json
-
-    for entry in json.loads(_lab("hosts", "--name", name)):
-        container = f"kubeboot-{name}-{entry['name']}"
-        yield Machine(entry["name"], container, entry["address"], _process(container) / "root")
+    lab = machine_state.require(name)
+    for each in lab.machines:
+        if lab.provider == "qemu":
+            yield VirtualMachine(each.name, "", each.address, Path(os.devnull), lab.ssh_config)
+        else:
+            container = f"{lab.prefix}-{each.name}"
+            yield Machine(each.name, container, each.address, _process(container) / "root")
 
 
 def _process(container: str) -> Path:

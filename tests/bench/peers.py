@@ -6,7 +6,6 @@ import dataclasses
 import itertools
 import json
 import os
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -63,16 +62,8 @@ class Sample:
 def place_kubeadm(machine: Machine, catalog: Catalog, *, tuned: bool, address: str = "") -> None:
     """kubeadm, its kubelet's unit and what is applied with kubectl."""
     server = address or machine.address
-    subprocess.run(
-        (
-            "docker",
-            "cp",
-            "-q",
-            str(machines.executable("kubeadm", catalog.kubernetes_version)),
-            f"{machine.container}:/usr/local/bin/kubeadm",
-        ),
-        check=True,
-    )
+    kubeadm = machines.executable("kubeadm", catalog.kubernetes_version)
+    machine.write("/usr/local/bin/kubeadm", kubeadm.read_bytes(), "0755")
     values = {
         "ADDRESS": machine.address,
         "KUBERNETES": catalog.kubernetes_version,

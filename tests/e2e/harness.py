@@ -85,12 +85,13 @@ class Lab:
         debian: tuple[str, ...] = (),
         arch: str = "",
         bundle: bool = True,
+        since: str = "",
     ) -> Iterator[Lab]:
         """Boot machines, and remove them in any case; their logs are kept when a test has failed.
 
         `addons`: their bundle has the images of addons. `ipv6`: they have IPv6 addresses, too.
         `debian`: the releases that they get in turn. `arch`: the architecture that QEMU emulates.
-        `bundle`: they get the lab's bundle, which is built if necessary.
+        `bundle`: they get the lab's bundle, which is built if necessary. `since`: its oldest minor version.
         """
         name = f"test-{os.getpid()}"
         counts = ("--control-planes", str(control_planes), "--workers", str(workers))
@@ -98,6 +99,7 @@ class Lab:
         counts += ("--ipv6",) if ipv6 else ()
         counts += tuple(f"--debian={suite}" for suite in debian)
         counts += ("--arch", arch) if arch else ()
+        counts += ("--since", since) if since else ()
         counts += () if bundle else ("--no-build",)
         subprocess.run((str(LAB), "up", *counts, "--name", name, "--provider", provider), check=True)
         made = cls(name, _machines(name))

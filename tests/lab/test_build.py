@@ -294,8 +294,9 @@ def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
     command = build_source.go_command("go", recipe, [recipe.package], tmp_path)
     assert command[:3] == ["go", "build", "-v"]
     assert {"-trimpath", "-buildvcs=false", "-mod=readonly"} <= {*command}
-    assert command[6] == "-tags=netgo,osusergo,seccomp"
-    assert "-extldflags -static" in command[8] and "-X main.version=1.5.4" in command[8]
+    assert "-tags=netgo,osusergo,seccomp" in command
+    ldflags = command[command.index("-ldflags") + 1]
+    assert "-extldflags -static" in ldflags and "-X main.version=1.5.4" in ldflags
     assert command[-2:] == [f"{tmp_path}/", "github.com/opencontainers/runc"]
     env = build_source.go_environment(recipe, "arm64")
     assert (env["GOARCH"], env["CGO_ENABLED"], env["GOFLAGS"]) == ("arm64", "1", "")

@@ -53,6 +53,7 @@ distroless-iptables: # has neither busybox nor conntrack
   debian:
     /bin/: [/bin/dash, /bin/cat, /bin/chmod, /bin/grep, /bin/ln, /bin/rm, /bin/sleep]
     /usr/bin/: [/usr/bin/wc]
+    /usr/sbin/ipset: [/usr/sbin/ipset]
     <<: &netfilter
       /usr/sbin/: [/usr/sbin/nft, /usr/sbin/xtables-nft-multi, /usr/sbin/xtables-legacy-multi]
       /usr/lib/{triplet}/xtables/: ["/usr/lib/{triplet}/xtables/*.so"]

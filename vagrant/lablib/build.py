@@ -52,13 +52,15 @@ def _bundle_keys(arch: str, fewest: int = 1) -> list[str]:
     return [bundle_key(everything[:count]) for count in range(len(everything), fewest - 1, -1)]
 
 
-def locks(*, since: str = "", addons: bool = False, arch: str = "") -> tuple[lock.Lock, ...]:
+def locks(
+    *, since: str = "", addons: bool = False, arch: str = "", own_kernel: bool = False
+) -> tuple[lock.Lock, ...]:
     """What a bundle is made of, by Kubernetes version, the newest first. `since`: the oldest minor."""
     if addons:
-        return (lock.load(arch=arch, addons=True),)
+        return (lock.load(arch=arch, addons=True, own_kernel=own_kernel),)
     minors = lock.earlier_minors()
     others = minors[minors.index(since) :] if since else ()
-    return (lock.load(arch=arch), *(lock.load(arch=arch, minor=each) for each in reversed(others)))
+    return tuple(lock.load(arch=arch, minor=each, own_kernel=own_kernel) for each in ("", *reversed(others)))
 
 
 def bundle_key(of: tuple[lock.Lock, ...]) -> str:

@@ -10,16 +10,16 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from lablib import build, lock, machine_share, tools
+from lablib import build, machine_share, tools
 from lablib.machine_state import BUNDLE
 from lablib.progress import say
 
 _NOT_PACKAGED = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__pycache__", "tests")
 
 
-def built_bundle(arch: str, *, addons: bool) -> Path:
+def built_bundle(arch: str, *, since: str = "", addons: bool) -> Path:
     """The bundle for this architecture, without the patches that only containers need; built if missing."""
-    return build.build_of((lock.load(arch=arch, addons=addons, own_kernel=True),))
+    return build.build_of(build.locks(since=since, addons=addons, arch=arch, own_kernel=True))
 
 
 def refresh(share: Path, checkout: Path, bundle: Path | None) -> None:

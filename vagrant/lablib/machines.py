@@ -12,6 +12,7 @@ import click
 from kubeboot import errors
 from lablib import (
     build,
+    lock,
     machine_docker,
     machine_host,
     machine_image,
@@ -50,6 +51,11 @@ _ADDONS = click.option("--addons", is_flag=True, help="With the bundle that has 
     help="The Debian release of new containers. Given more than once, machines get the releases in turn.",
 )
 @click.option("--arch", type=click.Choice(["arm64"]), help="Emulate this architecture (QEMU only).")
+@click.option(
+    "--since",
+    type=click.Choice(lock.earlier_minors()),
+    help="The bundle also has the Kubernetes minor versions since this one.",
+)
 @_ADDONS
 def up(
     name: str,
@@ -62,14 +68,15 @@ def up(
     ipv6: bool,
     suites: tuple[str, ...],
     arch: str | None,
+    since: str | None,
     addons: bool,
 ) -> None:
     """Boot machines; those that run already are left alone, and get the newest kubeboot."""
     known = machine_state.load(machine_state.check_name(name))
     provider = known.provider if known else provider
     arch = known.arch if known else arch or ""
-    requirements.ensure(provider, builds=with_bundle, addons=addons)
-    bundle = _built_beside(provider, suites, arch, addons=addons) if with_bundle else None
+    requirements.ensure(provider, builds=with_bundle, since=since or "", addons=addons)
+    bundle = _built_beside(provider, suites, arch, since or "", addons=addons) if with_bundle else None
     machine_labs.up(
         name, control_planes, workers, provider, bundle, lb, etcd, ipv6=ipv6, suites=suites, arch=arch
     )
@@ -177,13 +184,13 @@ def _running(lab: Lab, docker: bool) -> int | str:
     return len(machine_docker.running(lab.name)) if lab.provider == "docker" and docker else "?"
 
 
-def _built_beside(provider: str, suites: tuple[str, ...], arch: str, *, addons: bool) -> Path:
+def _built_beside(provider: str, suites: tuple[str, ...], arch: str, since: str, *, addons: bool) -> Path:
     """The bundle; what containers are made of is fetched at the same time."""
     if provider == "qemu":
-        return machine_vm_share.built_bundle(arch, addons=addons)
+        return machine_vm_share.built_bundle(arch, since=since, addons=addons)
     with concurrent.futures.ThreadPoolExecutor(max_workers=1) as beside:
         fetched = beside.submit(machine_labs.fetch, suites) if provider == "docker" else None
-        bundle = build.build(addons=addons)
+        bundle = build.build(since=since, addons=addons)
         if fetched:
             fetched.result()
         return bundle
