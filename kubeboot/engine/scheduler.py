@@ -151,7 +151,8 @@ class _Run:
             heapq.heappush(self._ready, entry)
 
     def _slots_of(self, key: StepKey) -> set[tuple[str, Semaphore]]:
-        return {(key[0] if slot.scope == "host" else CLUSTER, slot) for slot in self._steps[key].semaphores}
+        slots = self._steps[key].needed_semaphores()
+        return {(key[0] if slot.scope == "host" else CLUSTER, slot) for slot in slots}
 
     def _execute(self, step: Step) -> None:
         """Execute a step in a worker thread. This never raises, and always reports a result."""

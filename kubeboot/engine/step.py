@@ -207,6 +207,10 @@ class Step:
     """Whether the check must find nothing to do after `apply`. False for a wait, and for a step to which
     others may have added work in the meantime."""
 
+    def needed_semaphores(self) -> frozenset[Semaphore]:
+        """Return the semaphores that the step holds while it runs."""
+        return self.semaphores
+
     def exact_file(self) -> str | None:
         """Return the file that is known to have no manual edit if the check is Ok."""
         return None

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from kubeboot.config import containerd
 from kubeboot.engine import journal
 from kubeboot.engine import undo as engine_undo
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
 from kubeboot.engine.undo import (
     EmptyTree,
     RemoveDir,
@@ -42,6 +42,10 @@ class EnsureFile(Step):
     """Never show the content, not even as a diff."""
     reader: FileReader | None = None
     """The unit that reads the file when it starts."""
+
+    def needed_semaphores(self) -> frozenset[Semaphore]:
+        """The files of one reader are written in turn, because each write may also change the reader."""
+        return self.semaphores | {Semaphore("host", repr(self.reader))} if self.reader else self.semaphores
 
     def exact_file(self) -> str | None:
         return self.path

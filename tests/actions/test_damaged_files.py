@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import threading
 from collections.abc import Callable
 
 import pytest
 
 from kubeboot import errors
+from kubeboot.components.control_plane.static_pod import PodReader
+from kubeboot.engine.step import Target
 from tests.actions.setup.test_existing_cluster import a_cluster, a_member
 from tests.fakes.entries import File
 from tests.fakes.pictures import differing, essence
@@ -53,6 +57,24 @@ def test_all_that_can_be_made_again_is(
     different = differing(before, essence(world))
     different.pop("objects", None)  # a worker's second request for a certificate
     assert different == {}
+
+
+def test_steps_that_restart_the_same_pod_run_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, prepare_restart = a_cluster(), PodReader.prepare_restart
+    barrier, calls = threading.Barrier(2, timeout=1), []
+
+    def after_meeting_another(reader: PodReader, target: Target) -> None:
+        outcome = "alone"
+        with contextlib.suppress(threading.BrokenBarrierError):
+            barrier.wait()
+            outcome = "together"
+        calls.append(outcome)
+        prepare_restart(reader, target)
+
+    monkeypatch.setattr(PodReader, "prepare_restart", after_meeting_another)
+    lose(world, LEFT["the first half"])
+    type_init(world)
+    assert calls == ["alone"] * 3
 
 
 def test_a_node_keeps_its_name_when_its_certificate_is_empty() -> None:

@@ -12,7 +12,7 @@ from kubeboot import render
 from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.journal import DIR_MODE, STATE_DIR, Journal, Version
 from kubeboot.engine.step import Drift, Target
-from kubeboot.host.api import CommandFailed, HostTarget, HostView
+from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients.api import Api, Object, describe_object
 
 COPIES_DIR = f"{STATE_DIR}/edits"
@@ -78,16 +78,10 @@ class EditGuard:
             return False
         return self.host.stat(_copy_name(path, hashlib.sha256(data).hexdigest())) is not None
 
-    def _copy_file(self, path: str, retries: int = 2) -> str:
-        """Copy the file, and try again if it was rewritten between its checksum and the copy."""
+    def _copy_file(self, path: str) -> str:
         sha256 = self.host.sha256(path) or ""
         copy = self._copy_path(path, sha256)
-        try:
-            self.host.copy_file(path, copy, sha256, _COPY_MODE)
-        except CommandFailed:
-            if not retries or self.host.sha256(path) in (sha256, None):
-                raise
-            return self._copy_file(path, retries - 1)
+        self.host.copy_file(path, copy, sha256, _COPY_MODE)
         return copy
 
     def _copy_path(self, subject: str, sha256: str) -> str:
