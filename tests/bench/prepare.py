@@ -9,9 +9,17 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import runpy
+import subprocess
 import sys
+import zipfile
+from pathlib import Path
 
-runpy.run_path("/usr/local/bin/kubeboot")  # the lab's launcher puts kubeboot on the module search path
+KUBEBOOT = "/usr/local/bin/kubeboot"
+if zipfile.is_zipfile(KUBEBOOT):  # the virtual machine has the pyz, which unpacks itself when it first runs
+    subprocess.run((KUBEBOOT, "version"), check=True, capture_output=True)
+    sys.path[:0] = map(str, Path("/var/cache/kubeboot/pyz").iterdir())
+else:
+    runpy.run_path(KUBEBOOT)  # the lab's launcher puts kubeboot on the module search path
 
 from kubeboot.actions.machine import artifact_source  # noqa: E402
 from kubeboot.actions.machine.run_plan import run_plan  # noqa: E402
@@ -38,7 +46,7 @@ def main() -> None:
     plan = dataclasses.replace(
         whole, steps=kept, skipped=frozenset(s.id for s in whole.steps) - {s.id for s in kept}
     )
-    run_plan(plan, LocalHost(settings.name), NoApi(), lambda event: None)
+    run_plan(plan, LocalHost(settings.name), NoApi(), lambda event: None, timeout_scale=10)
     sys.stdout.write(f"{settings.address}\n")
 
 

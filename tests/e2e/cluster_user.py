@@ -1,4 +1,7 @@
-"""A user of a cluster, who runs on one of its machines: `cluster_user.py web URL` or `… api [ADDRESS PORT]`.
+"""A user of a cluster, who runs on one of its machines.
+
+cluster_user.py web URL [TIMEOUT]
+cluster_user.py api [ADDRESS PORT]
 
 `web` asks a Service 20 times a second, each time on a new connection. `api` creates ConfigMaps through the
 local load balancer or another address, ten times a second. On SIGTERM it prints what it has seen as JSON.
@@ -44,9 +47,9 @@ def repeat(use: Callable[[int], None], pause: float) -> dict[str, object]:
     return {"good": good, "failed": failed, "gap": max(gap, time.monotonic() - last), "gap_ended": at}
 
 
-def ask_web(url: str) -> Callable[[int], None]:
+def ask_web(url: str, timeout: str | float = TIMEOUT) -> Callable[[int], None]:
     def use(number: int) -> None:
-        urllib.request.urlopen(url, timeout=TIMEOUT).read()  # noqa: S310
+        urllib.request.urlopen(url, timeout=float(timeout)).read()  # noqa: S310
 
     return use
 

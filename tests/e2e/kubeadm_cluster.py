@@ -74,7 +74,7 @@ UNPRIVILEGED = {
     "path": "/spec/template/spec/containers/0/securityContext",
     "value": {"capabilities": {"add": ["NET_ADMIN", "NET_RAW"]}},
 }
-"""The lab's machines run no privileged container, so they have set kube-proxy's sysctls themselves."""
+"""The lab's containers run no privileged container, so they have set kube-proxy's sysctls themselves."""
 PROXY = {
     "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
     "kind": "KubeProxyConfiguration",
@@ -93,12 +93,13 @@ def make(
     settings: Mapping[str, Any] | None = None,
     has_flannel: bool = True,
     domain: str = "",
+    proxy_mode: str = "",
 ) -> None:
     """All control planes and workers of the lab; several control planes have the first one as their endpoint.
 
     `version`: of Kubernetes, if not the newest. `etcd_image`: its tag, if not the bundle's.
     `before_init` runs when the machines are prepared. `settings`: of the ClusterConfiguration.
-    `domain`: of the Nodes' names.
+    `domain`: of the Nodes' names. `proxy_mode`: kube-proxy's, if not the default.
     """
     names = [each.name for each in lab.machines if each.role in ("control_plane", "worker")]
     found = {name: each for name, each in machines.of(lab.name).items() if name in names}
@@ -110,13 +111,14 @@ def make(
     own: dict[str, Any] = {"proxy": {"disabled": False}}
     own |= {"controlPlaneEndpoint": f"{cp.address}:6443"} if others else {}
     own |= {"etcd": {"local": {"imageTag": etcd_image}}} if etcd_image else {}
-    _configure(cp, deep_merge(own, settings or {}), domain)
+    _configure(cp, deep_merge(own, settings or {}), domain, proxy_mode)
     cp.run("sh", "-c", peers.INIT)
-    patch = ("--type", "json", "--patch", json.dumps([UNPRIVILEGED]))
-    cp.run(*KUBECTL, "-n", "kube-system", "patch", "daemonset", "kube-proxy", *patch)
-    cp.run(*KUBECTL, "-n", "kube-system", "delete", "pods", "-l", "k8s-app=kube-proxy", "--wait=false")
+    if cp.container:
+        patch = ("--type", "json", "--patch", json.dumps([UNPRIVILEGED]))
+        cp.run(*KUBECTL, "-n", "kube-system", "patch", "daemonset", "kube-proxy", *patch)
+        cp.run(*KUBECTL, "-n", "kube-system", "delete", "pods", "-l", "k8s-app=kube-proxy", "--wait=false")
     if has_flannel:
-        cp.run(*KUBECTL, "apply", "-f", "/etc/bench/flannel.yaml")
+        cp.run(*KUBECTL, "apply", "--validate=false", "-f", "/etc/bench/flannel.yaml")
     for name in others:
         join_control_plane(lab, name, domain)
     for name in found:
@@ -168,12 +170,14 @@ def debian_files(*packages: str) -> Path:
     return made / build_debian.ROOT
 
 
-def _configure(cp: Machine, settings: Mapping[str, Any], domain: str) -> None:
+def _configure(cp: Machine, settings: Mapping[str, Any], domain: str, proxy_mode: str) -> None:
     """A setting that is None is removed."""
     init, cluster, kubelet = yaml.safe_load_all(cp.read(CONFIG) or b"")
     kubelet["evictionHard"] = dict.fromkeys(("nodefs.available", "imagefs.available"), "1Gi")  # a shared disk
     kubelet["imageGCHighThresholdPercent"] = 100  # no registry gives an image back
-    documents = (_named(init, cp, domain), _without_none(deep_merge(cluster, settings)), kubelet, PROXY)
+    init["timeouts"] = dict.fromkeys(("controlPlaneComponentHealthCheck", "kubernetesAPICall"), "15m")
+    proxy = {**PROXY, "mode": proxy_mode}
+    documents = (_named(init, cp, domain), _without_none(deep_merge(cluster, settings)), kubelet, proxy)
     cp.write(CONFIG, yaml.safe_dump_all(documents).encode())
 
 

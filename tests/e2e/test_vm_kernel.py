@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 from tests.e2e import virtual
-from tests.e2e.harness import TOP, Lab, Machine
+from tests.e2e.harness import Lab, Machine
 from tests.e2e.test_os import REPOSITORY
-from tests.e2e.test_up import INVENTORY, nodes
+from tests.e2e.test_up import nodes
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
 
@@ -37,18 +33,7 @@ def test_the_node_is_ready_on_the_new_kernel(lab: Lab, cp: Machine) -> None:
     cp.run("sh", "-euc", PREPARE)
     cp.run("install", "-D", "/dev/stdin", "/etc/kernel/postinst.d/zz-kexec", stdin=BOOT_LOADER)
     virtual.init(cp)
-    command = (
-        sys.executable,
-        "-m",
-        "kubeboot",
-        "os",
-        "upgrade",
-        "--yes",
-        "-i",
-        str(INVENTORY),
-        *virtual.SLOW[:2],
-    )
-    subprocess.run(command, env={**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP)}, check=True)
+    virtual.from_workstation(lab, "os", "upgrade", "--yes", *virtual.SLOW[:2])
     cp.host.close()
     reported = virtual.kubectl(cp, "get", "node", cp.name, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
     after = cp.run("uname", "-r").out.strip()

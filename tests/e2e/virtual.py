@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tests.e2e.harness import TOP, Machine
+from tests.e2e.harness import TOP, Lab, Machine
+from tests.e2e.test_up import INVENTORY
 
 SLOW = ("--timeout-scale", "10", "--ignore-preflight-errors", "EtcdDisk")
 """Where QEMU translates, even a synced write takes the CPU a tenth of a second."""
@@ -22,18 +26,23 @@ print(*query_dns(server, "kubernetes.default.svc.cluster.local"))
 """
 )
 _KUBECTL = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf")
-_WITHOUT_ELECTIONS = b"""
-apiVersion: kubeboot.io/v1alpha1
-kind: Cluster
-controllerManager: {extraArgs: [{name: leader-elect, value: "false"}]}
-scheduler: {extraArgs: [{name: leader-elect, value: "false"}]}
-"""
+WITHOUT_ELECTIONS = {
+    name: {"extraArgs": [{"name": "leader-elect", "value": "false"}]}
+    for name in ("controllerManager", "scheduler")
+}
 """They exit if they cannot renew a lease within ten seconds, and each restart slows the machine further."""
 
 
 def init(vm: Machine) -> None:
     """Make the machine a cluster of its own."""
-    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=_WITHOUT_ELECTIONS)
+    config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **WITHOUT_ELECTIONS})
+    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=config.encode())
+
+
+def from_workstation(lab: Lab, *argv: str) -> None:
+    """Run kubeboot on this computer with the lab's inventory, and without a time limit."""
+    command = (sys.executable, "-m", "kubeboot", *argv, "-i", str(INVENTORY))
+    subprocess.run(command, env={**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP)}, check=True)
 
 
 def eventually(what: str, seconds: float, look: Callable[[], bool]) -> None:
