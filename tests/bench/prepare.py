@@ -43,6 +43,8 @@ def main() -> None:
     source = artifact_source.select(spec, facts.arch, lambda event: None)
     whole = init.plan(spec, settings, source, bootstrap_token.steps(settings, None, datetime.timedelta(1)))
     kept = tuple(step for step in whole.steps if step.id.startswith(ROOMS))
+    if zipfile.is_zipfile(KUBEBOOT):  # reading the whole bundle takes minutes on an emulated CPU
+        kept = tuple(step for step in kept if step.id != "artifacts/verify")
     plan = dataclasses.replace(
         whole, steps=kept, skipped=frozenset(s.id for s in whole.steps) - {s.id for s in kept}
     )

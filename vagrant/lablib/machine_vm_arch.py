@@ -24,7 +24,8 @@ class Architecture:
 
 
 ARCHITECTURES: Mapping[str, Architecture] = {
-    "": Architecture("x86_64", "q35", "max", "console=ttyS0"),
+    # Vector and AES instructions are slower to emulate than the plain code that programs use without them.
+    "": Architecture("x86_64", "q35", "qemu64,+rdrand,+popcnt", "console=ttyS0 mitigations=off"),
     # The CPU of Graviton2 and Ampere Altra. It has no pointer authentication, which is slow to emulate.
     # So are the mitigations for speculative execution, which an emulated CPU does not need.
     "arm64": Architecture(
