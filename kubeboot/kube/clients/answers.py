@@ -8,6 +8,7 @@ from kubeboot import errors
 from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.clients.http import Response
+from kubeboot.kube.objects.names import shortened
 
 BUSY_STATUSES = frozenset({429, 503, 504})
 
@@ -125,5 +126,5 @@ def readyz_failure(url: str, status: int, body: bytes) -> str:
     """
     lines = body.decode(errors="replace").splitlines()
     failed = [line[3:].split()[0] for line in lines if line.startswith("[-]")]
-    why = ", ".join(failed) or ("it is starting: RBAC is not loaded yet" if status == 403 else "")
+    why = shortened(failed, 3) or ("it is starting: RBAC is not loaded yet" if status == 403 else "")
     return f"{url} responds with status {status}{f': {why}' if why else ''}"
