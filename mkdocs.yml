@@ -9,6 +9,7 @@ theme:
   name: material
   font: false # The site loads nothing from other hosts.
   features: [content.code.copy, navigation.footer, navigation.sections, search.highlight]
+extra_css: [site.css]
 
 markdown_extensions:
   - pymdownx.highlight

@@ -48,7 +48,7 @@ def _prepare():  # noqa: ANN202
         return unpack.place(contents.ID, tag)
     except OSError as error:
         problem = "%s: %s" % (error.filename or "cannot unpack", (error.strerror or "").lower())  # noqa: UP031
-        _fail(problem, "name a private directory with room for 60 MB in KUBEBOOT_CACHE", 1)
+        _fail(problem, "set KUBEBOOT_CACHE to a private directory with 60 MB of free space", 1)
 
 
 def _fail(problem, hint, code):  # noqa: ANN001, ANN202
