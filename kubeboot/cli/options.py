@@ -131,8 +131,18 @@ install_packages_option = click.option(
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="print what would be done, without changing anything"
 )
+
+
+def _scale_requests(ctx: click.Context, param: click.Parameter, factor: float) -> float:
+    from kubeboot.kube.clients import timeouts
+
+    ctx.find_root().with_resource(timeouts.scaled_by(factor))
+    return factor
+
+
 timeout_scale_option = click.option(
     "--timeout-scale",
+    callback=_scale_requests,
     type=Factor(),
     default=1.0,
     metavar="FACTOR",

@@ -12,11 +12,12 @@ import http.client
 import json
 import re
 import signal
+import socket
 import ssl
 import sys
 import tempfile
 import time
-import urllib.request
+import urllib.parse
 from collections.abc import Callable
 
 KUBECONFIG = "/etc/kubernetes/admin.conf"
@@ -48,8 +49,19 @@ def repeat(use: Callable[[int], None], pause: float) -> dict[str, object]:
 
 
 def ask_web(url: str, timeout: str | float = TIMEOUT) -> Callable[[int], None]:
+    """A plain socket needs a fraction of urllib's processor time, which matters on an emulated CPU."""
+    parts = urllib.parse.urlsplit(url)
+    server = (parts.hostname, parts.port or 80)
+    request = (
+        f"GET {parts.path or '/'} HTTP/1.1\r\nHost: {parts.netloc}\r\nConnection: close\r\n\r\n".encode()
+    )
+
     def use(number: int) -> None:
-        urllib.request.urlopen(url, timeout=float(timeout)).read()  # noqa: S310
+        with socket.create_connection(server, float(timeout)) as connection:
+            connection.sendall(request)
+            response = b"".join(iter(lambda: connection.recv(4096), b""))
+        if not response.startswith(b"HTTP/1.1 200"):
+            raise OSError(f"unexpected response: {response[:80]!r}")
 
     return use
 

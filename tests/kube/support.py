@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 
-from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients import client, http, timeouts
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.clients.retries import RetryPolicy
 from tests.fakes import tls
@@ -24,6 +24,11 @@ def endpoint(server: tls.Server, **more: object) -> Endpoint:
     return Endpoint(server.url, tls.authority().certificate, **more)  # type: ignore[arg-type]
 
 
+def scaled_session(to: Endpoint, factor: float) -> http.Session:
+    with timeouts.scaled_by(factor):
+        return http.Session(to)
+
+
 @contextlib.contextmanager
 def talking(answer: Callable[[Request], Reply], **more: object) -> Iterator[tuple[client.Client, tls.Server]]:
     """A client and the server it talks to; waits between tries take no time.
@@ -33,9 +38,7 @@ def talking(answer: Callable[[Request], Reply], **more: object) -> Iterator[tupl
     with (
         tls.serving(answer) as server,
         contextlib.closing(
-            client.Client(
-                http.Session(endpoint(server, **more), timeout_scale=30.0), RetryPolicy(pause=lambda _: None)
-            )
+            client.Client(scaled_session(endpoint(server, **more), 30.0), RetryPolicy(pause=lambda _: None))
         ) as api,
     ):
         yield api, server

@@ -58,7 +58,7 @@ def require_data(host: HostView) -> None:
         raise errors.PreflightFailed(missing.message, hint=missing.hint, reason=missing.reason)
 
 
-def connect(host: HostView, api: Api | None = None, timeout_scale: float = 1.0) -> Client:
+def connect(host: HostView, api: Api | None = None) -> Client:
     """Return a client that tries the local member first, then the members on the other known machines."""
     member, shared_files = find_local_member(host), cluster_access.read_shared_files(host)
     if not {"etcd/ca.crt", "etcd/ca.key"} <= set(shared_files):
@@ -69,10 +69,10 @@ def connect(host: HostView, api: Api | None = None, timeout_scale: float = 1.0) 
         )
     others = (*(address for address, _ in haproxy.read_api_servers(host)), *etcd_machine.initial_peers(host))
     hosts = dict.fromkeys((loopback(member.address), member.address, *others))
-    return cluster_access.connect_etcd(shared_files, hosts, api, host.name, timeout_scale)
+    return cluster_access.connect_etcd(shared_files, hosts, api, host.name)
 
 
-def local_api(host: HostView, member: LocalMember, timeout_scale: float = 1.0) -> LazyApi | None:
+def local_api(host: HostView, member: LocalMember) -> LazyApi | None:
     """Return an admin client for this machine's API server; None on a dedicated etcd machine."""
     if not member.control_plane:
         return None
@@ -80,9 +80,7 @@ def local_api(host: HostView, member: LocalMember, timeout_scale: float = 1.0) -
     port = (
         local_member.manifest_flags(manifest).get("secure-port", "6443") if manifest is not None else "6443"
     )
-    return cluster_access.lazy_api(
-        host, (ADMIN_CONF,), addresses.url(member.address, int(port)), timeout_scale
-    )
+    return cluster_access.lazy_api(host, (ADMIN_CONF,), addresses.url(member.address, int(port)))
 
 
 def known_members(member: LocalMember, etcd: Client) -> tuple[Member, ...]:

@@ -57,7 +57,7 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     context = PreflightContext(spec, node, facts, host, environ=os.environ, cluster=surroundings)
     installation = preflight.require_ready(context, options, emit)
     plan = etcd_plans.plan(spec, node, source, invited).without(options.skip, strict=True)
-    cluster = ClusterAccess(etcd=_invited_members(invited, scale))
+    cluster = ClusterAccess(etcd=_invited_members(invited))
     if existing is not None and invited is None:
         plan = init.with_member(plan, node, etcd_machine.READY)
         cluster = ClusterAccess(etcd=connect(host, read_authority(host)))
@@ -216,13 +216,11 @@ def remove(options: EtcdRemoveOptions, emit: Emit) -> EtcdMachineResult:
     return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, options.name, voters)
 
 
-def _invited_members(invited: EtcdInvitation | None, timeout_scale: float) -> etcd_api.Etcd:
+def _invited_members(invited: EtcdInvitation | None) -> etcd_api.Etcd:
     if invited is None:
         return etcd_api.NoEtcd()
     signer = build.KeyPair(invited.authority, invited.key)
-    return cluster_access.connect_etcd(
-        shared_authority_files(signer), member_hosts(invited), timeout_scale=timeout_scale
-    )
+    return cluster_access.connect_etcd(shared_authority_files(signer), member_hosts(invited))
 
 
 def shared_authority_files(signer: build.KeyPair) -> Mapping[str, bytes]:

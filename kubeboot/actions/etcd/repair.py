@@ -27,8 +27,8 @@ def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
     host = LocalView(timeout_scale=options.timeout_scale)
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
     member, former_address = _at_current_address(host, local.find_local_member(host))
-    api = local.local_api(host, member, options.timeout_scale)
-    etcd = local.connect(host, api, options.timeout_scale)
+    api = local.local_api(host, member)
+    etcd = local.connect(host, api)
     unfinished = local.unfinished_repair(host, RECOVER, "")
     others = local.other_members(host, member, local.known_members(member, etcd))
     if unfinished is None:

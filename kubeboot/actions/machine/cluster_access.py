@@ -18,7 +18,7 @@ from kubeboot.engine.values import Secret
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import bootstrap_tokens, uploaded_certs
-from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients import client, http, timeouts
 from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
 from kubeboot.kube.clients.api import Api, ApiView, LazyApi
 from kubeboot.kube.clients.http import Endpoint
@@ -201,7 +201,6 @@ def _sign_administrator(authority: build.KeyPair) -> build.KeyPair:
 def connect_with_ca_key(
     shared_files: Mapping[str, bytes],
     server: str,
-    timeout_scale: float = 1.0,
     dialler: http.Dialler = http.dial_directly,
     *,
     known: bool = False,
@@ -214,7 +213,7 @@ def connect_with_ca_key(
     admin = Endpoint(
         server, shared_files["ca.crt"], pair.certificate, pair.key, tls_server_name=profiles.SERVER_NAME
     )
-    return client.connect(admin, dialler, timeout_scale, retry_connection=known)
+    return client.connect(admin, dialler, retry_connection=known)
 
 
 def connect_etcd(
@@ -222,7 +221,6 @@ def connect_etcd(
     hosts: Iterable[str],
     api: Api | None = None,
     holder: str = "",
-    timeout_scale: float = 1.0,
     dialler: http.Dialler = http.dial_directly,
     tell: Callable[[str], None] = lambda text: None,
 ) -> etcd_client.Client:
@@ -235,16 +233,15 @@ def connect_etcd(
     def lock() -> AbstractContextManager[None]:
         if api is None:
             return contextlib.nullcontext()
-        return lease.held(api, holder, lease.Wait(lease.TIMEOUT * timeout_scale, tell))
+        return lease.held(api, holder, lease.Wait(lease.TIMEOUT * timeouts.scale(), tell))
 
-    return etcd_client.Client(identity, etcd_client.client_urls(hosts), lock, dialler, timeout_scale)
+    return etcd_client.Client(identity, etcd_client.client_urls(hosts), lock, dialler)
 
 
 def lazy_api(
     host: HostView,
     paths: Iterable[str],
     server: str | None = None,
-    timeout_scale: float = 1.0,
     dialler: http.Dialler = http.dial_directly,
 ) -> LazyApi:
     """Return an API client that uses the first of these kubeconfigs that exists at its first request.
@@ -259,7 +256,7 @@ def lazy_api(
                 data = _temporary_super_admin(host)
             if data is not None:
                 with kube_kubeconfig.errors_with_path(path):
-                    return client.from_kubeconfig(data, dialler, host.read, server, timeout_scale)
+                    return client.from_kubeconfig(data, dialler, host.read, server)
         return None
 
     return LazyApi(connect)

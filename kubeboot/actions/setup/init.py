@@ -63,7 +63,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
     installation = _run_preflight(options, node, host, facts, emit)
     own_server = addresses.url(node.address, spec.api_server.bind_port)
-    api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server, scale)
+    api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server)
     plan, access = _plan(options, node, source, host, facts, api)
     plan = packages.with_installation(plan, installation)
     if options.dry_run:
@@ -78,12 +78,12 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     return _result(options, node, outcome, api)
 
 
-def _connect_member(host: LocalView, facts: Facts, api: Api, scale: float) -> ClusterAccess | None:
+def _connect_member(host: LocalView, facts: Facts, api: Api) -> ClusterAccess | None:
     """Return access to etcd, if this machine is already a member and has the key of the etcd CA."""
     if facts.uid != 0 or local_member.find_member(host) is None:
         return None
     try:
-        return ClusterAccess(etcd=etcd_local.connect(host, api, scale))
+        return ClusterAccess(etcd=etcd_local.connect(host, api))
     except errors.KubebootError:
         return None
 
@@ -101,9 +101,7 @@ def _resolve_settings(
     membership.require_init_allowed(member)
     own_server = existing_settings.local_api_server(host)
     servers = (own_server, None) if own_server else (None,) if member else ()
-    apis = [
-        cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, options.timeout_scale) for server in servers
-    ]
+    apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server) for server in servers]
     existing = existing_settings.read_cluster_spec(host, apis)
     nodes: tuple[NodeInfo, ...] = ()
     if existing:
@@ -154,19 +152,19 @@ def _plan(
     options: InitOptions, node: NodeSettings, source: Source, host: LocalView, facts: Facts, api: Api
 ) -> tuple[Plan, ClusterAccess | None]:
     """Return the plan for a new cluster, for its first control plane, or for a control plane that joined."""
-    spec, scale = options.spec, options.timeout_scale
+    spec = options.spec
     token = Secret(tokens.parse(options.token.reveal())) if options.token else None
     token_steps = bootstrap_token.steps(node, token, options.token_ttl)
     member = membership.find(host) if facts.uid == 0 else None
     if member is not None and not member.founded:
-        balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, None, scale)
+        balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)
         any_server = next(_ready((balanced,)), api)
-        plan, others = joined_control_plane.plan(spec, node, source, host, any_server, scale)
+        plan, others = joined_control_plane.plan(spec, node, source, host, any_server)
         plan = dataclasses.replace(plan, steps=(*plan.steps, *token_steps))
         return plan.without(options.skip, strict=True), others
     plan = init_plan.plan(spec, node, source, token_steps, _etcd_client_files(options))
     plan = plan.without(options.skip, strict=True)
-    if (access := _connect_member(host, facts, api, scale)) is not None:
+    if (access := _connect_member(host, facts, api)) is not None:
         return init_plan.with_member(plan, node), access
     is_new = facts.uid == 0 and host.stat(restarts.API_SERVER) is None
     return first_start.reorder(plan) if is_new else plan, None

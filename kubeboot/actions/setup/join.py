@@ -114,8 +114,7 @@ class _Machine:
     def administrator(self) -> client.Client:
         """Return an admin client for the API server through which this machine joins."""
         server = addresses.join(self.options.host, self.options.port)
-        scale = self.options.timeout_scale
-        return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", scale, known=True)
+        return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", known=True)
 
 
 def _discovery(options: JoinOptions) -> discovery.Discovery:
@@ -195,15 +194,15 @@ def _access(machine: _Machine, emit: Emit) -> tuple[Api, ClusterAccess]:
     """
     if machine.options.role != "control_plane":
         return machine.api, ClusterAccess()
-    scale, spec, node = machine.options.timeout_scale, machine.spec, machine.node
+    spec, node = machine.spec, machine.node
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     own_api, admin = (
-        cluster_access.lazy_api(machine.host, (ADMIN_CONF,), own_server, scale),
+        cluster_access.lazy_api(machine.host, (ADMIN_CONF,), own_server),
         machine.administrator(),
     )
     if not machine.runs_etcd:
         return own_api, ClusterAccess(admin)
     hosts = [host for host, _ in machine.cluster.control_planes]
     tell = lambda text: emit(Notice("info", text))  # noqa: E731
-    etcd = cluster_access.connect_etcd(machine.shared_files, hosts, admin, node.name, scale, tell=tell)
+    etcd = cluster_access.connect_etcd(machine.shared_files, hosts, admin, node.name, tell=tell)
     return own_api, ClusterAccess(admin, etcd)

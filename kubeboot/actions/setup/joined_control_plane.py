@@ -30,7 +30,7 @@ _JOIN_AGAIN = (
 
 
 def plan(
-    spec: ClusterSpec, node: NodeSettings, source: Source, host: HostView, api: Api, scale: float = 1.0
+    spec: ClusterSpec, node: NodeSettings, source: Source, host: HostView, api: Api
 ) -> tuple[Plan, ClusterAccess]:
     """Return the steps for this machine and for the cluster's objects. `api` reaches any API server."""
     external = spec.etcd.external
@@ -50,7 +50,7 @@ def plan(
         # etcd may have no quorum without this member, so it starts without asking the others
         whole = whole.without({joining_member.TURN, joining_member.LEARNER})
     hosts = dict.fromkeys((*(address for address, _ in facts.control_planes), node.address))
-    return whole, ClusterAccess(api, cluster_access.connect_etcd(shared_files, hosts, api, node.name, scale))
+    return whole, ClusterAccess(api, cluster_access.connect_etcd(shared_files, hosts, api, node.name))
 
 
 def _cluster_facts(

@@ -108,6 +108,8 @@ def proxy_difference(api: ApiView, spec: ClusterSpec) -> str | None:
     if difference := network_addons.proxy_difference(api):
         return difference
     found = spec.model_copy(update={"kube_proxy": _read_proxy(api, spec)})
+    if found.kube_proxy.get("mode") == "ipvs":
+        return "kube-proxy runs in ipvs mode"
     return next((str(each) for each in all_rules.check(found) if each.path[:1] == ("kubeProxy",)), None)
 
 

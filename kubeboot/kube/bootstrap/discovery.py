@@ -67,7 +67,7 @@ class Discovery:
             tls_server_name=profiles.SERVER_NAME,
             insecure=not authority,
         )
-        return Session(endpoint, self.dialler, self.timeout_scale)
+        return Session(endpoint, self.dialler)
 
 
 def discover(search: Discovery) -> tuple[client.Client, bytes]:

@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from kubeboot import errors
-from kubeboot.kube.clients import http, kinds, kubeconfig, port_forward
+from kubeboot.kube.clients import http, kinds, kubeconfig, port_forward, timeouts
 from kubeboot.kube.clients.answers import (
     DISRUPTION_BUDGET,
     NAMESPACE_TERMINATING,
@@ -327,14 +327,11 @@ def _contains(existing: Any, sent: Any) -> bool:  # noqa: ANN401 - JSON
 def connect(
     endpoint: Endpoint,
     dialler: http.Dialler = http.dial_directly,
-    timeout_scale: float = 1.0,
     *,
     retry_connection: bool = False,
 ) -> Client:
     """A client, which connects with its first request. `retry_connection`: the server exists, wait for it."""
-    return Client(
-        Session(endpoint, dialler, timeout_scale), RetryPolicy(retry_connection, scale=timeout_scale)
-    )
+    return Client(Session(endpoint, dialler), RetryPolicy(retry_connection, scale=timeouts.scale()))
 
 
 def readiness_problem(
@@ -350,7 +347,6 @@ def from_kubeconfig(
     dialler: http.Dialler = http.dial_directly,
     read: Callable[[str], bytes | None] | None = None,
     server: str | None = None,
-    timeout_scale: float = 1.0,
     *,
     retry_connection: bool = False,
 ) -> Client:
@@ -359,4 +355,4 @@ def from_kubeconfig(
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
     """
     endpoint = kubeconfig.to_endpoint(data, read or (lambda path: None), server)
-    return connect(endpoint, dialler, timeout_scale, retry_connection=retry_connection)
+    return connect(endpoint, dialler, retry_connection=retry_connection)

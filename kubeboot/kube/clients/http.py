@@ -21,6 +21,7 @@ from urllib.parse import unquote, urlsplit
 
 from kubeboot import errors, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
+from kubeboot.kube.clients import timeouts
 from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiTimeout, ApiUnavailable
 from kubeboot.pki import addresses
 
@@ -117,12 +118,10 @@ class Stream:
 class Session:
     """Sends requests to one endpoint. The first request opens the connection."""
 
-    def __init__(
-        self, endpoint: Endpoint, dialler: Dialler = dial_directly, timeout_scale: float = 1.0
-    ) -> None:
+    def __init__(self, endpoint: Endpoint, dialler: Dialler = dial_directly) -> None:
         self.endpoint = endpoint
         self._dialler = via_proxy(endpoint.proxy, dialler) if endpoint.proxy else dialler
-        self._scale = timeout_scale
+        self._scale = timeouts.scale()
         self._lock = threading.Lock()
         self._pools: dict[int | None, httpcore2.ConnectionPool] = {}
 
@@ -215,13 +214,13 @@ class Session:
         server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
         token = {"Authorization": f"Bearer {self.endpoint.token}"} if self.endpoint.token else {}
         defaults = {"Accept": "application/json", "User-Agent": "kubeboot", **token}
-        timeouts = {"connect": CONNECT * self._scale, "read": limits, "write": limits.seconds}
+        seconds = {"connect": CONNECT * self._scale, "read": limits, "write": limits.seconds}
         return self._pool(connections).stream(
             method,
             self.endpoint.server + path,
             headers=[*self.endpoint.headers, *{**defaults, **headers}.items()],
             content=body,
-            extensions={"timeout": timeouts, **server_name},
+            extensions={"timeout": seconds, **server_name},
         )
 
     def _pool(self, connections: int | None) -> httpcore2.ConnectionPool:

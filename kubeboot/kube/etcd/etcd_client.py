@@ -63,12 +63,10 @@ class Client:
         servers: Sequence[str],
         lock: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
         dialler: http.Dialler = http.dial_directly,
-        timeout_scale: float = 1.0,
         tls_server_name: str = "localhost",
     ) -> None:
         self._credentials = credentials
         self._server_name = tls_server_name
-        self._scale = timeout_scale
         self._servers = tuple(servers)
         self._lock = lock
         self._dialler = dialler
@@ -263,7 +261,7 @@ class Client:
             credentials.key,
             tls_server_name=self._server_name,
         )
-        return Session(endpoint, self._dialler, self._scale)
+        return Session(endpoint, self._dialler)
 
 
 class MemberClient(Client):

@@ -110,6 +110,7 @@ def test_any_other_pod_network_stays_its_owners(backend: str) -> None:
 
 def test_a_kube_proxy_in_ipvs_mode_stays_its_owners() -> None:
     spec = settings.read_spec(cluster(mode="ipvs"))
+    assert settings.proxy_difference(cluster(mode="ipvs"), spec) == "kube-proxy runs in ipvs mode"
     assert not spec.networking.kube_proxy and spec.kube_proxy == {}
 
 

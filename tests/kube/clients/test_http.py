@@ -20,7 +20,7 @@ from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import build, kubeconfig
 from tests.fakes import tls
 from tests.fakes.tls import Reply, reply
-from tests.kube.support import MAP, TOKEN, always, endpoint, in_turn, talking
+from tests.kube.support import MAP, TOKEN, always, endpoint, in_turn, scaled_session, talking
 
 
 def test_readiness_is_asked_on_a_connection_that_is_closed_then() -> None:
@@ -107,7 +107,7 @@ def test_every_limit_of_a_request_is_scaled(monkeypatch: pytest.MonkeyPatch) -> 
         server = f"https://127.0.0.1:{silent.getsockname()[1]}"
         began = time.monotonic()
         assert "timed out" in (
-            client.connect(Endpoint(server), timeout_scale=0.005).readiness_problem() or ""
+            client.Client(scaled_session(Endpoint(server), 0.005)).readiness_problem() or ""
         )
     assert time.monotonic() - began < 30.0
 
@@ -150,7 +150,7 @@ def test_an_answer_without_end(sent: bytes, problem: str) -> None:
 
     with socket.create_server(("127.0.0.1", 0)) as server, concurrent.futures.ThreadPoolExecutor(1) as pool:
         pool.submit(send, server)
-        session = http.Session(Endpoint(f"http://127.0.0.1:{server.getsockname()[1]}"), timeout_scale=0.2)
+        session = scaled_session(Endpoint(f"http://127.0.0.1:{server.getsockname()[1]}"), 0.2)
         with contextlib.closing(client.Client(session)) as api:
             assert problem in str(api.readiness_problem())
 
@@ -186,7 +186,7 @@ def test_streams_take_no_connection_from_each_other_nor_from_requests(
     upgraded = Reply(101, headers={"Connection": "upgrade", "Upgrade": "websocket"})
     with (
         tls.serving(lambda request: upgraded if request.path == "/ws" else reply({})) as server,
-        contextlib.closing(http.Session(endpoint(server), timeout_scale=30.0)) as session,
+        contextlib.closing(scaled_session(endpoint(server), 30.0)) as session,
         contextlib.ExitStack() as open_streams,
     ):
         headers = {"Connection": "upgrade", "Upgrade": "websocket"}
@@ -206,7 +206,7 @@ def test_a_query_of_somebody_else_may_take_longer_than_a_request(monkeypatch: py
         return reply({})
 
     with tls.serving(answer) as server:
-        session = http.Session(endpoint(server), timeout_scale=0.05)
+        session = scaled_session(endpoint(server), 0.05)
         with (
             contextlib.closing(client.Client(session)) as api,
             api.forward("GET", "/select/logsql/query", None, {}) as found,

@@ -1,0 +1,29 @@
+"""--timeout-scale reaches the API and etcd clients of every command that has the option."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import click
+import pytest
+
+from kubeboot.cli.app import cli
+from kubeboot.kube.clients import timeouts
+
+
+def options_below(command: click.Command, path: str) -> Iterator[tuple[str, click.Parameter]]:
+    yield from ((path, each) for each in command.params if "--timeout-scale" in each.opts)
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from options_below(command.get_command(context, name), f"{path} {name}")
+
+
+OPTIONS = dict(options_below(cli, "kubeboot"))
+
+
+@pytest.mark.parametrize("command", OPTIONS)
+def test_it_applies_until_the_command_ends(command: str) -> None:
+    probe = click.Command(command, params=[OPTIONS[command]], callback=lambda **_: timeouts.scale())
+    assert probe.main(["--timeout-scale", "7"], standalone_mode=False) == 7
+    assert timeouts.scale() == 1
