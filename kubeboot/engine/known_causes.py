@@ -404,6 +404,12 @@ MACHINE = (
         ),
     ),
     cause(
+        "runc-signal",
+        r"unable to signal init: permission denied",
+        "runc is not allowed to stop a container, usually because of an old containerd's AppArmor profile",
+        "check `journalctl -k | grep DENIED`; then update containerd and reboot the machine",
+    ),
+    cause(
         "runc",
         r"runc did not terminate successfully|OCI runtime create failed",
         "runc could not start a container",

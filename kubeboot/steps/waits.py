@@ -189,6 +189,8 @@ class PodReadyOn:
         on_node = self._on_node(pods)
         if any(map(is_ready, on_node)) and any(map(is_ready, current)):
             return None
+        if old := next((pod for pod in on_node if pod["metadata"].get("deletionTimestamp")), None):
+            return f"the previous pod, {old['metadata']['name']}, is still terminating"
         return next(
             (
                 condition_message(pod, "Ready") or "it is not Ready"

@@ -65,6 +65,13 @@ def test_conditions_hold_when_they_should(condition: Any, before: Object | None,
     assert condition.deadline > 0 and condition.sentence
 
 
+def test_a_terminating_pod_is_named_as_the_reason_for_a_wait() -> None:
+    pod = a_pod("cp-1", ready="False")
+    pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+    condition = waits.PodReadyOn("cp-1", "kube-flannel", "app=flannel")
+    assert "is still terminating" in str(condition.unmet_reason(on(FakeApi(pod)).view, Values()))
+
+
 def test_a_node_that_is_not_ready_says_why() -> None:
     host = FakeHost()
     host.journals["kubelet.service"] = ["cni config uninitialized"]
