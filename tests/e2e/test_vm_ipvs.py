@@ -20,6 +20,16 @@ pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu", since="1.36"
 SERVICE = "10.96.0.80"
 REQUEST_TIMEOUT = "20"
 """Seconds. It is scaled like kubeboot's own timeouts on this machine."""
+PAUSE_CLIENTS = b"""seen=$(pidof kube-apiserver)
+while sleep 5; do
+  pid=$(pidof kube-apiserver) && [ "$pid" != "$seen" ] || continue
+  seen=$pid clients=$(pidof kube-controller-manager kube-scheduler)
+  kill -STOP $clients
+  timeout 90 sh -c 'until curl -skfm10 https://127.0.0.1:6443/readyz; do sleep 5; done'
+  kill -CONT $clients
+done
+"""
+"""An emulated API server misses its own startup deadlines while these clients reconnect."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -28,6 +38,8 @@ def cluster(lab: Lab, cp: Machine) -> None:
     # The cluster gets Debian 12's containerd, whose pods reject signals from Debian 13's profile for runc.
     cp.run("apparmor_parser", "--remove", "/etc/apparmor.d/runc")
     kubeadm_cluster.make(lab, OLD, settings=virtual.WITHOUT_ELECTIONS, proxy_mode="ipvs")
+    cp.put("/run/pause-clients", PAUSE_CLIENTS)
+    cp.run("systemd-run", "sh", "/run/pause-clients")
     kubectl(cp, "taint", "nodes", "--all", "node-role.kubernetes.io/control-plane-")
     virtual.start(cp, virtual.pod("web", virtual.container("web")))
     kubectl(cp, "expose", "pod", "web", "--port=80", f"--cluster-ip={SERVICE}")
