@@ -134,9 +134,11 @@ dry_run_option = click.option(
 
 
 def _scale_requests(ctx: click.Context, param: click.Parameter, factor: float) -> float:
+    """A factor below 1 only shortens waits: a request's timeouts already begin at one second."""
     from kubeboot.kube.clients import timeouts
 
-    ctx.find_root().with_resource(timeouts.scaled_by(factor))
+    if not ctx.resilient_parsing:
+        ctx.find_root().with_resource(timeouts.scaled_by(max(1.0, factor)))
     return factor
 
 

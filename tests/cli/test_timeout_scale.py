@@ -26,4 +26,5 @@ OPTIONS = dict(options_below(cli, "kubeboot"))
 def test_it_applies_until_the_command_ends(command: str) -> None:
     probe = click.Command(command, params=[OPTIONS[command]], callback=lambda **_: timeouts.scale())
     assert probe.main(["--timeout-scale", "7"], standalone_mode=False) == 7
+    assert probe.main(["--timeout-scale", "0.2"], standalone_mode=False) == 1
     assert timeouts.scale() == 1
