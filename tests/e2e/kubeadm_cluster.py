@@ -175,7 +175,8 @@ def _configure(cp: Machine, settings: Mapping[str, Any], domain: str, proxy_mode
     init, cluster, kubelet = yaml.safe_load_all(cp.read(CONFIG) or b"")
     kubelet["evictionHard"] = dict.fromkeys(("nodefs.available", "imagefs.available"), "1Gi")  # a shared disk
     kubelet["imageGCHighThresholdPercent"] = 100  # no registry gives an image back
-    init["timeouts"] = dict.fromkeys(("controlPlaneComponentHealthCheck", "kubernetesAPICall"), "15m")
+    if not cp.container:  # its CPU may be emulated
+        init["timeouts"] = dict.fromkeys(("controlPlaneComponentHealthCheck", "kubernetesAPICall"), "15m")
     proxy = {**PROXY, "mode": proxy_mode}
     documents = (_named(init, cp, domain), _without_none(deep_merge(cluster, settings)), kubelet, proxy)
     cp.write(CONFIG, yaml.safe_dump_all(documents).encode())
