@@ -23,7 +23,8 @@ def wheel(directory: Path) -> str:
 
 
 def git_url(directory: Path) -> str:
-    return f"git+{TOP.as_uri()}"
+    """Older versions of pip reject a URL without a host after `NAME @`."""
+    return TOP.as_uri().replace("file://", "git+file://localhost")
 
 
 @pytest.mark.parametrize("source", [wheel, git_url])
