@@ -69,7 +69,7 @@ def without_failed_requests(machine: Machine, url: str = "") -> Iterator[None]:
     with using(machine, "web", url) as seen:
         yield
     print(f"{url}: {len(seen.good)} requests, {len(seen.failed)} failed")
-    assert len(seen.good) > 100 and seen.failed == []
+    assert len(seen.good) > 100 and seen.failed == [], seen.failed
 
 
 def started(cp: Machine) -> dict[str, str]:
