@@ -15,7 +15,8 @@ import zipfile
 from pathlib import Path
 
 KUBEBOOT = "/usr/local/bin/kubeboot"
-if zipfile.is_zipfile(KUBEBOOT):  # the virtual machine has the pyz, which unpacks itself when it first runs
+IS_VIRTUAL = zipfile.is_zipfile(KUBEBOOT)
+if IS_VIRTUAL:  # the virtual machine has the pyz, which unpacks itself when it first runs
     subprocess.run((KUBEBOOT, "version"), check=True, capture_output=True)
     sys.path[:0] = map(str, Path("/var/cache/kubeboot/pyz").iterdir())
 else:
@@ -43,12 +44,14 @@ def main() -> None:
     source = artifact_source.select(spec, facts.arch, lambda event: None)
     whole = init.plan(spec, settings, source, bootstrap_token.steps(settings, None, datetime.timedelta(1)))
     kept = tuple(step for step in whole.steps if step.id.startswith(ROOMS))
-    if zipfile.is_zipfile(KUBEBOOT):  # reading the whole bundle takes minutes on an emulated CPU
+    if IS_VIRTUAL:  # reading the whole bundle takes minutes on an emulated CPU
         kept = tuple(step for step in kept if step.id != "artifacts/verify")
     plan = dataclasses.replace(
         whole, steps=kept, skipped=frozenset(s.id for s in whole.steps) - {s.id for s in kept}
     )
-    run_plan(plan, LocalHost(settings.name), NoApi(), lambda event: None, timeout_scale=10)
+    run_plan(
+        plan, LocalHost(settings.name), NoApi(), lambda event: None, timeout_scale=10 if IS_VIRTUAL else 1
+    )
     sys.stdout.write(f"{settings.address}\n")
 
 

@@ -49,7 +49,7 @@ def repeat(use: Callable[[int], None], pause: float) -> dict[str, object]:
 
 
 def ask_web(url: str, timeout: str | float = TIMEOUT) -> Callable[[int], None]:
-    """A plain socket needs a fraction of urllib's processor time, which matters on an emulated CPU."""
+    """The request is built only once, because processor time is scarce on an emulated CPU."""
     parts = urllib.parse.urlsplit(url)
     server = (parts.hostname, parts.port or 80)
     request = (
@@ -59,9 +59,11 @@ def ask_web(url: str, timeout: str | float = TIMEOUT) -> Callable[[int], None]:
     def use(number: int) -> None:
         with socket.create_connection(server, float(timeout)) as connection:
             connection.sendall(request)
-            response = b"".join(iter(lambda: connection.recv(4096), b""))
-        if not response.startswith(b"HTTP/1.1 200"):
-            raise OSError(f"unexpected response: {response[:80]!r}")
+            with http.client.HTTPResponse(connection) as response:
+                response.begin()
+                response.read()
+        if response.status != http.client.OK:
+            raise OSError(f"unexpected status {response.status}")
 
     return use
 

@@ -118,7 +118,8 @@ def make(
         cp.run(*KUBECTL, "-n", "kube-system", "patch", "daemonset", "kube-proxy", *patch)
         cp.run(*KUBECTL, "-n", "kube-system", "delete", "pods", "-l", "k8s-app=kube-proxy", "--wait=false")
     if has_flannel:
-        cp.run(*KUBECTL, "apply", "--validate=false", "-f", "/etc/bench/flannel.yaml")
+        validation = () if cp.container else ("--validate=false",)  # see virtual.create
+        cp.run(*KUBECTL, "apply", *validation, "-f", "/etc/bench/flannel.yaml")
     for name in others:
         join_control_plane(lab, name, domain)
     for name in found:

@@ -292,11 +292,9 @@ def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
     recipe = locked.executables["runc"].recipe
     assert isinstance(recipe, lock.GoRecipe)
     command = build_source.go_command("go", recipe, [recipe.package], tmp_path)
-    assert command[:3] == ["go", "build", "-v"]
-    assert {"-trimpath", "-buildvcs=false", "-mod=readonly"} <= {*command}
-    assert "-tags=netgo,osusergo,seccomp" in command
-    ldflags = command[command.index("-ldflags") + 1]
-    assert "-extldflags -static" in ldflags and "-X main.version=1.5.4" in ldflags
+    assert command[:6] == ["go", "build", "-v", "-trimpath", "-mod=readonly", "-gcflags=all=-dwarf=false"]
+    assert command[6:8] == ["-buildvcs=false", "-tags=netgo,osusergo,seccomp"]
+    assert "-extldflags -static" in command[9] and "-X main.version=1.5.4" in command[9]
     assert command[-2:] == [f"{tmp_path}/", "github.com/opencontainers/runc"]
     env = build_source.go_environment(recipe, "arm64")
     assert (env["GOARCH"], env["CGO_ENABLED"], env["GOFLAGS"]) == ("arm64", "1", "")
