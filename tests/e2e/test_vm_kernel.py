@@ -2,40 +2,71 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
+from lablib import build_debian, lock, machine_vm_image, tools
 
 from tests.e2e import virtual
 from tests.e2e.harness import Lab, Machine
 from tests.e2e.test_os import REPOSITORY
+from tests.e2e.test_packages import index_entry
 from tests.e2e.test_up import nodes
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
 
 BOOT_LOADER = b"""#!/bin/sh
-exec kexec --load "$2" --initrd "/boot/initrd.img-$1" --reuse-cmdline
+exec kexec --load "$2" --reuse-cmdline
 """
 """QEMU always starts the same kernel, but `systemctl reboot` prefers one that kexec has loaded."""
-PREPARE = f"""export DEBIAN_FRONTEND=noninteractive
-resolvectl dns eth0 10.0.2.3
-apt-get -q update
-apt-get -q install --yes --no-install-recommends kexec-tools initramfs-tools zstd
-echo MODULES=dep >/etc/initramfs-tools/conf.d/lab
+INSTALL_METAPACKAGE = f"""rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
 {REPOSITORY}
 package kernel 1 /opt/kernel
-package kernel 2 /opt/kernel 'Depends: linux-image-amd64'
-dpkg --install kernel-1.deb
+package no-initramfs 1 /opt/no-initramfs 'Provides: linux-initramfs-tool'
+dpkg --install ./*-1.deb
 """
-"""The machine runs the newest cloud kernel, so a metapackage leads from there to the standard one."""
+"""Debian's cloud kernel boots from this disk without an initial RAM disk."""
+PUBLISH_UPDATE = f"""{REPOSITORY}
+cat >>Packages
+package kernel 2 /opt/kernel "Depends: linux-image-$0"
+apt-get -q update
+DEBIAN_FRONTEND=noninteractive apt-get -q install --yes --no-install-recommends kexec-tools
+"""
 
 
-def test_the_node_is_ready_on_the_new_kernel(lab: Lab, cp: Machine) -> None:
-    before = cp.run("uname", "-r").out.strip()
-    cp.run("sh", "-euc", PREPARE)
+def publish_other_kernel(vm: Machine, home: Path) -> str:
+    """Publish the newest other kernel in a repository on the machine, and return its release."""
+    vm.run("sh", "-euc", INSTALL_METAPACKAGE)
+    build_debian._configure(lock.load().releases[machine_vm_image.SUITE], "amd64", home)
+    (home / "status").write_text(vm.run("cat", "/var/lib/dpkg/status").out)
+    env = {"APT_CONFIG": str(home / "apt.conf")}
+    tools.run(["apt-get", "-q", "update"], env=env)
+    names = tools.run(["apt-cache", "pkgnames", "linux-image-"], env=env)
+    others = {*re.findall(r"^linux-image-(\S+-cloud-amd64)$", names, re.MULTILINE)} - {running_kernel(vm)}
+    release = max(others, key=lambda name: [int(number) for number in re.findall(r"\d+", name)])
+    tools.run(
+        ["apt-get", "-qy", "--download-only", "install", "kexec-tools", f"linux-image-{release}"], env=env
+    )
+    packages = [path.rename(home / path.name.replace("%", "_")) for path in home.glob("cache/archives/*.deb")]
+    for package in packages:
+        vm.put(f"/srv/packages/{package.name}", package.read_bytes())
+    index = "".join(f"{index_entry(package)}\n" for package in packages)
+    vm.run("sh", "-euc", PUBLISH_UPDATE, release, stdin=index.encode())
+    return release
+
+
+def running_kernel(vm: Machine) -> str:
+    return vm.run("uname", "-r").out.strip()
+
+
+def test_the_node_is_ready_on_the_new_kernel(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+    release = publish_other_kernel(cp, tmp_path)
+    print(f"kernel {running_kernel(cp)} → {release}")
     cp.run("install", "-D", "/dev/stdin", "/etc/kernel/postinst.d/zz-kexec", stdin=BOOT_LOADER)
     virtual.init(cp)
     virtual.from_workstation(lab, "os", "upgrade", "--yes", *virtual.SLOW[:2])
     cp.host.close()
     reported = virtual.kubectl(cp, "get", "node", cp.name, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
-    after = cp.run("uname", "-r").out.strip()
-    assert after != before and reported.startswith(after) and cp.name in nodes(lab)
+    assert running_kernel(cp) == release and reported.startswith(release) and cp.name in nodes(lab)
     virtual.eventually("DNS", virtual.PATIENCE, lambda: virtual.dns(cp) == "10.96.0.1")
