@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
@@ -62,17 +63,18 @@ def upgrade_worker(
     version = _require_version(host, cluster)
     node, plan = _plan(spec, host, cluster, version, emit, timeout_scale)
     target, drained = LocalHost(node.name, timeout_scale), False
+    run = functools.partial(run_plan, host=target, api=api, emit=emit, timeout_scale=timeout_scale)
     if drain_seconds is not None and versions.is_other_minor(_running_version(api, node.name), version):
         drain = plans.plan_drain(node.name, node.name, drain_seconds)
         try:
-            run_plan(drain, target, api, emit, timeout_scale=timeout_scale)
+            run(drain)
         except errors.KubebootError:
-            run_plan(plans.plan_uncordon(node.name, node.name, version), target, api, emit)
+            run(plans.plan_uncordon(node.name, node.name, version))
             raise
         drained = True
-    outcome = run_plan(plan, target, api, emit, timeout_scale=timeout_scale)
+    outcome = run(plan)
     if drained or outcome.ok:
-        run_plan(plans.plan_uncordon(node.name, node.name, version), target, api, emit)
+        run(plans.plan_uncordon(node.name, node.name, version))
     if others := upgrade_steps.describe_other_pods(api, node.name):
         emit(Notice("warning", f"kubeboot did not wait for these user-managed pods to be Ready: {others}"))
     return NodeUpgradeResult(node.name, version, outcome.changed, outcome.ok)

@@ -122,7 +122,7 @@ def resume_api_servers(
     for machine in stopped:
         runner.emit(Notice("info", "starting the API server that an earlier run stopped", machine.name))
         plan = pause.plan_resumption(machine.name, command)
-        run_plan(plan, machine.host, NoApi(), runner.emit)
+        run_plan(plan, machine.host, NoApi(), runner.emit, timeout_scale=runner.timeout_scale)
     awaited = stopped or [found.machine for found in answers.values() if found.exists and len(planes) == 1]
     if awaited:
         wait_for_api(awaited, runner, read_foreign)

@@ -509,7 +509,7 @@ def test_an_api_server_that_an_interrupted_upgrade_stopped_starts_first(
 ) -> None:
     started: list[str] = []
 
-    def run_plan(plan: Plan, *_: Any) -> None:
+    def run_plan(plan: Plan, *_: Any, **__: Any) -> None:
         started.extend((*plan.roles, *(step.id for step in plan.steps)))
         assert fleet.worked == []
 
