@@ -26,14 +26,15 @@ def main(argv: Sequence[str]) -> int:
 
 def sample(name: str) -> Sample:
     """Each upgrades a cluster of its own. The earlier one is told each version: it pins other patches."""
-    pyz = None if name == CONTEST.ours else earlier.package(name)
+    is_ours = name == CONTEST.ours
+    tree = machines.TOP if is_ours else earlier.source(name)
     with machines.booted(WORKERS, f"minors-{name}") as lab:
 
         def upgrade() -> None:
-            for version in WAY if pyz else WAY[-1:]:
-                kubeboot(lab, "upgrade", "apply", version, pyz=pyz)
+            for version in WAY[-1:] if is_ours else WAY:
+                kubeboot(lab, "upgrade", "apply", version, tree=tree)
 
-        kubeboot(lab, "up", "--config", "-", stdin=CONFIG, pyz=pyz)
+        kubeboot(lab, "up", "--config", "-", stdin=CONFIG, tree=tree)
         lab["cp-1"].run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
         lab["cp-1"].run(*KUBECTL, "rollout", "status", "deployment/web", "--timeout=120s")
         return versus.timed(upgrade, lambda: lacking(lab), "the new version on every Node")
@@ -43,7 +44,7 @@ CONTEST = Contest(
     prog="tests/bench/minors",
     about=__doc__,
     what=f"1+{WORKERS} from {OLD} to {WAY[-1]}",
-    ways=("kubeboot", earlier.BEFORE_NEW_PINS),
+    ways=(earlier.BEFORE_NEW_PINS, "kubeboot"),
     ours="kubeboot",
     bar=0.6,
     sample=sample,

@@ -45,12 +45,11 @@ def sample(name: str) -> Sample:
         return versus.timed(lambda: WAYS[name](lab), lambda: lacking(lab), "the new version on every Node")
 
 
-def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "", pyz: Path | None = None) -> None:
-    """Run it here, against the lab's machines. `pyz`: another kubeboot than this checkout's."""
+def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "", tree: Path = TOP) -> None:
+    """Run the kubeboot of this source tree on this computer, against the lab's machines."""
     name = lab["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
-    program = (str(pyz),) if pyz else ("-m", "kubeboot")
-    command = (sys.executable, *program, *argv, "-i", str(TOP / "inventories" / "lab"))
-    environment = machines.workstation(KUBEBOOT_LAB=name, **({"PYTHONPATH": ""} if pyz else {}))
+    command = (sys.executable, "-P", "-m", "kubeboot", *argv, "-i", str(TOP / "inventories" / "lab"))
+    environment = machines.workstation(KUBEBOOT_LAB=name, PYTHONPATH=str(tree))
     done = subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Failed(f"{argv}: exit code {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}")

@@ -68,6 +68,11 @@ def _check_out(commit: str, into: Path) -> Path:
     return tree
 
 
+def source(commit: str) -> Path:
+    """Return this commit's source tree."""
+    return cache.cached("earlier-source", commit, lambda into: _check_out(commit, into)) / "tree"
+
+
 def package(commit: str) -> Path:
     """Its kubeboot.pyz, which is built once for all checkouts."""
 
