@@ -34,7 +34,12 @@ WITHOUT_ELECTIONS = {
 
 
 def init(vm: Machine) -> None:
-    """Make the machine a cluster of its own."""
+    """Make the machine a cluster of its own.
+
+    Pods get priority for the CPU: the API server exits if its startup hooks take more than a minute.
+    """
+    for unit in ("system.slice", "user.slice"):
+        vm.run("systemctl", "set-property", unit, "CPUWeight=15")
     config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **WITHOUT_ELECTIONS})
     vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=config.encode())
 
