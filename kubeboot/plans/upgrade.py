@@ -16,7 +16,7 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_version, snapshots, stacked_etcd, upgrade_snapshot
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.node import drain
-from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
@@ -54,6 +54,21 @@ def plan_preparation(plan: Plan, node: NodeSettings, source: Source, also: Conta
 def plan_clients(plan: Plan) -> Plan:
     """Replace the controller manager and the scheduler. In a rollback, they are replaced first."""
     return _upgrade(plan.only(lambda step: part_of(step) is Part.CONTROLLERS))
+
+
+def plan_clients_on_old_kubelet(plan: Plan, node: NodeSettings) -> Plan:
+    """Replace the controller manager and the scheduler in a minor version that the kubelet skips."""
+    kept = plan_clients(plan)
+    manifests = [step for step in kept.steps if isinstance(step, EnsureStaticPod)]
+    restart = kubelet_restart.RestartKubelet(
+        id="upgrade/kubelet-restarted",
+        title="Restart the kubelet",
+        on=node.name,
+        requires=frozenset(step.id for step in manifests),
+        components=frozenset(step.pod.name for step in manifests),
+    )
+    waiting = {step.id: (restart,) for step in kept.steps if isinstance(step, waits.Await)}
+    return _upgrade(kept, (*with_order(kept.steps, waiting), restart))
 
 
 def plan_control_plane(

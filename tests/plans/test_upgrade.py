@@ -43,6 +43,7 @@ def stages(role: Role) -> dict[str, Plan]:
         **machine,
         "control plane": plans.plan_control_plane(plan, own, 6443),
         "clients": plans.plan_clients(plan),
+        "clients on the old kubelet": plans.plan_clients_on_old_kubelet(plan, own),
         "objects": plans.plan_cluster_objects(plan),
         "etcd": plans.plan_etcd(plan, own, 6443),
     }

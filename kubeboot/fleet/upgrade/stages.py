@@ -164,7 +164,12 @@ class ClusterUpgrade(StagedRun):
             return
         self._announce("replacing controller managers and schedulers")
         for task in self._control_planes():
-            self._run_when_healthy(task, plans.plan_clients(task.plan), "replacing the controller manager")
+            plan = (
+                plans.plan_clients_on_old_kubelet(task.plan, node_of(task))
+                if self._record.defers_kubelets
+                else plans.plan_clients(task.plan)
+            )
+            self._run_when_healthy(task, plan, "replacing the controller manager")
 
     def update_cluster_objects(self) -> None:
         """Replace CoreDNS, kube-proxy and flannel, and the settings that joining machines read."""

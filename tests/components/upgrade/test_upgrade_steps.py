@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot import render
 from kubeboot.artifacts.api import Binary
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.control_plane.api_server_pause import (
@@ -21,6 +22,7 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod, Static
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.node import drain
 from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.components.upgrade.kubelet_restart import RestartKubelet
 from kubeboot.engine.last_working import STAGED_DIR, LastWorkingConfig
 from kubeboot.engine.step import ConfiguredUnit, Drift, Ok, Target
 from kubeboot.engine.values import Values
@@ -369,6 +371,30 @@ def test_pods_stay_when_the_kubelet_is_new_already() -> None:
     host.process_table[1] = Process(1, "etcd", STATIC_POD)
     step = EndStaticPods(replaced=KUBELET, **ON)
     assert step.check(Target(host, FakeApi()).view, Values()) == Ok()
+
+
+def test_the_kubelet_restarts_only_after_the_old_pods_have_exited() -> None:
+    host = running()
+    host.systemd.units["kubelet.service"] = Unit("kubelet.service", loaded=True, active="active")
+    host.process_table = {1: Process(1, "kube-scheduler", STATIC_POD), 2: Process(2, "etcd", STATIC_POD)}
+    running_at_start: list[int] = []
+    host.on_start["kubelet.service"] = lambda host: running_at_start.extend(host.process_table)
+    step = RestartKubelet(
+        components=frozenset({"kube-scheduler"}), pause=lambda _: host.process_table.pop(1), **ON
+    )
+    step.apply(Target(host, FakeApi()), Values())
+    assert running_at_start == [2]
+
+
+def test_a_kubelet_that_has_reported_the_new_pods_is_not_restarted() -> None:
+    target = Target(running(), FakeApi())
+    NEW.apply(target, Values())
+    step = RestartKubelet(components=frozenset({"etcd"}), **ON)
+    assert isinstance(step.check(target.view, Values()), Drift)
+    mirror = render.load(target.host.read(NEW.pod.path).decode())
+    mirror["metadata"]["name"] = "etcd-cp-1"
+    target.api.apply({**mirror, "status": {"containerStatuses": [{"ready": True}]}})
+    assert step.check(target.view, Values()) == Ok()
 
 
 # etcd.

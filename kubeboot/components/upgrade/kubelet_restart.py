@@ -1,0 +1,42 @@
+"""The restart of a control plane's kubelet in a minor version that the kubelets skip."""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from collections.abc import Callable
+from typing import ClassVar
+
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.steps import restarts
+
+_POLLS, _INTERVAL = 25, 0.2
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestartKubelet(Step):
+    """Restarts the kubelet if it has not yet reported the static pods whose manifests were replaced.
+
+    After each restart of its API server, a kubelet waits longer before it watches pods again: up to two
+    minutes. It also starts a replaced static pod 10 to 15 seconds late. A new process has neither delay.
+    """
+
+    components: frozenset[str]
+    impact: Impact = Impact.RESTART
+    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
+    converges: ClassVar[bool] = False
+
+    def check(self, view: View, values: Values) -> Check:
+        pods = (restarts.StaticPodReady(self.on, component) for component in self.components)
+        is_waiting = any(pod.unmet_reason(view, values) for pod in pods)
+        return Drift("restart the kubelet", "change") if is_waiting else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Let the old kubelet stop the old pods first, because the new pods need their ports."""
+        for _ in range(_POLLS):
+            if not api_server_pause.static_pod_pids(target.host, self.components):
+                break
+            self.pause(_INTERVAL)
+        target.host.restart(restarts.KUBELET_UNIT)
