@@ -35,7 +35,7 @@ def test_the_whole_cluster_returns_at_other_addresses(lab: Lab, tmp_path: Path) 
         file,
         inventory=new,
         code=-signal.SIGKILL,
-        KUBEBOOT_FAIL="etcd/copy:journal:kill",
+        KUBEBOOT_FAIL="etcd/promoted:journal:kill",
         **PASSPHRASE,
     )
     kubeboot(lab, "restore", file, inventory=new, **PASSPHRASE)
