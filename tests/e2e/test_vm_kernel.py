@@ -38,7 +38,7 @@ DEBIAN_FRONTEND=noninteractive apt-get -q install --yes --no-install-recommends 
 def publish_other_kernel(vm: Machine, home: Path) -> str:
     """Publish the newest other kernel in a repository on the machine, and return its release."""
     vm.run("sh", "-euc", INSTALL_METAPACKAGE)
-    build_debian._configure(lock.load().releases[machine_vm_image.SUITE], "amd64", home)
+    build_debian.configure_apt(lock.load().releases[machine_vm_image.SUITE], "amd64", home)
     (home / "status").write_text(vm.run("cat", "/var/lib/dpkg/status").out)
     env = {"APT_CONFIG": str(home / "apt.conf")}
     tools.run(["apt-get", "-q", "update"], env=env)

@@ -37,7 +37,7 @@ def unpack(debian: lock.Debian, arch: str, target: Path) -> None:
     """Fetch the packages and all that they depend on; `target` gets root/ and versions."""
     tools.need("apt-get", "dpkg-deb")
     home = target / "apt"
-    _configure(debian, arch, home)
+    configure_apt(debian, arch, home)
     env = {"APT_CONFIG": str(home / "apt.conf")}
     tools.run(["apt-get", "-q", "update"], env=env)
     tools.run(["apt-get", "-q", "-y", "--download-only", "install", *debian.packages], env=env)
@@ -58,7 +58,8 @@ def version(made: Path, package: str) -> str:
     raise errors.KubebootError(f"the package {package} was not unpacked")
 
 
-def _configure(debian: lock.Debian, arch: str, home: Path) -> None:
+def configure_apt(debian: lock.Debian, arch: str, home: Path) -> None:
+    """Write `home/apt.conf`, with which apt keeps all of its state in that directory."""
     if not Path(KEYRING).exists():
         tools.install("debian-archive-keyring")
     for each in ("state/lists/partial", "cache/archives/partial"):
