@@ -36,12 +36,15 @@ WITHOUT_ELECTIONS = {
 def init(vm: Machine) -> None:
     """Make the machine a cluster of its own.
 
-    Pods get priority for the CPU: the API server exits if its startup hooks take more than a minute.
+    The API server exits if its startup hooks take more than a minute, so pods get priority for the CPU. That
+    slows SSH down, so the priority is lifted afterwards, until systemd reloads or the machine reboots.
     """
-    for unit in ("system.slice", "user.slice"):
+    slices = ("system.slice", "user.slice")
+    for unit in slices:
         vm.run("systemctl", "set-property", unit, "CPUWeight=15")
     config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **WITHOUT_ELECTIONS})
     vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=config.encode())
+    vm.run("tee", *(f"/sys/fs/cgroup/{unit}/cpu.weight" for unit in slices), stdin=b"100")
 
 
 def from_workstation(lab: Lab, *argv: str) -> None:
