@@ -111,7 +111,8 @@ def _split(first: str, second: str) -> tuple[list[str], list[tuple[str, str]]]:
         end = "".join(reversed(_common_start(ones[::-1], others[::-1])))
         fixed = [start, end]
         random = [(first[len(start) :].removesuffix(end), second[len(start) :].removesuffix(end))]
-    if len("".join(fixed)) <= _BY_CHANCE or not all(map(all, random)):
+    has_only_short_words = all(len(word) <= _BY_CHANCE for word in ones)  # any of them may agree by chance
+    if has_only_short_words or len("".join(fixed)) <= _BY_CHANCE or not all(map(all, random)):
         return ["", ""], [(first, second)] if first and second else []
     return fixed, random
 
