@@ -170,10 +170,7 @@ class EndStaticPods(Step):
         host.stop(restarts.KUBELET_UNIT)
         for pid in static_pod_pids(host, names):
             host.kill(pid, signal.SIGTERM)
-        for _ in range(int(_LONGEST / _INTERVAL)):
-            if not static_pod_pids(host, names):
-                return
-            self.pause(_INTERVAL)
+        wait_for_exit(host, names, _LONGEST, self.pause)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -199,6 +196,14 @@ def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
         for process in host.processes()
         if process.name in names and _STATIC_POD.search(process.cgroup)
     )
+
+
+def wait_for_exit(host: HostView, programs: Set[str], seconds: float, pause: Callable[[float], None]) -> None:
+    """Wait until no static pod runs these programs, or until the time is up."""
+    for _ in range(int(seconds / _INTERVAL)):
+        if not static_pod_pids(host, programs):
+            return
+        pause(_INTERVAL)
 
 
 def _has_directory(host: HostView) -> bool:

@@ -12,7 +12,7 @@ from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.steps import restarts
 
-_POLLS, _INTERVAL = 25, 0.2
+_EXIT_SECONDS = 5.0
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -35,8 +35,5 @@ class RestartKubelet(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         """Let the old kubelet stop the old pods first, because the new pods need their ports."""
-        for _ in range(_POLLS):
-            if not api_server_pause.static_pod_pids(target.host, self.components):
-                break
-            self.pause(_INTERVAL)
+        api_server_pause.wait_for_exit(target.host, self.components, _EXIT_SECONDS, self.pause)
         target.host.restart(restarts.KUBELET_UNIT)
