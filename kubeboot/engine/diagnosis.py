@@ -27,7 +27,8 @@ BEFORE_WAIT = 15.0
 """Unscaled seconds by which a stopped component's error may precede the start of the wait."""
 
 _API = r"\bAPI\b|does not (answer|respond)"
-_NETWORK = r"pod network|\bcni\b|flannel|\bDNS\b"
+_NETWORK = r"pod network|\bcni\b|(?<! in kube-)flannel|\bDNS\b"
+"""An object does not depend on flannel merely because it is in flannel's namespace."""
 COMPONENTS = {
     "etcd": rf"{_API}|\betcd\b",
     "kube-apiserver": rf"{_API}|kube-apiserver",

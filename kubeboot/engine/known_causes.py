@@ -540,6 +540,13 @@ NODES = (
         "kubeboot token create --print-join-command on a control plane; join again with the printed command",
     ),
     cause(
+        "leader-election",
+        r"leaderelection lost",
+        "kube-controller-manager or kube-scheduler exited, because the API server did not renew its leader "
+        "Lease in time",
+        "check the load of the control plane node (uptime) and its API server and etcd (kubeboot doctor)",
+    ),
+    cause(
         "cni-subnet",
         r"open /run/flannel/subnet\.env: no such file",
         "flannel has no subnet for this node yet",

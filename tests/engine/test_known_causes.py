@@ -250,10 +250,11 @@ def test_the_pod_that_the_kubelet_complains_of_must_matter() -> None:
     assert named(machine(("kubelet", text.format("coredns"))), wait) is None
 
 
-def test_the_missing_pod_network_is_no_cause_of_a_wait_for_a_configmap() -> None:
+@pytest.mark.parametrize("namespace", ["kube-system", "kube-flannel"])
+def test_the_missing_pod_network_is_no_cause_of_a_wait_for_a_configmap(namespace: str) -> None:
     text = "Container runtime network not ready: NetworkPluginNotReady: cni plugin not initialized"
     last = "it does not exist yet"
-    wait = FailedWait("ConfigMap kube-root-ca.crt in kube-system", last, seconds=120.0)
+    wait = FailedWait(f"ConfigMap kube-root-ca.crt in {namespace}", last, seconds=120.0)
     assert named(machine(("kubelet", text)), wait) is None
     assert named(machine(("kubelet", text)), FailedWait("cp-1 to be Ready", last, seconds=120.0)) == "cni"
 
