@@ -85,7 +85,10 @@ def _read_head(sock: socket.socket, limits: AnswerLimits) -> bytes:
 # It is imported with the first request.
 
 CONNECT = 1.0
-"""Seconds for a TCP connection, and again for the TLS handshake."""
+"""Seconds for a TCP connection, and again for the TLS handshake, until the server has responded once.
+
+After that, the request's own timeout applies: a lost packet or a busy server must not end a run.
+"""
 ANSWER = 10.0
 """Seconds to wait for an answer, and for each byte of it."""
 MAX_ANSWER = 16 << 20
@@ -122,6 +125,7 @@ class Session:
         self.endpoint = endpoint
         self._dialler = via_proxy(endpoint.proxy, dialler) if endpoint.proxy else dialler
         self._scale = timeouts.scale()
+        self._has_responded = False
         self._lock = threading.Lock()
         self._pools: dict[int | None, httpcore2.ConnectionPool] = {}
 
@@ -139,6 +143,7 @@ class Session:
         def send() -> Response:
             limits = AnswerLimits(timeout * self._scale, max_size)
             with self._open(method, path, body, headers or {}, limits, CONNECTIONS) as answer:
+                self._has_responded = True
                 return _response(answer)
 
         with self._named_errors():
@@ -214,7 +219,8 @@ class Session:
         server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
         token = {"Authorization": f"Bearer {self.endpoint.token}"} if self.endpoint.token else {}
         defaults = {"Accept": "application/json", "User-Agent": "kubeboot", **token}
-        seconds = {"connect": CONNECT * self._scale, "read": limits, "write": limits.seconds}
+        connect = max(CONNECT * self._scale, limits.seconds if self._has_responded else 0.0)
+        seconds = {"connect": connect, "read": limits, "write": limits.seconds}
         return self._pool(connections).stream(
             method,
             self.endpoint.server + path,

@@ -229,6 +229,21 @@ def test_a_server_that_never_answers(monkeypatch: pytest.MonkeyPatch) -> None:
         assert api.readiness_problem() == f"{api.server} does not answer: timed out"
 
 
+def test_a_server_that_has_responded_gets_more_time_for_a_new_connection() -> None:
+    timeouts = []
+
+    def dial(address: str, port: int, timeout: float) -> socket.socket:
+        timeouts.append(timeout)
+        return http.dial_directly(address, port, timeout)
+
+    with tls.serving(always(reply(MAP))) as server:
+        session = http.Session(endpoint(server), dial)
+        for _ in range(2):
+            with contextlib.closing(session):
+                assert session.request("GET", "/", timeout=100 * http.CONNECT).status == 200
+    assert timeouts[1] == pytest.approx(100 * timeouts[0])
+
+
 def test_an_intermediate_authority_is_trusted_without_its_issuer() -> None:
     company = tls.intermediate("Example etcd", tls.authority("Example Root"))
     with tls.serving(always(reply(MAP)), signer=company) as server:
