@@ -64,6 +64,12 @@ def test_the_pods_rules_are_told_from_others() -> None:
     assert legacy.chains == ("KUBE-SERVICES",)
 
 
+def test_the_chain_that_opens_a_firewall_is_deleted_with_the_kubelets() -> None:
+    chains = ("KUBE-FIREWALL", "KUBEBOOT-INPUT")
+    table = IptablesTable("iptables-nft", "filter", chains, tuple(f"INPUT -j {chain}" for chain in chains))
+    assert cluster_rules(table) == table
+
+
 def test_what_podman_has_by_the_same_plugin_stays() -> None:
     nat = saved()[0]
     both = IptablesTable(nat.tool, nat.name, (*nat.chains, "CNI-DN-podman"), (*nat.rules, PODMAN))

@@ -355,8 +355,11 @@ def _cgroups(view: View) -> tuple[str, ...]:
 
 POD_NETWORK = "cbr0"
 """The pod network's name in its CNI configuration; the plugins write it into their rules as a comment."""
-COMPONENT_CHAINS = ("KUBE-", "FLANNEL-")
-"""kube-proxy's, the kubelet's and flannel's chains."""
+COMPONENT_CHAINS = ("KUBE-", "FLANNEL-", "KUBEBOOT-")
+"""The chains of kube-proxy, the kubelet, flannel and kubeboot.
+
+They are deleted together, so that a table which the kubelet has created is empty, and is deleted with them.
+"""
 PLUGIN_CHAINS = ("CNI-HOSTPORT-", "CNI-DN-")
 """portmap's chains; podman's networks may use the same plugin."""
 _NETWORK = re.compile(r'name: \\?"([^"\\]+)')
