@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import tempfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
+from tests.e2e import debian_packages
 from tests.e2e.harness import TOP, Lab, Machine, difference, ill, snapshot
 from tests.e2e.test_ha import eventually, kubectl, servers
 
@@ -193,12 +192,7 @@ def run_nginx(machine: Machine, control_planes: list[str]) -> None:
     path, config = re.findall(r"^`(/etc/nginx/\S+)`\n+```\n(.*?)```", text, re.MULTILINE | re.DOTALL)[0]
     servers = re.findall(r"^ *server \S+:6443 .*\n", config, re.MULTILINE)
     wanted = [re.sub(r"\S+:6443", f"{address}:6443", servers[0]) for address in control_planes]
-    with tempfile.TemporaryDirectory() as directory:
-        packages = ("nginx", "nginx-common", "libnginx-mod-stream")
-        subprocess.run(("apt-get", "-qq", "download", *packages), cwd=directory, check=True)
-        for package in sorted(Path(directory).iterdir()):
-            machine.run("install", "/dev/stdin", f"/root/{package.name}", stdin=package.read_bytes())
-    machine.run("sh", "-c", "dpkg -i /root/*.deb")
+    debian_packages.install(machine, "nginx", "libnginx-mod-stream")
     machine.run("tee", path, stdin=config.replace("".join(servers), "".join(wanted)).encode())
     machine.run("systemctl", "reload", "nginx")
 

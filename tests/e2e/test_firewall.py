@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.e2e import debian_packages
 from tests.e2e.harness import Lab, Machine, difference, snapshot
 from tests.e2e.test_cluster import get, join_command
 
@@ -81,12 +82,8 @@ def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
 
 def test_ufw_and_firewalld_are_opened_and_restored(lab: Lab) -> None:
     cp, worker = lab["cp-1"], lab["worker-1"]
-    for machine, package in ((cp, "ufw"), (worker, "firewalld")):
-        got = machine.run(
-            "sh", "-c", f"apt-get -qq update && apt-get -qqy install {package} >/dev/null", check=False
-        )
-        if got.code:
-            pytest.skip(f"no {package} from here: {got.err[-200:]}")
+    debian_packages.install(cp, "ufw")
+    debian_packages.install(worker, "firewalld")
     cp.run("sh", "-c", UFW)
     worker.run("systemctl", "start", "firewalld")
     before = {machine.name: picture(machine) for machine in lab.machines}

@@ -6,9 +6,8 @@ import re
 from pathlib import Path
 
 import pytest
-from lablib import build_debian, lock, machine_vm_image, tools
 
-from tests.e2e import virtual
+from tests.e2e import debian_packages, virtual
 from tests.e2e.harness import Lab, Machine
 from tests.e2e.test_os import REPOSITORY
 from tests.e2e.test_packages import index_entry
@@ -38,17 +37,11 @@ DEBIAN_FRONTEND=noninteractive apt-get -q install --yes --no-install-recommends 
 def publish_other_kernel(vm: Machine, home: Path) -> str:
     """Publish the newest other kernel in a repository on the machine, and return its release."""
     vm.run("sh", "-euc", INSTALL_METAPACKAGE)
-    build_debian.configure_apt(lock.load().releases[machine_vm_image.SUITE], "amd64", home)
-    (home / "status").write_text(vm.run("cat", "/var/lib/dpkg/status").out)
-    env = {"APT_CONFIG": str(home / "apt.conf")}
-    tools.run(["apt-get", "-q", "update"], env=env)
-    names = tools.run(["apt-cache", "pkgnames", "linux-image-"], env=env)
+    apt = debian_packages.Apt.of(vm, home)
+    names = apt.run("apt-cache", "pkgnames", "linux-image-")
     others = {*re.findall(r"^linux-image-(\S+-cloud-amd64)$", names, re.MULTILINE)} - {running_kernel(vm)}
     release = max(others, key=lambda name: [int(number) for number in re.findall(r"\d+", name)])
-    tools.run(
-        ["apt-get", "-qy", "--download-only", "install", "kexec-tools", f"linux-image-{release}"], env=env
-    )
-    packages = [path.rename(home / path.name.replace("%", "_")) for path in home.glob("cache/archives/*.deb")]
+    packages = apt.download("kexec-tools", f"linux-image-{release}")
     for package in packages:
         vm.put(f"/srv/packages/{package.name}", package.read_bytes())
     index = "".join(f"{index_entry(package)}\n" for package in packages)
