@@ -8,7 +8,7 @@ import pytest
 
 from tests.e2e import debian_packages
 from tests.e2e.harness import Lab, Machine, difference, snapshot
-from tests.e2e.test_cluster import get, join_command
+from tests.e2e.test_cluster import eventually, get, join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -25,6 +25,8 @@ table inet filter {
 	}
 }
 """
+KEEP_OTHER_TABLES = b"[Service]\nExecStop=\nExecStop=nft delete table inet filter\n"
+"""Debian's unit flushes the whole ruleset, including the rules that Docker needs in a machine of the lab."""
 UFW = "ufw default deny incoming; ufw default deny routed; ufw allow 22/tcp; ufw --force enable"
 
 
@@ -38,6 +40,12 @@ def picture(machine: Machine) -> dict[str, str]:
 def findings(machine: Machine) -> set[str]:
     told = json.loads(machine.run("kubeboot", "preflight", "-o", "json", check=False).out)
     return {finding["name"] for finding in told["findings"] if finding["name"].startswith("Firewall")}
+
+
+def await_open(machine: Machine) -> None:
+    eventually("systemd's jobs to finish", 60, lambda: "No jobs" in machine.run("systemctl", "list-jobs").out)
+    machine.run("systemctl", "is-active", "kubeboot-firewall")
+    assert findings(machine) == set()
 
 
 def make(cp: Machine, worker: Machine) -> None:
@@ -59,14 +67,18 @@ def unmake(machines: tuple[Machine, ...], before: dict[str, dict[str, str]]) -> 
 def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
     cp, worker = lab["cp-1"], lab["worker-1"]
     for machine in lab.machines:
-        machine.run("nft", "-f", "-", stdin=RULES)
+        machine.put("/etc/nftables.conf", b"table inet filter\ndelete table inet filter\n" + RULES)
+        machine.put("/etc/systemd/system/nftables.service.d/test.conf", KEEP_OTHER_TABLES)
+        machine.run("sh", "-c", "systemctl daemon-reload && systemctl start nftables")
         assert findings(machine) == {"Firewall-policy"}
     before = {machine.name: picture(machine) for machine in lab.machines}
     told = cp.run("kubeboot", "init", "--open-firewall", "--dry-run")
     assert "which opens inet filter input, inet filter forward" in told.out + told.err
     make(cp, worker)
     for machine in lab.machines:
-        machine.run("nft", "-f", "-", stdin=b"delete table inet filter\n" + RULES)
+        machine.run("systemctl", "restart", "nftables")
+        await_open(machine)
+        machine.run("nft", "-f", "/etc/nftables.conf")
         assert findings(machine) == {"Firewall-policy"}
     again = ("kubeboot", "init", "--open-firewall")
     told = cp.run(*again, "--dry-run")
@@ -77,7 +89,7 @@ def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
         machine.run("kubeboot", "doctor")
     unmake(lab.machines, before)
     for machine in lab.machines:
-        machine.run("nft", "delete", "table", "inet", "filter")
+        machine.run("systemctl", "stop", "nftables")
 
 
 def test_ufw_and_firewalld_are_opened_and_restored(lab: Lab) -> None:
@@ -92,6 +104,9 @@ def test_ufw_and_firewalld_are_opened_and_restored(lab: Lab) -> None:
     cp.run("ufw", "reload")
     worker.run("firewall-cmd", "--reload")
     worker.run("systemctl", "restart", "firewalld")
+    cp.run("systemctl", "restart", "ufw")
+    for machine in lab.machines:
+        await_open(machine)
     for machine in lab.machines:
         machine.run("kubeboot", "doctor")
     unmake(lab.machines, before)

@@ -151,6 +151,7 @@ UNITS = (
     "kubeboot-etcd-snapshot.timer",
     "kubeboot-firewall-addons.service",
     "kubeboot-firewall-addons.timer",
+    "kubeboot-firewall-reopen.service",
     "kubeboot-firewall.service",
     "kubeboot-node.service",
     "kubeboot-packet-rules.service",

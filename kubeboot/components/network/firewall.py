@@ -27,6 +27,7 @@ from kubeboot.steps.node_service import NodeService
 SCRIPT = "/usr/local/lib/kubeboot/firewall"
 UNIT = "kubeboot-firewall.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+REOPEN_SERVICE = "kubeboot-firewall-reopen.service"
 ADDONS_TIMER = "kubeboot-firewall-addons.timer"
 ADDONS_SERVICE = "kubeboot-firewall-addons.service"
 ADDONS_STATE = "/run/kubeboot-firewall-addons"
@@ -82,7 +83,8 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         return (CloseFirewalls(id="firewall/close", title="Remove kubeboot's firewall rules", on=node.name),)
     if not spec.open_firewall:
         return ()
-    return (*opening_steps(spec, node), *(_addon_steps(node) if _has_pods(node) else ()))
+    addons = _addon_steps(node) if _has_pods(node) else ()
+    return (*opening_steps(spec, node), *_reopening_steps(node), *addons)
 
 
 def opening_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -117,6 +119,27 @@ def opening_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
             digest=hashlib.sha256(text.encode()).hexdigest(),
         ),
     )
+
+
+def _reopening_steps(node: NodeSettings) -> tuple[Step, ...]:
+    """Return the steps for the unit that runs the script again whenever a firewall starts."""
+    text = render.template(f"systemd/{REOPEN_SERVICE}.j2", unit=UNIT, state=STATE, firewalls=FIREWALLS)
+    write = files.EnsureUnitFile(
+        id="firewall/reopen-service",
+        title="Write the unit that reopens a restarted firewall",
+        on=node.name,
+        path=f"/etc/systemd/system/{REOPEN_SERVICE}",
+        data=text.encode(),
+        unit=REOPEN_SERVICE,
+    )
+    enable = units.EnsureEnabled(
+        id="firewall/reopen",
+        title="Enable the unit that reopens a restarted firewall",
+        on=node.name,
+        requires=frozenset({write.id, "firewall/open"}),
+        unit=REOPEN_SERVICE,
+    )
+    return write, enable
 
 
 _KUBELET = frozenset({"kubelet/kubectl", "kubelet/service", "kubeconfig/kubelet"})
@@ -234,7 +257,7 @@ class OpenFirewalls(units.EnsureActive):
         return unit.stale and unit.active == "active" and unit.enabled and is_open
 
 
-_UNITS = (ADDONS_TIMER, ADDONS_SERVICE, UNIT)
+_UNITS = (ADDONS_TIMER, ADDONS_SERVICE, REOPEN_SERVICE, UNIT)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
