@@ -387,4 +387,4 @@ def test_iptables_and_firewalld_open_the_ports_of_addons_too(machine: Machine) -
 
 def test_only_machines_with_pods_follow_the_addons() -> None:
     units = {role: len(firewall.steps(SPEC, dataclasses.replace(NODE, role=role))) for role in ROLES}
-    assert units == {"control_plane": 7, "worker": 7, "etcd": 3, "load_balancer": 3}
+    assert units == {"control_plane": 9, "worker": 9, "etcd": 5, "load_balancer": 5}
