@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import socket
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -49,6 +50,17 @@ def registry(directory: str) -> str:
     hosts = tomllib.loads(Path(directory, "_default/hosts.toml").read_text())
     assert list(hosts["host"]) == [hosts["server"]]
     return str(hosts["server"])
+
+
+def test_a_client_that_disconnects_causes_no_traceback(
+    source: Bundle | ReleaseSource, capsys: pytest.CaptureFixture[str]
+) -> None:
+    client, connection = socket.socketpair()
+    with client:
+        client.sendall(b"GET /v2/etcd/manifests/latest HTTP/1.1\r\n\r\n")
+    with image_server._Registry(on_machine(source).parts) as server:
+        server.process_request_thread(connection, ("127.0.0.1", 0))
+    assert capsys.readouterr().err == ""
 
 
 def test_the_whole_image_is_served(source: Bundle | ReleaseSource) -> None:
