@@ -69,8 +69,9 @@ def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
     for machine in lab.machines:
         machine.put("/etc/nftables.conf", b"table inet filter\ndelete table inet filter\n" + RULES)
         machine.put("/etc/systemd/system/nftables.service.d/test.conf", KEEP_OTHER_TABLES)
-        machine.run("sh", "-c", "systemctl daemon-reload && systemctl start nftables")
+        machine.run("nft", "-f", "/etc/nftables.conf")
         assert findings(machine) == {"Firewall-policy"}
+        machine.run("sh", "-c", "systemctl daemon-reload && systemctl start nftables")
     before = {machine.name: picture(machine) for machine in lab.machines}
     told = cp.run("kubeboot", "init", "--open-firewall", "--dry-run")
     assert "which opens inet filter input, inet filter forward" in told.out + told.err
@@ -79,7 +80,7 @@ def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
         machine.run("systemctl", "restart", "nftables")
         await_open(machine)
         machine.run("nft", "-f", "/etc/nftables.conf")
-        assert findings(machine) == {"Firewall-policy"}
+        assert findings(machine) == {"Firewall-nftables"}
     again = ("kubeboot", "init", "--open-firewall")
     told = cp.run(*again, "--dry-run")
     assert "after a firewall reload" in told.out + told.err
