@@ -7,6 +7,7 @@ Both are made by the tables in `commands` and `scripts` alone.
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Callable, Iterable
 from typing import Generic, Protocol, TypeVar
 
@@ -90,11 +91,17 @@ class Runner(Protocol):
         ...
 
 
+DISK_FULL = "free up space on that file system (see `df -h`), then run the same command again"
+_NO_SPACE = re.compile(r"^(?!.*watch).*no space left on device", re.IGNORECASE)
+"""inotify reports its limit on watches with the same error number."""
+
+
 def command_error(argv: tuple[str, ...], result: Result, host: str) -> CommandFailed:
     """Return the error for a command that failed."""
     lines = result.err.decode(errors="replace").strip().splitlines() or ["no output"]
     message = f"`{describe(argv)}` exited with status {result.status}: {lines[-1].strip()}"
-    return CommandFailed(message, host=host, output="\n".join(lines[-20:]))
+    hint = DISK_FULL if _NO_SPACE.search(lines[-1]) else None
+    return CommandFailed(message, host=host, hint=hint, output="\n".join(lines[-20:]))
 
 
 def timeout_error(argv: tuple[str, ...], deadline: float, host: str) -> errors.TimedOut:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from kubeboot import user_files
 from kubeboot.host.api import CommandFailed
+from kubeboot.host.command import DISK_FULL
 from kubeboot.host.model import DIRECTORY_MODE, Stat
 from kubeboot.host.transfer import temporary_name
 
@@ -23,7 +24,6 @@ MAX_BYTES = 256 << 20
 """The most bytes that are read into memory: a file that a user specifies may be endless."""
 _MISSING = (FileNotFoundError, NotADirectoryError)
 """What a missing path raises."""
-_FULL = "free up space on that file system (see `df -h`), then run the same command again"
 
 
 @contextlib.contextmanager
@@ -32,7 +32,7 @@ def wrap_os_errors(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as err:
-        hint = _FULL if err.errno in (errno.ENOSPC, errno.EDQUOT) else None
+        hint = DISK_FULL if err.errno in (errno.ENOSPC, errno.EDQUOT) else None
         raise CommandFailed(f"{path}: {(err.strerror or str(err)).lower()}", hint=hint) from err
 
 

@@ -101,7 +101,7 @@ def test_a_disk_that_fills_up(first: Trial, point: str, small: str, large: str) 
         done = cp.run(*INIT, *SMALL_DISK, check=False)
         assert done.code not in (0, 130), done.err
         assert "no space left on device" in done.err.lower(), done.err
-        assert "Traceback" not in done.err, done.err
+        assert "df -h" in done.err and "Traceback" not in done.err, done.err
         cp.run("mount", "-o", f"remount,size={large}", point)
         cp.run(*INIT)
         killing.nothing_to_do(cp, INIT)
