@@ -65,6 +65,10 @@ class Trial:
     def again(self) -> None:
         """One rerun makes what a clean run makes."""
         self.machine.run(*self.argv)
+        self.expect_clean_result()
+
+    def expect_clean_result(self) -> None:
+        """The machine and the cluster are as after a clean run."""
         nothing_to_do(self.machine, self.argv)
         found = self.differs()
         assert not found, "not as after a clean run:\n" + "\n".join(found)

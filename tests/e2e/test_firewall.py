@@ -80,7 +80,7 @@ def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
         machine.run("systemctl", "restart", "nftables")
         await_open(machine)
         machine.run("nft", "-f", "/etc/nftables.conf")
-        assert findings(machine) == {"Firewall-nftables"}
+        assert findings(machine) == {"Firewall-policy"}
     again = ("kubeboot", "init", "--open-firewall")
     told = cp.run(*again, "--dry-run")
     assert "after a firewall reload" in told.out + told.err

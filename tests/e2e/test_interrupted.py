@@ -169,6 +169,8 @@ def further(lab: Lab, cp: Machine, clean: Trial) -> Trial:
     return made
 
 
+EDITS = "/var/lib/kubeboot/edits"
+"""A repair keeps a copy of a manually edited file here, and says so."""
 DAMAGE = (
     ("sed -i s/--leader-elect=true/--leader-elect=false/ /etc/kubernetes/manifests/kube-scheduler.yaml",
      "kube-scheduler"),
@@ -195,7 +197,11 @@ def test_drift_of_a_joined_control_plane_is_shown_and_repaired(
     assert "nothing would change" not in done.err
     lines = (done.out + done.err).splitlines()
     assert any(shown in line and line.strip()[:1] in "+~" for line in lines), lines
-    further.again()
+    repair = machine.run(*further.argv)
+    for copy in machine.run("find", EDITS, "-type", "f", check=False).out.split():
+        assert copy in repair.err
+    machine.run("rm", "-rf", EDITS)
+    further.expect_clean_result()
 
 
 def test_a_second_join_of_a_control_plane_touches_nothing(further: Trial) -> None:
