@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -31,9 +32,9 @@ UFW = "ufw default deny incoming; ufw default deny routed; ufw allow 22/tcp; ufw
 
 
 def picture(machine: Machine) -> dict[str, str]:
-    """The machine, and its firewalls' rules byte for byte."""
-    rules = machine.run("nft", "list", "ruleset").out
-    saved = machine.run("sh", "-c", "! command -v iptables-save >/dev/null || iptables-save | grep -v ^#").out
+    """The machine, and its firewalls' rules without their packet counters."""
+    rules = machine.run("nft", "--stateless", "list", "ruleset").out
+    saved = re.sub(r"^#.*\n| \[\d+:\d+\]", "", machine.run("iptables-save").out, flags=re.MULTILINE)
     return {**snapshot(machine), "ruleset": rules, "iptables": saved}
 
 
@@ -96,6 +97,7 @@ def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
 def test_ufw_and_firewalld_are_opened_and_restored(lab: Lab) -> None:
     cp, worker = lab["cp-1"], lab["worker-1"]
     debian_packages.install(cp, "ufw")
+    worker.run("nft", "flush", "ruleset")  # firewalld would empty Docker's table, which a reset then deletes
     debian_packages.install(worker, "firewalld")
     cp.run("sh", "-c", UFW)
     worker.run("systemctl", "start", "firewalld")

@@ -112,6 +112,7 @@ class Site:
 def site(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Site:
     made = Site(lab, tmp_path_factory.mktemp("site"))
     made.up("cp-1", "worker-1")
+    made.run("cp-1", *ADMIN, "-n", "kube-system", "rollout", "status", "--timeout=180s", "deployment/coredns")
     return made
 
 
