@@ -61,10 +61,16 @@ def cluster(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Machine:
 
 
 def give_image(lab: Lab, directory: pathlib.Path) -> None:
-    """Import the page's image on every machine."""
+    """Import the page's image on every machine, and wait until their Nodes report it."""
     archive = image_archive.write_busybox(IMAGE, directory)
     for machine in lab.machines:
         machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=archive)
+
+    def is_reported() -> bool:
+        names = kubectl(lab["cp-1"], "get", "nodes", "-o", "jsonpath={..images[*].names[*]}").split()
+        return names.count(IMAGE) == len(lab.machines)
+
+    eventually("the Nodes to report the image", 120, is_reported)
 
 
 def give_files(cp: Machine, directory: pathlib.Path, image: str, more: str = "") -> None:
