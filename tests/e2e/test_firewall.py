@@ -100,6 +100,7 @@ def test_ufw_and_firewalld_are_opened_and_restored(lab: Lab) -> None:
     worker.run("nft", "flush", "ruleset")  # firewalld would empty Docker's table, which a reset then deletes
     debian_packages.install(worker, "firewalld")
     cp.run("sh", "-c", UFW)
+    cp.run("systemctl", "start", "ufw")
     worker.run("systemctl", "start", "firewalld")
     before = {machine.name: picture(machine) for machine in lab.machines}
     assert findings(cp) == {"Firewall-ufw"} and findings(worker) == {"Firewall-firewalld"}
