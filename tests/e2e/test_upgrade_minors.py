@@ -137,7 +137,7 @@ def test_the_plan_names_each_minor_on_the_way(lab: Lab) -> None:
 def test_an_abort_on_the_way_returns_to_the_last_minor(lab: Lab, tmp_path: Path) -> None:
     """All API servers, the addons and one worker have 1.36 by then."""
     with watching_etcd(lab, *ETCD[1:3]), losing_nothing(lab):
-        with upgrading_until(lab, f"Wait for worker-1 with {VERSIONS['1.36']}", tmp_path / "home") as run:
+        with upgrading_until(lab, f"Wait for worker-1 to run {VERSIONS['1.36']}", tmp_path / "home") as run:
             run.kill()
         kubeboot(lab, "upgrade", "abort", before=2)
     assert set(versions(lab).values()) == {VERSIONS["1.35"]}
