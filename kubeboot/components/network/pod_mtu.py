@@ -23,6 +23,7 @@ from kubeboot.host.model import Link
 
 VXLAN_DEVICES: Mapping[str, int] = {"flannel.1": VXLAN, "flannel-v6.1": VXLAN + 20}
 """The size of each device's headers. The kernel refuses an MTU that leaves no room for them."""
+_EMPTY_BRIDGE_MTU = 1500
 _SETTING = re.compile(rb"(?<=^FLANNEL_MTU=)\d+$", re.MULTILINE)
 
 
@@ -68,7 +69,7 @@ class EnsurePodMtu(Step):
         if current is None or interface is None:
             return _Changes()
         mtu = self.mtu or interface.mtu - VXLAN
-        wanted = {link.name: mtu for link in links if BRIDGE in (link.name, link.master)}
+        wanted = {link.name: mtu for link in _bridge_and_ports(links)}
         wanted |= {name: min(mtu, interface.mtu - headers) for name, headers in VXLAN_DEVICES.items()}
         subnet_file = _SETTING.sub(b"%d" % mtu, current)
         return _Changes(
@@ -76,6 +77,12 @@ class EnsurePodMtu(Step):
             {link: wanted[link.name] for link in links if link.mtu != wanted.get(link.name, link.mtu)},
             subnet_file if subnet_file != current else None,
         )
+
+
+def _bridge_and_ports(links: Iterable[Link]) -> list[Link]:
+    """The kernel resets the MTU of a bridge that loses its last port, and adjusts it for the next one."""
+    found = [link for link in links if BRIDGE in (link.name, link.master)]
+    return [] if [link.mtu for link in found] == [_EMPTY_BRIDGE_MTU] else found
 
 
 def step(spec: ClusterSpec, node: NodeSettings) -> Step:

@@ -101,3 +101,12 @@ def test_all_links_follow_any_sequence_of_settings_and_interface_mtus(host: Fake
 def test_an_mtu_that_cannot_apply_is_refused(other: dict[str, str]) -> None:
     problems = all_rules.check(ClusterSpec(networking=Networking(mtu=1200, **other)))
     assert ("networking", "mtu") in [problem.path for problem in problems]
+
+
+@pytest.mark.parametrize(("before", "after"), [(1500, 1500), (1350, 1450)])
+def test_a_bridge_without_pods_may_have_the_kernels_default_mtu(
+    host: FakeHost, before: int, after: int
+) -> None:
+    host.link_table["cni0"] = Link("cni0", mtu=before)
+    run(pod_mtu.step(ClusterSpec(), NODE), host)
+    assert host.link_table["cni0"].mtu == after
