@@ -77,7 +77,7 @@ CHANGED = {
     "node/cni-config": "change /etc/cni/net.d/10-flannel.conflist from a link to a file",
     "node/cni-enabled": "enable kubeboot-cni-config.service",
     "node/cni-unit": "create /etc/systemd/system/kubeboot-cni-config.service",
-    "node/mtu": "set the MTU of cni0, flannel.1 to 1450 (eth0 has 1500)",
+    "node/mtu": "set the MTU of flannel.1 to 1450 (eth0 has 1500)",
     "packet-rules/script": "create /usr/local/lib/kubeboot/restore-packet-rules",
     "packet-rules/service": "start kubeboot-packet-rules.service",
     "packet-rules/unit": "create /etc/systemd/system/kubeboot-packet-rules.service",

@@ -32,11 +32,12 @@ MADE: tuple[Step, ...] = (
 
 
 def test_selinux_lets_systemd_start_them() -> None:
-    """It may execute the shell, but not what lies below /usr/local/lib."""
+    """It may execute the shell and systemctl, but not what lies below /usr/local/lib."""
     texts = [step.data.decode() for step in MADE if isinstance(step, files.EnsureFile)]
     commands = [
         line.partition("=")[2] for text in texts for line in text.splitlines() if line.startswith("Exec")
     ]
+    commands.remove(f"/bin/systemctl --no-block try-reload-or-restart {firewall.UNIT}")
     assert len(commands) == 9
     assert {command.partition(" /usr/local/lib/kubeboot/")[0] for command in commands} == {"/bin/sh"}
 
