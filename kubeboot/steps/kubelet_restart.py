@@ -28,3 +28,15 @@ def afterwards(host: HostTarget) -> Iterator[None]:
     if host.unit(KUBELET_UNIT).active == "active":
         host.restart(KUBELET_UNIT)
     host.remove(DUE)
+
+
+@contextlib.contextmanager
+def while_stopped(host: HostTarget) -> Iterator[None]:
+    """Stop the kubelet for this block, and start it again even if the block fails. Its pods keep running."""
+    host.write(DUE, b"")
+    host.stop(KUBELET_UNIT)
+    try:
+        yield
+    finally:
+        host.start(KUBELET_UNIT)
+    host.remove(DUE)

@@ -42,7 +42,7 @@ class ForgetPulls(Step):
         return kubelet_restart.UNDO
 
     def apply(self, target: Target, values: Values) -> None:
-        with kubelet_restart.afterwards(target.host):  # it reads them only when it starts
+        with kubelet_restart.while_stopped(target.host):  # a running kubelet caches and rewrites the records
             for _, path in tuple(self._find(target.host)):
                 target.host.remove(path)
 

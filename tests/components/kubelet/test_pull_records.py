@@ -49,21 +49,35 @@ def test_the_kubelet_starts_again_without_the_record(stale: tuple[str, File]) ->
     step().apply(target, Values())
     assert step().check(target.view, Values()) == Ok()
     assert [tuple(change) for change in host.changes if change.subject != kubelet_restart.DUE] == [
+        ("stop", "kubelet.service"),
         ("remove", stale[0]),
-        ("restart", "kubelet.service"),
+        ("start", "kubelet.service"),
     ]
 
 
-def test_a_run_that_ended_before_the_restart_makes_it_next_time() -> None:
+def test_a_record_that_the_kubelet_writes_until_it_stops_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+    host = machine(record(PULLING, PROXY))
+    target, stop = Target(host, NoApi()), host.stop
+
+    def write_and_stop(unit: str) -> None:
+        host.files |= dict([record(PULLED, ID)])
+        stop(unit)
+
+    monkeypatch.setattr(host, "stop", write_and_stop)
+    step().apply(target, Values())
+    assert not host.listdir(PULLING) and not host.listdir(PULLED)
+
+
+def test_the_kubelet_runs_again_after_a_failed_removal() -> None:
     path, content = record(PULLED, ID)
     host = machine((path, content))
     target = Target(host, NoApi())
     host.fail_at(path, after=True)
     with pytest.raises(CommandFailed):
         step().apply(target, Values())
+    assert host.unit("kubelet.service").active == "active"
     assert host.stat(path) is None and isinstance(step().check(target.view, Values()), Drift)
     step().apply(target, Values())
-    assert ("restart", "kubelet.service") in host.changes
     assert step().check(target.view, Values()) == Ok()
 
 
