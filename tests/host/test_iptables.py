@@ -91,15 +91,14 @@ before=$(nft list ruleset; "$0-save" | grep -v '^#')
 python -c '
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
-from kubeboot.host.model import IptablesTable
 from kubeboot.host.local import LocalHost
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.components.node.cleanup import RemoveIptablesRules
 step = RemoveIptablesRules(id="a", title="a", on="a")
-do = Target(LocalHost("a"), NoApi())
-print(step.check(do.see, Values()))
-step.apply(do, Values())
-print(step.check(do.see, Values()))
+target = Target(LocalHost("a"), NoApi())
+print(step.check(target.view, Values()))
+step.apply(target, Values())
+print(step.check(target.view, Values()))
 '
 after=$(nft list ruleset; "$0-save" | grep -v '^#')
 [ "$before" = "$after" ] || { echo "$before"; echo "not as before:"; echo "$after"; exit 1; }
