@@ -20,6 +20,8 @@ BEFORE_NEW_PINS = "ce20b4fd"
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"
 PATIENT = ("--timeout-scale", "3")
+_DISK_CHECKS = "DiskPressure-var-lib-kubelet,DiskPressure-var-lib-containerd"
+"""The oldest kubeboot requires 15% of this computer's disk to be free, however large that disk is."""
 _BUNDLE = "one-version.tar"
 HEAD = f"""
 apiVersion: kubeboot.io/v1alpha1
@@ -45,9 +47,10 @@ def install(machine: Machine, commit: str, config: str) -> None:
 
 def make_cluster(cp: Machine, worker: Machine) -> None:
     """By the kubeboot and the configuration that each machine got."""
-    cp.run(*KUBEBOOT, "init", "--config", CONFIG, *PATIENT)
+    options = ("--config", CONFIG, "--ignore-preflight-errors", _DISK_CHECKS, *PATIENT)
+    cp.run(*KUBEBOOT, "init", *options)
     command = cp.run(*KUBEBOOT, "token", "create", "--print-join-command").out.split()
-    worker.run(*KUBEBOOT, *command[command.index("join") :], "--config", CONFIG, *PATIENT)
+    worker.run(*KUBEBOOT, *command[command.index("join") :], *options)
 
 
 def own_bundle(commit: str) -> Path:

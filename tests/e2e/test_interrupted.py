@@ -177,7 +177,7 @@ DAMAGE = (
     ("rm /etc/kubernetes/haproxy/haproxy.cfg", "haproxy.cfg"),
     ("echo '# by hand' >> /etc/kubernetes/haproxy/haproxy.base.cfg", "haproxy.base.cfg"),
     ("sed -i '/ server /s/$/ disabled/' /etc/kubernetes/haproxy/haproxy.cfg", "haproxy.cfg"),
-    ("sed -i s/=30s/=1d/ /etc/systemd/system/kubeboot-backends.timer; systemctl daemon-reload",
+    ("sed -i s/=60s/=1d/ /etc/systemd/system/kubeboot-backends.timer; systemctl daemon-reload",
      "kubeboot-backends.timer"),
     ("rm /etc/kubernetes/pki/apiserver.crt", "apiserver"),
     ("chmod 644 /etc/kubernetes/pki/ca.key", "pki/ca"),
