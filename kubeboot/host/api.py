@@ -147,6 +147,10 @@ class HostView(Protocol):
         """The tables of iptables, whether it keeps them in nftables or in the kernel's older tables."""
         ...
 
+    def empty_iptables(self) -> tuple[tuple[str, str], ...]:
+        """The family and name of each empty table that iptables has in nftables."""
+        ...
+
     def sync_seconds(self, path: str) -> float | None:
         """Mean seconds of a small synced write on the file system of `path`; takes about half a second.
 

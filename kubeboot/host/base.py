@@ -189,6 +189,10 @@ class CommandView(abc.ABC):
         """Return the tables of iptables."""
         return self._query(iptables.tables())
 
+    def empty_iptables(self) -> tuple[tuple[str, str], ...]:
+        """Return the family and name of each empty table that iptables has in nftables."""
+        return self._query(iptables.empty_tables())
+
     def sync_seconds(self, path: str) -> float | None:
         """Return mean seconds of a small synced write."""
         return self._query(commands.sync_seconds(path))

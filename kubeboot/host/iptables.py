@@ -17,18 +17,13 @@ for tool; do
 done
 exit 0
 """
-_DELETE = """\
-"$1-restore" --noflush --wait || exit
-case $1 in
-    iptables-nft) family=ip ;;
-    ip6tables-nft) family=ip6 ;;
-    *) exit 0 ;;
-esac
-left=$(nft list table "$family" "$2" 2>/dev/null) || exit 0
-line='table [^ ]* [^ ]* [{]|[[:space:]]*(chain [A-Z]* [{]|type .* policy accept;|[}])?'
-printf '%s\\n' "$left" | grep -qvxE "$line" || nft delete table "$family" "$2"
+_EMPTY = """\
+built_in='PREROUTING|INPUT|FORWARD|OUTPUT|POSTROUTING'
+line="table [^ ]* [^ ]* [{]|[[:space:]]*(chain ($built_in) [{]|type .* policy accept;|[}])?"
+nft list tables 2>/dev/null | grep -xE 'table ip6? (filter|nat|mangle)' | while read -r _ family name; do
+    nft list table "$family" "$name" 2>&1 | grep -qvxE "$line" || echo "$family $name"
+done
 """
-"""TOOL TABLE: also deletes a table of nftables in which only iptables' own empty chains are left."""
 
 
 def tables() -> Query[tuple[IptablesTable, ...]]:
@@ -46,9 +41,18 @@ def _tables(text: str) -> Iterator[IptablesTable]:
             yield IptablesTable(tool, name, tuple(c[0] for c in chains if c[1] == "-"), tuple(rules))
 
 
+def empty_tables() -> Query[tuple[tuple[str, str], ...]]:
+    """Query the tables filter, nat and mangle in nftables that have no rules and accept all packets."""
+
+    def parse(out: bytes) -> tuple[tuple[str, str], ...]:
+        return tuple((family, name) for family, name in map(str.split, out.decode().splitlines()))
+
+    return Query(sh("empty tables", _EMPTY), parse)
+
+
 def delete(table: IptablesTable) -> Command:
     """Delete these chains and rules in one transaction. Reads the text of `deletion` on stdin."""
-    return Command(sh("delete rules", _DELETE, table.tool, table.name), repeatable=False)
+    return Command((f"{table.tool}-restore", "--noflush", "--wait"), repeatable=False)
 
 
 def deletion(table: IptablesTable) -> bytes:

@@ -311,6 +311,11 @@ class FakeView:
         self._reach()
         return tuple(self.iptables_tables)
 
+    def empty_iptables(self) -> tuple[tuple[str, str], ...]:
+        families = {"iptables-nft": "ip", "ip6tables-nft": "ip6"}
+        empty = {(families.get(t.tool), t.name) for t in self.iptables() if not t.chains and not t.rules}
+        return tuple(table for table in self.nft if table in empty)
+
     def sync_seconds(self, path: str) -> float | None:
         self._reach()
         return self.sync

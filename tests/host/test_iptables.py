@@ -83,11 +83,13 @@ SCENE = r"""
 ip link set lo up
 nft add table inet mine
 "$0" -t nat -S >/dev/null
+eval "$1"
 before=$(nft list ruleset; "$0-save" | grep -v '^#')
 "$0" -t nat -N CNI-HOSTPORT-DNAT
 "$0" -t nat -N CNI-DN-1
 "$0" -t nat -A PREROUTING -m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT
 "$0" -t nat -A CNI-HOSTPORT-DNAT -p tcp -m comment --comment 'dnat name: "cbr0" id: "1"' -j CNI-DN-1
+eval "$2"
 python -c '
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
@@ -105,9 +107,22 @@ after=$(nft list ruleset; "$0-save" | grep -v '^#')
 """
 
 
+def reset_in_a_namespace(tool: str, before_init: str = "", before_reset: str = "") -> str:
+    """Return what the step reports. It must converge, and leave the rules as they were before the cluster."""
+    command = ["unshare", "-n", "sh", "-c", SCENE, tool, before_init, before_reset]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0 and done.stdout.rstrip().endswith("Ok()"), done.stdout + done.stderr
+    return done.stdout
+
+
 @pytest.mark.skipif(not HERE, reason="needs root, nft and iptables")
 @pytest.mark.parametrize("tool", iptables.TOOLS)
 def test_the_kernels_rules_are_as_they_were(tool: str) -> None:
-    done = subprocess.run(["unshare", "-n", "sh", "-c", SCENE, tool], capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "remove chains" in done.stdout and done.stdout.rstrip().endswith("Ok()")
+    assert "remove chains" in reset_in_a_namespace(tool)
+
+
+@pytest.mark.skipif(not HERE, reason="needs root, nft and iptables")
+@pytest.mark.parametrize("own", ["-P FORWARD DROP", "-N MINE", "-A INPUT -i lo -j ACCEPT"])
+def test_a_flushed_table_is_deleted_and_one_in_use_stays(own: str) -> None:
+    flush = '"$0" -t nat -F; "$0" -t nat -X CNI-DN-1; "$0" -t nat -X CNI-HOSTPORT-DNAT'
+    assert "delete the empty tables ip nat'" in reset_in_a_namespace("iptables-nft", f'"$0" {own}', flush)

@@ -356,10 +356,7 @@ def _cgroups(view: View) -> tuple[str, ...]:
 POD_NETWORK = "cbr0"
 """The pod network's name in its CNI configuration; the plugins write it into their rules as a comment."""
 COMPONENT_CHAINS = ("KUBE-", "FLANNEL-", "KUBEBOOT-")
-"""The chains of kube-proxy, the kubelet, flannel and kubeboot.
-
-They are deleted together, so that a table which the kubelet has created is empty, and is deleted with them.
-"""
+"""The chains of kube-proxy, the kubelet, flannel and kubeboot."""
 PLUGIN_CHAINS = ("CNI-HOSTPORT-", "CNI-DN-")
 """portmap's chains; podman's networks may use the same plugin."""
 _NETWORK = re.compile(r'name: \\?"([^"\\]+)')
@@ -368,16 +365,24 @@ _TARGET = re.compile(r" -[jg] (\S+)")
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveIptablesRules(Step):
-    """iptables has no chains or rules of the cluster; all others stay."""
+    """iptables has no chains or rules of the cluster; all others stay.
+
+    The kubelet creates the tables for its chains, and a firewall may have flushed them since. Therefore
+    these tables are deleted whenever they are empty. iptables creates a table again when it needs one.
+    """
 
     def check(self, view: View, values: Values) -> Check:
-        tables = _cluster_tables(view)
-        chains = (f"{table.tool} {table.name}: {', '.join(table.chains)}" for table in tables)
-        return Drift(f"remove chains from {'; '.join(chains)}", "remove") if tables else Ok()
+        if tables := _cluster_tables(view):
+            chains = (f"{table.tool} {table.name}: {', '.join(table.chains)}" for table in tables)
+            return Drift(f"remove chains from {'; '.join(chains)}", "remove")
+        empty = ", ".join(map(" ".join, view.host.empty_iptables()))
+        return Drift(f"delete the empty tables {empty}", "remove") if empty else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         for table in _cluster_tables(target.view):
             target.host.delete_iptables(table)
+        for family, name in target.host.empty_iptables():
+            target.host.delete_nft_table(family, name)
 
 
 def _cluster_tables(view: View) -> tuple[IptablesTable, ...]:
