@@ -13,6 +13,7 @@ from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFin
 from kubeboot.engine.plan import Plan, StepKey, predecessors, step_key, topological_order
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Later, Ok, Step, View, effective_impact
 from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 
 
@@ -58,7 +59,8 @@ class _Checks:
 
     def run_pending(self) -> bool:
         """Run the incomplete checks. Return True if all data that they read was available."""
-        unread = [key for key in self._order if key in self._pending and not self._run(key)]
+        with batch_reads.collecting():
+            unread = [key for key in self._order if key in self._pending and not self._run(key)]
         return not unread
 
     def _run(self, key: StepKey) -> bool:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import contextlib
+import contextvars
+from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol, TypeVar, runtime_checkable
 
 from kubeboot.host.api import HostView, NotFetchedYet
 
 T = TypeVar("T")
+
+_IS_COLLECTING = contextvars.ContextVar("is_collecting", default=False)
 
 
 @runtime_checkable
@@ -19,11 +23,27 @@ class BatchedView(Protocol):
         ...
 
 
+@contextlib.contextmanager
+def collecting() -> Iterator[None]:
+    """Let this thread's reads raise NotFetchedYet. The caller must catch it, fetch, and repeat the block."""
+    token = _IS_COLLECTING.set(True)
+    try:
+        yield
+    finally:
+        _IS_COLLECTING.reset(token)
+
+
+def is_collecting() -> bool:
+    """Return whether a view may defer a read. Otherwise nobody would repeat it, so it must run at once."""
+    return _IS_COLLECTING.get()
+
+
 def fetch_and_read(view: HostView, read: Callable[[], T]) -> T:
     """Return the result of `read`, which is repeated until the view has fetched all that it needs."""
     while True:
         try:
-            return read()
+            with collecting():
+                return read()
         except NotFetchedYet:
             if not isinstance(view, BatchedView):
                 raise

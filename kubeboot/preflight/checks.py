@@ -106,7 +106,8 @@ def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...] | None:
     Return None if data must be fetched first, in which case the check is repeated.
     """
     try:
-        return tuple(check(context))
+        with batch_reads.collecting():
+            return tuple(check(context))
     except NotFetchedYet:
         return None
     except CommandFailed as error:

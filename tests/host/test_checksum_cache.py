@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.host import scripts, transfer
+from kubeboot.host import batch_reads, scripts, transfer
 from kubeboot.host.api import HostTarget, NotFetchedYet
 from kubeboot.host.commands import sh
 from kubeboot.host.local import LocalHost
@@ -55,7 +55,7 @@ def batched(host: HostTarget, path: Path) -> str | None:
     if not isinstance(host, SshHost):
         return host.sha256(str(path))
     view = BatchView(host.connection)
-    with pytest.raises(NotFetchedYet):
+    with pytest.raises(NotFetchedYet), batch_reads.collecting():
         view.sha256(str(path))
     view.fetch()
     return view.sha256(str(path))

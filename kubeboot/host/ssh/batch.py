@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from kubeboot import errors
-from kubeboot.host import commands, scripts
+from kubeboot.host import batch_reads, commands, scripts
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.command import Query, Result
 from kubeboot.host.commands import ABSENT_STATUS, sh
@@ -43,7 +43,7 @@ class BatchView(SshView):
 
     def _query(self, query: Query[T]) -> T:
         key = (query.argv, query.stdin)
-        if key not in self._known and query.stdin:
+        if key not in self._known and (query.stdin or not batch_reads.is_collecting()):
             self._known[key] = self.connection.run(query.argv, (query.stdin,), query.deadline)
         if key not in self._known:
             self.pending[query.argv] = query

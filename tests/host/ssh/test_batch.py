@@ -47,7 +47,8 @@ def all_of(view: BatchView, looks: list[Look]) -> tuple[list[object], int]:
         answers: list[object] = []
         for look in looks:
             try:
-                answers.append(look(view))
+                with batch_reads.collecting():
+                    answers.append(look(view))
             except NotFetchedYet:
                 continue
         if not view.pending:
@@ -86,6 +87,12 @@ def test_threads_that_share_a_view_each_get_their_answers(remote: BatchView, tmp
 
 def _of(path: str) -> tuple[Look, ...]:
     return (lambda v: v.stat(path), lambda v: v.read(path), lambda v: v.sha256(path))
+
+
+def test_a_read_that_nobody_would_repeat_runs_at_once(remote: BatchView, tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(b"content")
+    assert remote.read(str(tmp_path / "file")) == b"content"
+    assert remote.read(str(tmp_path / "missing")) is None and not remote.pending
 
 
 def test_a_batch_may_list_processes(remote: BatchView) -> None:
