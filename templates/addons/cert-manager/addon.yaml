@@ -1,4 +1,4 @@
-title: certificates by themselves, from an authority of the cluster or by ACME (cert-manager)
+title: automatic TLS certificates from a private CA or an ACME server
 alias: certificates
 images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
   controller: quay.io/jetstack/cert-manager-controller:v1.21.3 # in use
@@ -7,16 +7,16 @@ images: # each with the evidence that it is published, as in kubeboot/artifacts/
   acmesolver: quay.io/jetstack/cert-manager-acmesolver:v1.21.3 # in use
 options:
   email:
-    title: your address at an ACME server such as Let's Encrypt; makes the issuer `acme`
+    title: email address for an ACME server such as Let's Encrypt; creates the issuer `acme`
     default: ""
   acmeServer:
-    title: the directory of the ACME server
+    title: directory URL of the ACME server
     default: https://acme-v02.api.letsencrypt.org/directory
   acmeAuthority:
-    title: "who signed the certificate of an ACME server of your own: `base64 -w0 ca.crt`"
+    title: "CA certificate of a private ACME server: `base64 -w0 ca.crt`"
     default: ""
   ingressClass:
-    title: the class of the Ingresses by which the ACME server is answered
+    title: IngressClass for HTTP-01 challenges
     default: contour
 question:
   ask: Does it issue certificates?

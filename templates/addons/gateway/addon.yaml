@@ -1,4 +1,4 @@
-title: HTTP and HTTPS into the cluster, by Ingress, Gateway API and HTTPProxy (Contour and Envoy)
+title: HTTP and HTTPS routing with Ingress, Gateway API and HTTPProxy (Contour and Envoy)
 alias: contour
 images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
   contour: ghcr.io/projectcontour/contour:v1.33.8 # in use, by one repository
@@ -9,7 +9,7 @@ options:
     type: mapping
     default: {}
   nodes:
-    title: labels of the Nodes that take requests; empty for all
+    title: labels of the Nodes that receive requests; empty for all Nodes
     type: mapping
     default: {}
 service: projectcontour/envoy

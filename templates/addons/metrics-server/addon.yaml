@@ -3,11 +3,11 @@ images: # each with the evidence that it is published, as in kubeboot/artifacts/
   server: registry.k8s.io/metrics-server/metrics-server:v0.8.1 # manifest
 options:
   replicas:
-    title: how many pods answer; two need two Nodes
+    title: number of replicas; each needs its own Node
     type: number
     default: 1
   resolution:
-    title: seconds between two readings of each kubelet
+    title: scrape interval in seconds
     type: number
     default: 15
 question:

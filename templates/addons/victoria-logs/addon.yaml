@@ -12,7 +12,7 @@ options:
     default: ""
     replaces: local-path
   retention:
-    title: how long lines are kept, such as 7d
+    title: retention period of logs, such as 7d
     default: 7d
 needs: [local-path]
 alias: logs

@@ -13,14 +13,14 @@ options:
     default: ""
     replaces: local-path
   retention:
-    title: how long values are kept, such as 30d
+    title: retention period of metrics, such as 30d
     default: 30d
   interval:
-    title: seconds between two readings
+    title: scrape interval in seconds
     type: number
     default: 30
   alertmanager:
-    title: URL of an Alertmanager that tells people of alerts; without it they are only shown
+    title: URL of an Alertmanager that sends notifications; without it, alerts are only displayed
     default: ""
 needs: [local-path]
 alias: monitoring
