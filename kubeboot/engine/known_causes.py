@@ -60,8 +60,10 @@ def cause(
 
 # Images, certificates and etcd.
 
-_NOT_OF_CLIENTS = r"^(?!.*(Unable to authenticate the request|TLS handshake error from)).*"
-"""Excludes the messages that an API server logs about its clients, which may be anyone."""
+_OWN_CERTIFICATES = (
+    r"^(?!.*(Unable to authenticate the request|TLS handshake error from|call(ing)? webhook)).*"
+)
+"""Excludes the messages that an API server logs about the certificates of its clients and of webhooks."""
 
 CLUSTER = (
     cause(
@@ -135,21 +137,21 @@ CLUSTER = (
     ),
     cause(
         "expired",
-        rf"{_NOT_OF_CLIENTS}(certificate has expired or is not yet valid: current time \S+ is after|"
+        rf"{_OWN_CERTIFICATES}(certificate has expired or is not yet valid: current time \S+ is after|"
         r"x509: certificate has expired|tls: expired certificate)",
         "a certificate has expired, or a clock is ahead",
         "compare `date` on all machines, then run init or join again: it renews expired certificates",
     ),
     cause(
         "authority",
-        rf"{_NOT_OF_CLIENTS}(x509: certificate signed by unknown authority|certificate is not trusted|"
+        rf"{_OWN_CERTIFICATES}(x509: certificate signed by unknown authority|certificate is not trusted|"
         r"tls: (bad certificate|unknown certificate authority))",
         "a certificate is signed by a different CA than the one used to verify it",
         "run `sha256sum /etc/kubernetes/pki/ca.crt` on all control planes: the sums must be equal",
     ),
     cause(
         "names",
-        r"x509: certificate is valid for .*, not|doesn't contain any IP SANs",
+        rf"{_OWN_CERTIFICATES}(x509: certificate is valid for .*, not|doesn't contain any IP SANs)",
         "a certificate is not valid for the name or address that the client connects to",
         "add the name with --apiserver-cert-extra-sans, then run init again",
     ),
@@ -510,8 +512,14 @@ NODES = (
         "doctor checks it too",
     ),
     cause(
+        "webhook-certificate",
+        r"^(?!.*failing open).*call(ing)? webhook.*x509: ",
+        "the API server cannot verify the serving certificate of an admission webhook",
+        f"check that certificate, and the caBundle in the webhook's configuration: {_LIST_WEBHOOKS}",
+    ),
+    cause(
         "webhook",
-        r"^(?!.*failing open).*(failed calling webhook|failed to call webhook)",
+        r"^(?!.*(failing open|x509: )).*(failed calling webhook|failed to call webhook)",
         "a required admission webhook does not respond to the API server",
         f"start the webhook's service, or delete its configuration: {_LIST_WEBHOOKS}",
     ),
