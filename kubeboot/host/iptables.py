@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kubeboot.host import parse
 from kubeboot.host.command import Command, Query
 from kubeboot.host.commands import sh
 from kubeboot.host.model import IptablesTable
@@ -21,7 +22,7 @@ _EMPTY = """\
 built_in='PREROUTING|INPUT|FORWARD|OUTPUT|POSTROUTING'
 line="table [^ ]* [^ ]* [{]|[[:space:]]*(chain ($built_in) [{]|type .* policy accept;|[}])?"
 nft list tables 2>/dev/null | grep -xE 'table ip6? (filter|nat|mangle)' | while read -r _ family name; do
-    nft list table "$family" "$name" 2>&1 | grep -qvxE "$line" || echo "$family $name"
+    nft list table "$family" "$name" 2>&1 | grep -qvxE "$line" || echo "table $family $name"
 done
 """
 
@@ -43,11 +44,7 @@ def _tables(text: str) -> Iterator[IptablesTable]:
 
 def empty_tables() -> Query[tuple[tuple[str, str], ...]]:
     """Query the tables filter, nat and mangle in nftables that have no rules and accept all packets."""
-
-    def parse(out: bytes) -> tuple[tuple[str, str], ...]:
-        return tuple((family, name) for family, name in map(str.split, out.decode().splitlines()))
-
-    return Query(sh("empty tables", _EMPTY), parse)
+    return Query(sh("empty tables", _EMPTY), parse.nft_tables)
 
 
 def delete(table: IptablesTable) -> Command:
