@@ -14,6 +14,7 @@ from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Image, Unit
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import kubelet_restart
+from tests.fakes.deaths import Killed
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
 
@@ -77,7 +78,24 @@ def test_the_kubelet_runs_again_after_a_failed_removal() -> None:
         step().apply(target, Values())
     assert host.unit("kubelet.service").active == "active"
     assert host.stat(path) is None and isinstance(step().check(target.view, Values()), Drift)
+    host.changes.clear()
     step().apply(target, Values())
+    assert ("start", "kubelet.service") in host.changes
+    assert step().check(target.view, Values()) == Ok()
+
+
+@pytest.mark.parametrize("change", [3, 4], ids=["before the removal", "before the start"])
+def test_the_next_run_starts_a_kubelet_that_an_interrupted_run_left_stopped(change: int) -> None:
+    host = machine(record(PULLED, ID))
+    target = Target(host, NoApi())
+    host.fail_at(change, Killed())
+    with pytest.raises(Killed):
+        step().apply(target, Values())
+    assert host.unit("kubelet.service").active == "inactive"
+    host.faults.clear()
+    assert isinstance(step().check(target.view, Values()), Drift)
+    step().apply(target, Values())
+    assert host.unit("kubelet.service").active == "active"
     assert step().check(target.view, Values()) == Ok()
 
 
