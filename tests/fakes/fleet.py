@@ -28,6 +28,7 @@ from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.fleet.up import apply as up_apply
 from kubeboot.fleet.up import etcd, plan, remove
+from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.model import Facts, Stat
 from kubeboot.inventory.model import Inventory, Machine
@@ -108,7 +109,7 @@ class Batched:
 
     def _need(self, path: str) -> None:
         self.asked.add(path)
-        if path not in self.fetched:
+        if path not in self.fetched and batch_reads.is_collecting():
             raise NotFetchedYet
 
 

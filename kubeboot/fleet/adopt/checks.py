@@ -30,7 +30,6 @@ from kubeboot.fleet.runs import health, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.etcd_api import EtcdView, Member
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version, node_addresses, without_images
@@ -293,15 +292,10 @@ def _find_differences(found: FoundCluster, spec: ClusterSpec) -> Iterator[Findin
             "on one machine at a time: stop its etcd, move the directory, and correct etcd.yaml",
         )
     keys = next((each.value for each in spec.api_server.extra_args if each.name == _KEYS), None)
-    digests = {name: _digest(found.tasks[name], keys) for name in found.pods} if keys else {}
+    digests = {name: found.tasks[name].machine.view().sha256(keys) for name in found.pods} if keys else {}
     if len(set(digests.values())) > 1:
         yield Finding(
             "EncryptionKeys",
             f"{keys} differs between {', '.join(digests)}, so an API server may fail to read some Secrets",
             "put the same file on all control planes, containing every key that is in use",
         )
-
-
-def _digest(task: Task, path: str) -> str | None:
-    view = task.machine.view()
-    return batch_reads.fetch_and_read(view, lambda: view.sha256(path))

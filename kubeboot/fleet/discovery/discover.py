@@ -333,7 +333,7 @@ def _read_any_facts(
 
 
 def _read_api_server(view: HostView) -> bytes:
-    return batch_reads.fetch_and_read(view, lambda: view.read(API_SERVER)) or b""
+    return view.read(API_SERVER) or b""
 
 
 # A dead control plane costs ten seconds: a run that can do without it does not wait for it.

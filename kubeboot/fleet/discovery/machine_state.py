@@ -120,8 +120,7 @@ def role_in_cluster(reached: ConnectedMachine) -> str:
         return ""
     view = reached.view()
     foreign_cluster.require_none(view, reached.name)
-    serves = batch_reads.fetch_and_read(view, lambda: view.stat(API_SERVER)) is not None
-    return "control_plane" if serves else "worker"
+    return "worker" if view.stat(API_SERVER) is None else "control_plane"
 
 
 def address_of(reached: ConnectedMachine) -> str:

@@ -14,7 +14,6 @@ from kubeboot.config.spec import ClusterSpec, tuples_to_lists
 from kubeboot.config.validate import validate
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.host import batch_reads
 from kubeboot.inventory.kubespray import Translated
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.plans import settings
@@ -106,5 +105,5 @@ def with_runtime(machine: ConnectedMachine, spec: ClusterSpec, *, is_new_cluster
     if not socket or spec.node.cri_socket or machine.facts.joined:
         return entry
     view, path = machine.view(), cri.socket_path(socket)
-    is_used = is_new_cluster or batch_reads.fetch_and_read(view, lambda: view.stat(path)) is not None
+    is_used = is_new_cluster or view.stat(path) is not None
     return dataclasses.replace(entry, cri_socket=socket) if is_used else entry

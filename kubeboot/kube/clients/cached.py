@@ -9,6 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from types import TracebackType
 from typing import Any, TypeVar
 
+from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.kube.clients.api import ApiView, LazyApi, Object, whole
 from kubeboot.kube.etcd.etcd_api import EtcdView, Member, MemberStatus
@@ -45,7 +46,7 @@ class ReadCache:
 
 
 class BackgroundReads:
-    """One caller's reads from one server. A pending result raises NotFetchedYet, which defers the check."""
+    """One caller's reads from one server. While reads are collected, a pending one raises NotFetchedYet."""
 
     def __init__(self, server: object, answers: ReadCache) -> None:
         self._server = server
@@ -55,7 +56,7 @@ class BackgroundReads:
     def read(self, name: Hashable, read: Callable[[], T]) -> T:
         """Return the result, or its error."""
         future = self._answers.submit(self._server, name, read)
-        if not future.done():
+        if not future.done() and batch_reads.is_collecting():
             self._pending.append(future)
             raise NotFetchedYet
         return future.result()

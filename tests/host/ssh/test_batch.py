@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -157,12 +158,22 @@ def test_what_was_asked_once_is_not_asked_again() -> None:
 
     with ReadCache() as answers:
         for looker in (BackgroundReads("api", answers), BackgroundReads("api", answers)):
-            with pytest.raises((errors.TimedOut, NotFetchedYet)):
+            with pytest.raises((errors.TimedOut, NotFetchedYet)), batch_reads.collecting():
                 looker.read(("get", "x"), fail)
             looker.wait()
             with pytest.raises(errors.TimedOut):
                 looker.read(("get", "x"), fail)
         assert asked == [1]
+
+
+def test_an_api_read_is_deferred_only_while_reads_are_collected() -> None:
+    answered = threading.Event()
+    with ReadCache() as answers:
+        reads = BackgroundReads("api", answers)
+        with pytest.raises(NotFetchedYet), batch_reads.collecting():
+            reads.read("slow", lambda: answered.wait(10))
+        threading.Timer(0.05, answered.set).start()
+        assert reads.read("slow", lambda: False) is True
 
 
 def test_credentials_that_are_not_there_are_looked_for_once_in_a_look() -> None:
@@ -172,7 +183,8 @@ def test_credentials_that_are_not_there_are_looked_for_once_in_a_look() -> None:
 
         def ask(name: str) -> str:
             try:
-                api.get("v1", "Node", name)
+                with batch_reads.collecting():
+                    api.get("v1", "Node", name)
             except NotFetchedYet:
                 api.reads.wait()
                 return ask(name)

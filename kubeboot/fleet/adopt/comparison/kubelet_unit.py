@@ -12,7 +12,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import command_line, component_schema
 from kubeboot.fleet.adopt.comparison import intended
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, find_rule
-from kubeboot.host import batch_reads, unit_files
+from kubeboot.host import unit_files
 from kubeboot.host.api import HostView
 from kubeboot.host.unit_files import UnitSettings
 
@@ -66,10 +66,8 @@ def read_planned(host: HostView, version: str, planned: Mapping[str, bytes]) -> 
 def read_running(host: HostView, version: str) -> Kubelet:
     """Return the kubelet with the arguments of its process, or with those of its files if it is stopped."""
     kubelet = read_planned(host, version, {})
-    pid = batch_reads.fetch_and_read(host, lambda: host.unit(kubelet_service.UNIT)).pid
-    process = next(
-        (each for each in batch_reads.fetch_and_read(host, host.processes) if each.pid == pid), None
-    )
+    pid = host.unit(kubelet_service.UNIT).pid
+    process = next((each for each in host.processes() if each.pid == pid), None)
     return dataclasses.replace(kubelet, arguments=process.cmdline[1:]) if process else kubelet
 
 

@@ -47,7 +47,7 @@ def read(
 ) -> KubeletChange:
     """Compare the kubelet with that of the machine's plan. `shared`: the cluster's stored configuration."""
     host, version, files = task.machine.view(), spec.kubernetes_version, _files(task.plan.steps)
-    unit = batch_reads.fetch_and_read(host, lambda: host.read(kubelet_service.UNIT_FILE))
+    unit = host.read(kubelet_service.UNIT_FILE)
     if unit == files.get(kubelet_service.UNIT_FILE):
         return KubeletChange()  # An interrupted run has written the drop-ins, and begun to replace the files.
     before, plain = kubelet_unit.read_running(host, version), kubelet_unit.read_planned(host, version, files)
@@ -85,7 +85,7 @@ def _files(steps: Iterable[Step]) -> dict[str, bytes]:
 def _find_edited(host: HostView, kubelet: Kubelet) -> tuple[str, ...]:
     """Return the configuration files that have changed since the running kubelet read them."""
     paths = tuple(kubelet_config.find_files(host, kubelet))
-    pid = batch_reads.fetch_and_read(host, lambda: host.unit(kubelet_service.UNIT)).pid
+    pid = host.unit(kubelet_service.UNIT).pid
     return batch_reads.fetch_and_read(host, lambda: host.changed_since_start(pid, paths)) if pid else ()
 
 

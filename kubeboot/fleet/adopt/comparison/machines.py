@@ -47,9 +47,7 @@ def compare_steps(task: Task, first_steps: Sequence[Step]) -> tuple[list[Differe
     dry_run.preview(plan, dict.fromkeys((task.on, CLUSTER), View(host, task.api)), events.append, fetch)
     results = [event for event in events if isinstance(event, StepFinished) and event.state != "ok"]
     differences = [each for result in results for each in _describe(host, steps[result.step], result)]
-    if "node/cni-config" in steps and (
-        current := batch_reads.fetch_and_read(host, lambda: host.read(cni_config.PATH))
-    ):
+    if "node/cni-config" in steps and (current := host.read(cni_config.PATH)):
         future = batch_reads.fetch_and_read(host, lambda: cni_config.content(host))
         differences += between(_CNI_CONFIG, _plugins(current), _plugins(future))
     blocked = (result for result in results if result.state == "blocked")
@@ -71,7 +69,7 @@ def _describe(host: HostView, step: Step, result: StepFinished) -> Iterator[Diff
             fix += (
                 "; to keep your value and kube-proxy, set `networking: {kubeProxy: false}` in --config FILE"
             )
-        current = batch_reads.fetch_and_read(host, lambda: host.sysctl(step.key))
+        current = host.sysctl(step.key)
         yield Difference(
             Subject(intended.SYSCTLS, f"Sysctl-{step.key}", fix), (step.key,), current, step.value
         )

@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterator
 
 from kubeboot import render
-from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.pki.profiles import PKI_DIRECTORY
 from kubeboot.preflight.model import Finding
@@ -20,7 +19,7 @@ _VOLUME = "former-certificates-dir"
 
 def find(host: HostView) -> str | None:
     """Return the custom directory, or None if the standard directory is not a symbolic link."""
-    stat = batch_reads.fetch_and_read(host, lambda: host.stat(PKI_DIRECTORY))
+    stat = host.stat(PKI_DIRECTORY)
     if stat is None or not stat.target:
         return None
     return posixpath.normpath(posixpath.join(posixpath.dirname(PKI_DIRECTORY), stat.target))
