@@ -235,7 +235,7 @@ def test_a_release_archives_member_is_taken(site: tuple[Path, str], tmp_path: Pa
 def test_a_release_with_a_wrong_sum_is_fatal(site: tuple[Path, str], tmp_path: Path) -> None:
     publish(site[0], "runc", b"bad", sum_of=b"good")
     upstream = lock.Upstream(site[1] + "/runc", "{url}.sha256")
-    with pytest.raises(errors.ConfigInvalid, match="published sum"):
+    with pytest.raises(errors.ConfigInvalid, match="published checksum"):
         build_upstream.Releases().fetch(upstream, ["runc"], "amd64", tmp_path)
     assert not (tmp_path / "runc").exists()
 

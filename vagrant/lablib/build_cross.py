@@ -1,4 +1,4 @@
-"""C code for another architecture: Debian's cross compiler, and that architecture's libseccomp."""
+"""Cross-compilation of C code with Debian's cross compiler and the target architecture's libseccomp."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _SECCOMP = lock.Debian(("bookworm",), "bookworm-security", ("libseccomp-dev",))
 
 
 def compiler(arch: str) -> str:
-    """The C compiler for an architecture; a missing cross compiler is installed."""
+    """Return the C compiler for an architecture, installing the cross compiler if it is missing."""
     if arch == lock.own_arch():
         return "gcc"
     triplet = lock.TRIPLETS[arch]
@@ -18,7 +18,7 @@ def compiler(arch: str) -> str:
 
 
 def cgo_environment(arch: str) -> dict[str, str]:
-    """The variables with which cgo finds both; none for this computer's own architecture."""
+    """Return the variables that point cgo to the cross compiler and libseccomp; none for a native build."""
     if arch == lock.own_arch():
         return {}
     key = cache.key_of(_SECCOMP.suites, _SECCOMP.packages, arch)

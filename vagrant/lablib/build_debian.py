@@ -1,7 +1,7 @@
-"""A directory of unpacked Debian packages: what image layers take their files from.
+"""Unpacks Debian packages into a directory from which image layers take their files.
 
-Nothing is installed and root is not needed: apt works in a directory of its own, checks Debian's signatures
-and resolves the dependencies; the packages are unpacked into a merged /usr.
+Nothing is installed and root is not needed: apt runs in a private directory, verifies Debian's signatures and
+resolves the dependencies. The packages are unpacked into a merged /usr.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Acquire::Retries "3";
 
 
 def unpack(debian: lock.Debian, arch: str, target: Path) -> None:
-    """Fetch the packages and all that they depend on; `target` gets root/ and versions."""
+    """Download the packages and their dependencies, and write `target`/root/ and `target`/versions."""
     tools.need("apt-get", "dpkg-deb")
     home = target / "apt"
     configure_apt(debian, arch, home)
@@ -50,7 +50,7 @@ def unpack(debian: lock.Debian, arch: str, target: Path) -> None:
 
 
 def version(made: Path, package: str) -> str:
-    """The upstream part of an unpacked package's version ("2.6.12" of "2.6.12-1+deb12u4")."""
+    """Return the upstream part of an unpacked package's version ("2.6.12" for "2.6.12-1+deb12u4")."""
     for line in (made / VERSIONS).read_text().splitlines():
         name, _, found = line.partition("\t")
         if name == package:

@@ -1,4 +1,4 @@
-"""What an ELF file needs to be loaded. It is read and never run, so it may be of any architecture."""
+"""Reads the dependencies of an ELF file. The file is never run, so it can be of any architecture."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class _Segment(NamedTuple):
 
 
 def needs(path: Path) -> Needs:
-    """A static executable needs nothing, nor does a file of another format."""
+    """Return a file's loader and libraries. Both are empty for static executables and non-ELF files."""
     with path.open("rb") as file:
         header = file.read(64)
         if not header.startswith(_MAGIC):

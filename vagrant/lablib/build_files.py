@@ -1,4 +1,4 @@
-"""The files of an unpacked Debian root that a layer needs: those that it lists, and their libraries."""
+"""Finds the files that a layer lists, and their shared libraries, in an unpacked Debian root."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lablib import build_elf, lock
 
 
 def resolve(path: str, link_at: Callable[[str], str | None]) -> str:
-    """An absolute path without symbolic links. `link_at` gives the target of a path that is one."""
+    """Resolve the symbolic links in an absolute path. `link_at` returns a link's target, or None."""
     done = "/"
     for part in filter(None, path.split("/")):
         step = posixpath.normpath(posixpath.join(done, part))
@@ -21,28 +21,31 @@ def resolve(path: str, link_at: Callable[[str], str | None]) -> str:
 
 
 class Root:
-    """An unpacked root; its paths are absolute, and its links lead to places inside it."""
+    """An unpacked root file system. Its paths are absolute, and its links are resolved inside it."""
 
     def __init__(self, directory: Path, arch: str) -> None:
         self.directory = directory
         self.triplet = lock.TRIPLETS[arch]
 
     def file(self, path: str) -> Path:
-        """Where the file that a path leads to is on this computer."""
+        """Return the host path of the file that `path` resolves to."""
         found = self.directory / resolve(path, self._link_at).lstrip("/")
         if not found.is_file():
             raise errors.KubebootError(f"no Debian package has {path}")
         return found
 
     def matching(self, pattern: str) -> dict[str, Path]:
-        """The files by name, sorted. Only the last component may have a `*`, which must match something."""
+        """Return the matching files by name, sorted.
+
+        Only the last path component may contain a `*`, and the pattern must match at least one file.
+        """
         parent, name = posixpath.split(pattern.format(triplet=self.triplet))
         directory = self.directory / resolve(parent, self._link_at).lstrip("/")
         names = sorted(each.name for each in directory.glob(name)) if "*" in name else []
         return {each: self.file(posixpath.join(parent, each)) for each in names or [name]}
 
     def libraries(self, programs: Iterable[Path], names: Iterable[str] = ()) -> dict[str, Path]:
-        """All that these programs load, and the named libraries, by the path where each is looked for."""
+        """Return every library that the programs load, and the named libraries, keyed by lookup path."""
         found: dict[str, Path] = {}
         todo = [build_elf.Needs(libraries=tuple(names)), *map(build_elf.needs, programs)]
         while todo:

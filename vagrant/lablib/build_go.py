@@ -1,4 +1,4 @@
-"""The `go` that builds the lab's executables: this computer's, or one out of Debian's packages."""
+"""Finds the `go` that builds the lab's executables: the host's, or one unpacked from Debian packages."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from kubeboot import errors
 from lablib import build_debian, cache, lock, progress, tools
 
 OLDEST = (1, 21)
-"""From this version on `go` fetches the exact toolchain that it is asked for."""
+"""Starting with this version, `go` downloads the exact toolchain that is requested."""
 PLACES = ("go", "/usr/local/go/bin/go")
 DEBIAN = lock.Debian(("bookworm", "bookworm-backports"), "bookworm-security", ("golang-1.23-go",))
 UNPACKED = f"{build_debian.ROOT}/usr/lib/go-1.23/bin/go"
-_HINT = "install Go 1.21 or newer from https://go.dev/dl, and see that `go env GOPROXY` answers"
+_HINT = "install Go 1.21 or newer from https://go.dev/dl, and check that `go env GOPROXY` is reachable"
 
 
 def ensure(locked: lock.Lock) -> None:
-    """See that there is a `go`, and that it gets the toolchain which the lock names."""
+    """Check that `go` is available and can download the toolchain that the lock file specifies."""
     toolchain = locked.data["toolchain"]
     try:
         tools.run([command(), "version"], env={"GOTOOLCHAIN": toolchain})
     except errors.KubebootError as error:
-        raise errors.KubebootError(f"no {toolchain} to build with: {error.message}", hint=_HINT) from None
+        raise errors.KubebootError(f"cannot get {toolchain}: {error.message}", hint=_HINT) from None
 
 
 def command() -> str:
-    """A `go` that is new enough and runs on this computer; fetched now if there is none."""
+    """Return the path of a recent enough `go` for the host, downloading one if necessary."""
     found = filter(None, map(shutil.which, PLACES))
     return next((go for go in found if _version(go) >= OLDEST), "") or str(_unpacked(lock.own_arch()))
 

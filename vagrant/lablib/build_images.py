@@ -1,4 +1,4 @@
-"""Images from their records: one layer for each record, shared by the images that are built on it."""
+"""Builds images from their records. Each record is one layer, shared by all images based on it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def write(
     roots: Mapping[str, build_files.Root],
     directory: Path,
 ) -> tuple[bundle_writer.Image, ...]:
-    """Write the layers into `directory`, uncompressed. `roots`: the unpacked packages, by Debian release."""
+    """Write the uncompressed layers to `directory`. `roots` has the unpacked packages by Debian release."""
     blobs: dict[Path, bundle_writer.Blob] = {}
     found = []
     for component, image in images.items():

@@ -1,4 +1,4 @@
-"""Image layers and configs: the same definition and files give the same bytes."""
+"""Reproducible image layers and configs: the same definition and files produce the same bytes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _DIRECTORY = Node(None, 0o755)
 def nodes(
     record: lock.Record, root: build_files.Root, executables: Mapping[str, Path], below: Mapping[str, Node]
 ) -> Mapping[str, Node]:
-    """A layer's entries by absolute path. `below`: the entries of all layers under it."""
+    """Return a layer's entries by absolute path. `below` contains the entries of all lower layers."""
     found = _from_debian(record, root) | _written(record, below)
     found |= {path: Node(executables[name], 0o755) for name, path in record.binaries.items()}
     programs = [each.content for each in found.values() if isinstance(each.content, Path)]
@@ -64,7 +64,7 @@ def _from_debian(record: lock.Record, root: build_files.Root) -> dict[str, Node]
 
 
 def _written(record: lock.Record, below: Mapping[str, Node]) -> dict[str, Node]:
-    """The entries whose content is in the record itself."""
+    """Return the entries whose content is defined in the record itself."""
     found = {path: Node(None, int(mode, 8)) for path, mode in record.directories.items()}
     for applets, node in (
         (record.applets, Node(_BUSYBOX, 0o777)),
@@ -83,9 +83,9 @@ def _written(record: lock.Record, below: Mapping[str, Node]) -> dict[str, Node]:
 
 
 def _placed(entries: Mapping[str, Node], below: Mapping[str, Node]) -> dict[str, Node]:
-    """The entries with their parent directories, as COPY places them: through links, and only if new.
+    """Place the entries like COPY: follow links, skip unchanged entries and add parent directories.
 
-    A parent that a lower layer has is repeated as it is there, because the upper entry sets its mode.
+    A parent that exists in a lower layer is repeated unchanged, because the upper entry sets its mode.
     """
     known = {**below, **entries}
     links = {path: each.content for path, each in known.items() if isinstance(each.content, str)}
@@ -99,7 +99,7 @@ def _placed(entries: Mapping[str, Node], below: Mapping[str, Node]) -> dict[str,
 
 
 def write(target: Path, entries: Mapping[str, Node]) -> None:
-    """The layer as an uncompressed tar; hard links come last, after their targets."""
+    """Write the layer as an uncompressed tar archive. Hard links come last, after their targets."""
     every = {parent: _DIRECTORY for path in entries for parent in _parents(path)} | dict(entries)
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar:
         for path in sorted(every, key=lambda path: (every[path].is_hard_link, path)):
@@ -107,7 +107,7 @@ def write(target: Path, entries: Mapping[str, Node]) -> None:
 
 
 def config(image: lock.Image, arch: str, layers: tuple[str, ...]) -> bytes:
-    """An image's config; `layers` are the digests of its uncompressed layers, lowest first."""
+    """Return an image's config. `layers` are the digests of its uncompressed layers, lowest first."""
     run = {
         "Env": [f"PATH={':'.join(filter(None, (image.path, _PATH)))}", *image.environment],
         "Entrypoint": list(image.entrypoint),
@@ -160,7 +160,7 @@ def _add(tar: tarfile.TarFile, path: str, node: Node) -> None:
 
 
 def _capability(name: str) -> str:
-    """The kernel's form of "permitted and effective": version 2, two words for each set."""
+    """Encode a capability as permitted and effective in kernel format: version 2, two words per set."""
     permitted = 1 << _CAPABILITIES[name]
     words = (0x02000001, permitted, 0, 0, 0)
     return b"".join(word.to_bytes(4, "little") for word in words).decode("ascii")

@@ -1,7 +1,7 @@
-"""Executables from source: Go packages out of pinned modules, and a C file.
+"""Builds executables from source: Go packages from pinned modules, and one C file.
 
-All packages of one directory of components/ are built by one command: what they share is compiled once, and
-Go keeps every core busy. Go also keeps what it has compiled, so an interrupted build goes on where it was.
+All packages of one directory in components/ are built by one command, so shared code is compiled once and Go
+keeps every core busy. Go also caches what it has compiled, so an interrupted build resumes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 from lablib import build_cross, build_go, lock, progress, tools
 
 _TAGS = ("netgo", "osusergo")
-"""Without C these change nothing; with them, packages compiled with and without C are the same ones."""
+"""These tags have no effect without cgo. They let builds with and without cgo share compiled packages."""
 _FLAGS = ("-trimpath", "-mod=readonly", "-gcflags=all=-dwarf=false")
 """The linker drops debug information, so the compiler need not spend time on it."""
 _TESTS = shutil.ignore_patterns("*_test.go", "testdata")
@@ -27,15 +27,15 @@ _HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
 _STATIC = "-linkmode external -extldflags -static"
 _LIST = '{{.Stale}} {{.ImportPath}} {{.Name}} {{len .Deps}} {{.Dir}} {{join .GoFiles " "}}'
 _DEPENDENCY = 320
-"""Reading what a package depends on takes as long as compiling so many bytes of source for each."""
+"""Reading one dependency of a package takes as long as compiling this many bytes of source."""
 _LINKING = 2_500_000
-"""The same for linking an executable."""
+"""Linking an executable takes as long as compiling this many bytes of source."""
 _BYTES_PER_SECOND = 400_000
-"""How much source a core compiles; only the first guess of the time that is left depends on it."""
+"""The compile speed of one core. It is used only for the first estimate of the remaining time."""
 
 
 def build(together: Sequence[lock.Executable], arch: str, target: Path) -> None:
-    """Make one executable, or all that share a go.mod, in the directory `target`, each under its name."""
+    """Build one executable, or all that share a go.mod, into `target`, each under its own name."""
     recipes = {each.name: each.recipe for each in together if isinstance(each.recipe, lock.GoRecipe)}
     if recipes:
         _compile_go(recipes, arch, target)
@@ -61,13 +61,13 @@ def _compile_go(recipes: Mapping[str, lock.GoRecipe], arch: str, target: Path) -
             with _huge_pages():
                 tools.watch(command, compilation.see, cwd=Path(copy), env=environment)
         finally:
-            progress.move("")  # an error has a line of its own
+            progress.move("")  # Clear the status line, so that an error starts on a new line.
         for name, each in recipes.items():
             Path(made, _file_of(each.package)).rename(target / name)
 
 
 def go_command(go: str, recipe: lock.GoRecipe, packages: Sequence[str], target: Path) -> list[str]:
-    """The one command; nothing of this machine gets into its output."""
+    """Return the `go build` command. Its output does not depend on the build machine."""
     variables = [f"-X {name}={value}" for name, value in sorted(recipe.variables.items())]
     ldflags = " ".join(["-s", "-w", "-buildid=", *([_STATIC] if recipe.static_c else []), *variables])
     flags = [*_FLAGS, "-buildvcs=false", _tags(recipe)]
@@ -76,9 +76,9 @@ def go_command(go: str, recipe: lock.GoRecipe, packages: Sequence[str], target: 
 
 @contextlib.contextmanager
 def _huge_pages() -> Iterator[None]:
-    """The kernel gives memory in large pages meanwhile, without being asked: another quarter less time.
+    """Temporarily set transparent huge pages to `always`, which saves another quarter of the build time.
 
-    Only root may say so; Go's compiler asks for none itself.
+    Only root can change the setting. The Go compiler does not request huge pages itself.
     """
     chosen = re.search(r"\[(\w+)\]", _HUGE_PAGES.read_text()) if os.access(_HUGE_PAGES, os.W_OK) else None
     if chosen is None:
@@ -96,7 +96,10 @@ def _tags(recipe: lock.GoRecipe) -> str:
 
 
 def go_environment(recipe: lock.GoRecipe, arch: str) -> dict[str, str]:
-    """What a user's own Go settings must not change, and memory: a quarter less of the compiler's time."""
+    """Return variables that override the user's Go settings and tune the garbage collector.
+
+    The tuning saves a quarter of the compile time.
+    """
     fixed = {"GOTOOLCHAIN": recipe.toolchain, "GOFLAGS": "", "GOWORK": "off", "GOOS": "linux", "GOARCH": arch}
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // (os.cpu_count() or 1) // 2
     collection = {"GOGC": "off", "GOMEMLIMIT": str(memory)}
@@ -104,7 +107,7 @@ def go_environment(recipe: lock.GoRecipe, arch: str) -> dict[str, str]:
 
 
 class _Compilation:
-    """How far `go build -v` is, which names each package that it begins to compile."""
+    """Tracks the progress of `go build -v`, which prints each package as it starts to compile it."""
 
     def __init__(self, sizes: Mapping[str, int]) -> None:
         self._left = dict(sizes)
@@ -112,7 +115,7 @@ class _Compilation:
         self._began = time.monotonic()
 
     def see(self, line: str) -> bool:
-        """A line that Go printed; whether it is a package's name."""
+        """Process a line of Go's output, and return whether it is a package name."""
         if line not in self._left:
             return False
         self._done += self._left.pop(line)
@@ -130,7 +133,7 @@ class _Compilation:
 def _listed(
     go: str, recipe: lock.GoRecipe, packages: Sequence[str], directory: Path, environment: Mapping[str, str]
 ) -> Mapping[str, int]:
-    """The packages to compile, and how long each takes, in bytes of source; these are fetched now."""
+    """Download the sources, and return the packages to compile with their cost in bytes of source."""
     fetched = 0
 
     def see(line: str) -> bool:
@@ -152,7 +155,7 @@ def _listed(
 
 
 def _patch(go: str, directory: Path, environment: Mapping[str, str]) -> None:
-    """Build with changed copies of the modules that have a patch."""
+    """Replace each module that has a patch with a patched copy."""
     patches = directory / lock.PATCHES
     for change in sorted(each for each in patches.rglob("*") if each.is_file()):
         module = str(change.relative_to(patches).with_suffix(""))
@@ -170,7 +173,7 @@ def _patch(go: str, directory: Path, environment: Mapping[str, str]) -> None:
 
 
 def _file_of(package: str) -> str:
-    """What `go build -o DIRECTORY/` calls a package's executable."""
+    """Return the file name that `go build -o DIRECTORY/` gives a package's executable."""
     *_, above, last = ("", *package.split("/"))
     return above if last[:1] == "v" and last[1:].isdecimal() else last
 

@@ -1,4 +1,4 @@
-"""Executables from the upstreams' releases, checked against the sums that they publish."""
+"""Downloads executables from upstream releases and verifies them against the published checksums."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ STALL_SECONDS = 60.0
 
 
 class Releases:
-    """The release sites of one run: one that did not answer is not asked again."""
+    """The release sites used in one run. A site that was unreachable is not tried again."""
 
     def __init__(self) -> None:
         self._silent: set[str] = set()
 
     def fetch(self, upstream: lock.Upstream, names: Sequence[str], arch: str, target: Path) -> bool:
-        """Put executables into a directory; False if the site cannot be reached. A wrong sum is an error."""
+        """Download executables into `target`. Return False if the site is unreachable.
+
+        A checksum mismatch raises an error.
+        """
         by_url: dict[str, list[str]] = {}
         for name in names:
             by_url.setdefault(upstream.url.format(**_words(name, arch)), []).append(name)
@@ -55,14 +58,14 @@ def _words(name: str, arch: str) -> dict[str, str]:
 
 
 def published_sum(text: str, file: str) -> str:
-    """A file's sum out of a sums file: lines of sum and name, or one sum alone."""
+    """Return a file's checksum from a checksum file: `checksum name` lines, or a single checksum."""
     lines = [line.split() for line in text.splitlines() if line.strip()]
     for words in lines:
         if len(words) == 2 and Path(words[1].lstrip("*")).name == file:
             return words[0]
     if len(lines) == 1 and len(lines[0]) == 1:
         return lines[0][0]
-    raise errors.ConfigInvalid(f"the upstream publishes no sum of {file}", reason="KB_ARTIFACT")
+    raise errors.ConfigInvalid(f"upstream publishes no checksum for {file}", reason="KB_ARTIFACT")
 
 
 def _get(url: str) -> bytes:
@@ -78,7 +81,7 @@ def _download(url: str, wanted: str, file: IO[bytes]) -> None:
             sum_.update(chunk)
             file.write(chunk)
     if sum_.hexdigest() != wanted:
-        raise errors.ConfigInvalid(f"{url} does not match its published sum", reason="KB_ARTIFACT")
+        raise errors.ConfigInvalid(f"{url} does not match its published checksum", reason="KB_ARTIFACT")
 
 
 def _take(file: IO[bytes], member: str, target: Path) -> None:

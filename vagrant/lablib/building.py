@@ -1,4 +1,4 @@
-"""The lab's command that makes the artifacts."""
+"""The `vagrant/lab build` command."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from lablib import lock, requirements
 
 
 @click.command()
-@click.option("--prune", is_flag=True, help="Also remove what earlier locks left in the cache.")
+@click.option("--prune", is_flag=True, help="Also remove cache entries left by earlier lock files.")
 @click.option(
     "--since",
     type=click.Choice(lock.earlier_minors()),
-    help="With the Kubernetes minors since this one as well, to try upgrades.",
+    help="Include all Kubernetes minor versions from this one onward, to test upgrades.",
 )
-@click.option("--addons", is_flag=True, help="With the images of addons, instead of earlier minors.")
+@click.option("--addons", is_flag=True, help="Include the addon images instead of earlier minor versions.")
 @click.option(
     "--arch",
     type=click.Choice(tuple(lock.TRIPLETS)),
-    help="For machines of this architecture, instead of this computer's.",
+    help="Build for this architecture instead of the host's.",
 )
 def build(prune: bool, since: str | None, addons: bool, arch: str | None) -> None:
-    """Make the bundle of binaries and images; what was made before is used again."""
+    """Build the bundle of binaries and images, reusing cached results."""
     requirements.ensure("", builds=True, since=since or "", addons=addons)
     path = making.build(since=since or "", addons=addons, arch=arch or "")
     if prune:

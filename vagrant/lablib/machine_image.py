@@ -17,7 +17,7 @@ from lablib.progress import say
 
 @dataclasses.dataclass(frozen=True)
 class Variant:
-    """What a Debian release needs besides PACKAGES: more packages, options of mmdebstrap, more sources."""
+    """The extra packages (beyond PACKAGES), mmdebstrap options and apt sources of a Debian release."""
 
     packages: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
@@ -25,11 +25,11 @@ class Variant:
 
 
 _ANY_AGE = '--aptopt=Acquire::Check-Valid-Until "false"'
-"""The package list of testing expires after a week; a mirror's may be older. It must still be signed."""
+"""The package list of testing expires after a week, and a mirror's may be older. It must still be signed."""
 _SYSTEMD_OF_TRIXIE = r"""
 printf 'Package: src:systemd\nPin: release n=trixie\nPin-Priority: 1001\n' >"$1"/etc/apt/preferences.d/systemd
 """
-"""Later versions of systemd do not boot on cgroup v1, which this computer may have."""
+"""Later versions of systemd do not boot on cgroup v1, which the host may use."""
 _RUST_TOOLS = r"""
 cd "$1"
 for path in usr/lib/cargo/bin/coreutils/*; do
@@ -39,7 +39,7 @@ for path in usr/lib/cargo/bin/coreutils/*; do
 done
 ln -sf /usr/lib/cargo/bin/sudo usr/bin/sudo
 """
-"""As on Ubuntu 26.04, where cp, mv and rm are still GNU's."""
+"""Use the Rust tools as Ubuntu 26.04 does, where cp, mv and rm are still the GNU versions."""
 SUITES: Mapping[str, Variant] = {
     "bookworm": Variant(("usr-is-merged",), ("--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr",)),
     "trixie": Variant(),
@@ -74,13 +74,13 @@ PACKAGES = (
     "ethtool",
 )
 LEFT_OUT = ("doc", "man", "locale")
-"""Of /usr/share."""
+"""The subdirectories of /usr/share that are emptied."""
 FILES = Path(__file__).parent.parent / "machine"
 _PYTHON = "python"
 
 
 def ensure(suite: str) -> str:
-    """The image's name in the local Docker; made now if it is not there."""
+    """Return the name of the machine image in the local Docker, building the image if it is missing."""
     base = f"kubeboot-lab/debian:{_base_key(suite, '')}"
     name = f"kubeboot-lab/machine:{cache.key_of(base, *sorted(FILES.iterdir()))}"
     if machine_host.succeeds(["docker", "image", "inspect", name]):
@@ -88,28 +88,28 @@ def ensure(suite: str) -> str:
     with cache.exclusive(f"machine-image-{suite}"):
         if not machine_host.succeeds(["docker", "image", "inspect", base]):
             tools.run(["docker", "import", str(base_root(suite)), base])
-        say(f"dressing Debian {suite} as a Vagrant box")
+        say(f"building the machine image from Debian {suite}")
         tools.run(["docker", "build", "--quiet", "--build-arg", f"BASE={base}", "--tag", name, str(FILES)])
     return name
 
 
 def base_root(suite: str, arch: str = "") -> Path:
-    """Debian with the packages that a machine starts with, as a tar archive in the cache.
+    """Return the cached tar archive of Debian with the packages that a machine starts with.
 
-    `arch`: Debian's name of an architecture that is not this computer's.
+    `arch` is the Debian name of the architecture, if it differs from the host's.
     """
     made = cache.cached("machine", _base_key(suite, arch), lambda into: _bootstrap(suite, arch, into))
     return made / "root.tar"
 
 
 def python_version(suite: str) -> str:
-    """The version of the machines' `python3`, such as "3.11"."""
+    """Return the version of the machines' `python3`, such as "3.11"."""
     return base_root(suite).with_name(_PYTHON).read_text().strip().removeprefix("python")
 
 
 def _bootstrap(suite: str, arch: str, into: Path) -> None:
     started = time.monotonic()
-    say(f"making the machines' Debian {suite}: half a minute, once")
+    say(f"building the Debian {suite} base system (first run only, about 30 s)")
     mirror, variant = debian_mirror.archive(suite), SUITES[suite]
     left_out = " ".join(f'"$1"/usr/share/{each}/*' for each in LEFT_OUT)
     options = [
@@ -127,9 +127,10 @@ def _bootstrap(suite: str, arch: str, into: Path) -> None:
         tools.run(as_root(*bootstrap, suite, str(into / "root.tar"), *sources))
     except errors.KubebootError as error:
         raise errors.KubebootError(
-            f"no Debian from {mirror}: {error.message}", hint=f"{debian_mirror.OVERRIDE} names another mirror"
+            f"cannot install Debian from {mirror}: {error.message}",
+            hint=f"set {debian_mirror.OVERRIDE} to use another mirror",
         ) from None
-    say(f"made the machines' Debian {suite} in {time.monotonic() - started:.0f} s")
+    say(f"built the Debian {suite} base system in {time.monotonic() - started:.0f} s")
 
 
 def _base_key(suite: str, arch: str) -> str:
