@@ -1,4 +1,4 @@
-"""What the tests of adoptions share: a workload, its users, and what must not change."""
+"""Helpers for the adoption tests: a workload, its clients, and the state that must not change."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.e2e.test_up import INVENTORY, kubeboot
 from tests.e2e.test_upgrade import using
 
 Event = Mapping[str, Any]
-"""A line of `-o json`, with the `stage` and the `machine` that the run has come to."""
+"""A line of `-o json` output, plus the `stage` and `machine` that the run has reached."""
 
 WORKLOAD = """
 apiVersion: apps/v1
@@ -55,7 +55,7 @@ FILES = (
 
 
 def deploy(cp: Machine, name: str = "web", replicas: int = 2, port: int = WEB_PORT) -> None:
-    """A Service whose pods have a readiness probe with the default period."""
+    """Deploy a Service whose pods have a readiness probe with the default period."""
     text = WORKLOAD % {"name": name, "replicas": replicas, "port": port}
     kubectl(cp, "apply", "-f", "-", stdin=text.encode())
     kubectl(cp, "rollout", "status", f"deployment/{name}", "--timeout=180s")
@@ -63,7 +63,10 @@ def deploy(cp: Machine, name: str = "web", replicas: int = 2, port: int = WEB_PO
 
 @contextmanager
 def without_failed_requests(machine: Machine, url: str = "") -> Iterator[None]:
-    """Twenty requests a second within the block, each on a new connection; by default to `web`."""
+    """Send twenty requests per second during the block, and assert that none fails.
+
+    Each request uses a new connection. The default target is the `web` Service.
+    """
     url = url or f"http://{machine.address}:{WEB_PORT}/"
     eventually(url, 60, lambda: machine.run("curl", "-sfm2", url, check=False).out)
     with using(machine, "web", url) as seen:
@@ -73,7 +76,7 @@ def without_failed_requests(machine: Machine, url: str = "") -> Iterator[None]:
 
 
 def started(cp: Machine) -> dict[str, str]:
-    """When each container of a workload was started, by pod."""
+    """Return the start time of each workload container, by pod name."""
     pods = json.loads(kubectl(cp, "get", "pods", "-o", "json"))["items"]
     return {
         pod["metadata"]["name"]: each["state"]["running"]["startedAt"]
@@ -83,7 +86,7 @@ def started(cp: Machine) -> dict[str, str]:
 
 
 def files(lab: Lab) -> set[str]:
-    """The checksum of each file that has a part in the cluster, with its machine."""
+    """Return the machine name and checksum of each file that is relevant to the cluster."""
     return {
         f"{each.name} {line}"
         for each in lab.machines
@@ -92,7 +95,7 @@ def files(lab: Lab) -> set[str]:
 
 
 def preview(lab: Lab, *more: str, inventory: Path = INVENTORY) -> dict[str, Any]:
-    """What `adopt --dry-run` says."""
+    """Return the JSON result of `adopt --dry-run`."""
     shown = kubeboot(lab, "adopt", "--dry-run", "-o", "json", *more, inventory=inventory).out
     found: dict[str, Any] = json.loads(shown.splitlines()[-1])
     print(yaml.safe_dump({name: found[name] for name in ("configuration", "findings")}))
@@ -100,18 +103,18 @@ def preview(lab: Lab, *more: str, inventory: Path = INVENTORY) -> dict[str, Any]
 
 
 def errors(plan: dict[str, Any]) -> set[tuple[str, str]]:
-    """Name and machine of each finding that stops an adoption."""
+    """Return the name and machine of each finding that blocks an adoption."""
     return {(each["name"], each["host"]) for each in plan["findings"] if each["level"] == "error"}
 
 
 def write_config(path: Path, **fields: object) -> str:
-    """A Cluster file with these fields."""
+    """Write a Cluster file with these fields and return its path."""
     path.write_text(yaml.safe_dump({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **fields}))
     return str(path)
 
 
 def edit(machine: Machine, path: str, old: str, new: str) -> None:
-    """Replace a text in a file, in one step."""
+    """Replace a string in a file atomically."""
     text = machine.run("cat", path).out
     assert old in text, text
     replace = (
@@ -121,14 +124,14 @@ def edit(machine: Machine, path: str, old: str, new: str) -> None:
 
 
 def require_nothing_left(lab: Lab, *names: str, inventory: Path = INVENTORY) -> None:
-    """`plan` and a second `adopt` find nothing to do, and doctor on these machines nothing to mend."""
+    """Assert that `plan` and a second `adopt` have nothing to do, and that doctor finds no problems."""
     kubeboot(lab, "plan", inventory=inventory)
     assert "already been adopted" in kubeboot(lab, "adopt", inventory=inventory).err
     assert {name: ill(lab[name]) for name in names} == {name: [] for name in names}
 
 
 def without(lab: Lab, directory: Path, *names: str) -> Path:
-    """The lab's inventory without these machines."""
+    """Write a copy of the lab's inventory without these machines, and return its path."""
     listed = json.loads(
         subprocess.check_output((INVENTORY, "--list"), env={**os.environ, "KUBEBOOT_LAB": lab.name})
     )
@@ -144,7 +147,10 @@ def without(lab: Lab, directory: Path, *names: str) -> Path:
 
 
 def adopt_until(lab: Lab, is_time: Callable[[Event], bool], *more: str, inventory: Path, home: Path) -> bool:
-    """Run `adopt` at a workstation with this home, and kill it at an event; whether it has ended."""
+    """Run `adopt` with this home directory, and kill it at the first event that matches `is_time`.
+
+    Return True if the command finished without being killed.
+    """
     home.mkdir(exist_ok=True)
     command = (sys.executable, "-m", "kubeboot", "adopt", "-i", str(inventory), "-o", "json", *more)
     environment = {**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP), "HOME": str(home)}
@@ -165,6 +171,6 @@ def adopt_until(lab: Lab, is_time: Callable[[Event], bool], *more: str, inventor
 
 
 def manifests(lab: Lab) -> dict[str, str]:
-    """The static pods of all machines, without the digests of their certificates and keys."""
+    """Return the static pod manifests of all machines, without their certificate and key digests."""
     script = "cd /etc/kubernetes/manifests && grep -v kubeboot.io/inputs *.yaml"
     return {each.name: each.run("sh", "-c", script, check=False).out for each in lab.machines}

@@ -1,4 +1,4 @@
-"""Programs that only a long test needs, built from a directory of vagrant/components when it runs."""
+"""Programs that only long tests need, built on demand from a directory of vagrant/components."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ COMPONENTS = TOP / "vagrant/components"
 
 
 def build(directory: str, **packages: str) -> Path:
-    """The directory with these programs, the Go package of each by its name; built once."""
+    """Build and cache programs, and return their directory. `packages` maps names to Go packages."""
     locked, home = lock.load(), COMPONENTS / directory
     files = sorted(each for each in home.rglob("*") if each.is_file())
 
@@ -28,7 +28,7 @@ def build(directory: str, **packages: str) -> Path:
 
 
 def build_tests(directory: str, package: str) -> Path:
-    """The program with the tests of a Go package; built once."""
+    """Build and cache the test binary of a Go package, and return its path."""
     locked, home, name = lock.load(), COMPONENTS / directory, package.rpartition("/")[2]
     recipe = lock.GoRecipe(home, package, locked.data["toolchain"])
 
@@ -46,7 +46,7 @@ def build_tests(directory: str, package: str) -> Path:
 
 
 def module_files(directory: str, module: str) -> Path:
-    """The sources of a module that this directory's go.mod has, as upstream published them."""
+    """Return the unmodified upstream source directory of a module in this directory's go.mod."""
     locked = lock.load()
     command = [build_go.command(), "mod", "download", "-json", module]
     environment = {"GOTOOLCHAIN": locked.data["toolchain"], "GOFLAGS": "", "GOWORK": "off"}

@@ -1,4 +1,7 @@
-"""The machines of a module: `pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2)]`."""
+"""Fixtures that provide the lab machines of a test module.
+
+A module requests machines with `pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2)]`.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ SEED = 606
 
 @pytest.fixture(scope="module")
 def seed(request: pytest.FixtureRequest) -> int:
-    """Of all that is drawn: by --chaos another each time, and KUBEBOOT_SEED repeats one."""
+    """Return the random seed. --chaos picks a new seed for each run, and KUBEBOOT_SEED repeats one."""
     drawn = random.SystemRandom().randrange(1, 1 << 32) if request.config.getoption("--chaos") else SEED
     found = int(os.environ.get("KUBEBOOT_SEED", drawn))
     print(f"KUBEBOOT_SEED={found}")
@@ -24,12 +27,12 @@ def seed(request: pytest.FixtureRequest) -> int:
 
 @pytest.fixture(scope="module")
 def lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
-    """As many machines as the mark `machines` says, with kubeboot and the bundle; removed in the end."""
+    """Boot the machines in the `machines` mark, with kubeboot and the bundle, and remove them afterwards."""
     with Lab.up(request, **request.node.get_closest_marker("machines").kwargs) as lab:
         yield lab
 
 
 @pytest.fixture(scope="module")
 def cp(lab: Lab) -> Machine:
-    """The first machine."""
+    """Return the first control plane machine."""
     return lab["cp-1"]

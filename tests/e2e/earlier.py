@@ -1,4 +1,4 @@
-"""The kubeboots of earlier commits, whose clusters must go on working, on the lab's machines."""
+"""Run kubeboot from earlier commits on the lab's machines. Its clusters must keep working."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from tests.e2e.harness import TOP, Lab, Machine
 
 OLDEST = "c72e09ad"
 WITH_ADDONS = "60451dfb"
-"""It added the records of upgrades, rotations, addons and snapshots."""
+"""This commit added the records of upgrades, rotations, addons and snapshots."""
 BEFORE_NEW_PINS = "ce20b4fd"
-"""It pinned Kubernetes 1.37.1, containerd 2.3.7, flannel 0.28.4, haproxy 2.6 and keepalived 2.0."""
+"""This commit pinned Kubernetes 1.37.1, containerd 2.3.7, flannel 0.28.4, haproxy 2.6 and keepalived 2.0."""
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"
 PATIENT = ("--timeout-scale", "3")
 _DISK_CHECKS = "DiskPressure-var-lib-kubelet,DiskPressure-var-lib-containerd"
-"""The oldest kubeboot requires 15% of this computer's disk to be free, however large that disk is."""
+"""The oldest kubeboot requires 15% of the test host's disk to be free, regardless of the disk's size."""
 _BUNDLE = "one-version.tar"
 HEAD = f"""
 apiVersion: kubeboot.io/v1alpha1
@@ -29,24 +29,24 @@ kind: Cluster
 artifacts: {{bundle: {machine_state.SHARE}/{_BUNDLE}}}
 """
 NEWEST = f"{HEAD}kubernetesVersion: {lock.load().kubernetes}\n"
-"""With the lab's Kubernetes version: the default of an earlier kubeboot is an earlier patch."""
+"""Sets the lab's Kubernetes version, because an earlier kubeboot defaults to an earlier patch release."""
 
 
 def share_bundle(lab: Lab, content: lock.Lock | Path) -> None:
-    """The bundle that HEAD names: the oldest kubeboot reads none with several Kubernetes versions."""
+    """Provide the bundle that HEAD refers to. The oldest kubeboot cannot read multi-version bundles."""
     bundle = content if isinstance(content, Path) else build.build_of((content,))
     os.link(bundle, machine_state.directory(lab.name) / "share" / _BUNDLE)
 
 
 def install(machine: Machine, commit: str, config: str) -> None:
-    """The machine gets this commit's kubeboot, and CONFIG."""
+    """Install this commit's kubeboot on the machine, and write `config` to CONFIG."""
     machine.run("sh", "-c", f"cat > {KUBEBOOT[-1]}", stdin=package(commit).read_bytes())
     machine.run("sh", "-c", f"cat > {CONFIG}", stdin=config.encode())
-    machine.run(*KUBEBOOT, "version")  # it unpacks itself
+    machine.run(*KUBEBOOT, "version")  # the first run unpacks the archive
 
 
 def make_cluster(cp: Machine, worker: Machine) -> None:
-    """By the kubeboot and the configuration that each machine got."""
+    """Create a cluster with the kubeboot and the configuration installed on each machine."""
     options = ("--config", CONFIG, "--ignore-preflight-errors", _DISK_CHECKS, *PATIENT)
     cp.run(*KUBEBOOT, "init", *options)
     command = cp.run(*KUBEBOOT, "token", "create", "--print-join-command").out.split()
@@ -54,7 +54,7 @@ def make_cluster(cp: Machine, worker: Machine) -> None:
 
 
 def own_bundle(commit: str) -> Path:
-    """The bundle that this commit's lab builds, with its own versions of everything."""
+    """Build and return the bundle of this commit's lab, with the versions that the commit pinned."""
     with tempfile.TemporaryDirectory() as directory:
         command = (_check_out(commit, Path(directory)) / "vagrant/lab", "build")
         environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
@@ -77,7 +77,7 @@ def source(commit: str) -> Path:
 
 
 def package(commit: str) -> Path:
-    """Its kubeboot.pyz, which is built once for all checkouts."""
+    """Return this commit's kubeboot.pyz, which is built once and shared by all checkouts."""
 
     def make(into: Path) -> None:
         tree = _check_out(commit, into)

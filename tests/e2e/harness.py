@@ -1,4 +1,4 @@
-"""Machines of the lab for tests: booted by the lab's own code, driven through the project's own SSH host."""
+"""Lab machines for tests, booted by the lab's code and controlled through kubeboot's SSH host class."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SNAPSHOT = Path(__file__).with_name("snapshot.sh").read_text()
 
 @dataclasses.dataclass(frozen=True)
 class Done:
-    """How a command on a machine ended."""
+    """The result of a command on a machine."""
 
     code: int
     out: str
@@ -37,7 +37,7 @@ class Done:
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """A machine of the lab, and the connection to it."""
+    """A lab machine and its SSH connection."""
 
     name: str
     address: str
@@ -45,7 +45,7 @@ class Machine:
     host: SshHost
 
     def run(self, *argv: str, check: bool = True, stdin: bytes | None = None) -> Done:
-        """Run a command as root; a failure that was not expected shows what it said."""
+        """Run a command as root. An unexpected failure shows the command's output."""
         out, err = io.BytesIO(), io.BytesIO()
         with tempfile.TemporaryFile() as given:
             given.write(stdin or b"")
@@ -56,13 +56,13 @@ class Machine:
         return done
 
     def put(self, path: str, data: bytes) -> None:
-        """Write a file as root, with its directory."""
+        """Write a file as root, and create its directory if necessary."""
         self.run("sh", "-c", 'mkdir -p "${0%/*}/" && cat >"$0"', path, stdin=data)
 
 
 @dataclasses.dataclass(frozen=True)
 class Lab:
-    """Machines side by side."""
+    """A named group of lab machines."""
 
     name: str
     machines: tuple[Machine, ...]
@@ -87,11 +87,12 @@ class Lab:
         bundle: bool = True,
         since: str = "",
     ) -> Iterator[Lab]:
-        """Boot machines, and remove them in any case; their logs are kept when a test has failed.
+        """Boot machines and always remove them afterwards. Save their logs if a test has failed.
 
-        `addons`: their bundle has the images of addons. `ipv6`: they have IPv6 addresses, too.
-        `debian`: the releases that they get in turn. `arch`: the architecture that QEMU emulates.
-        `bundle`: they get the lab's bundle, which is built if necessary. `since`: its oldest minor version.
+        `addons`: include the addon images in the bundle. `ipv6`: also give the machines IPv6 addresses.
+        `debian`: the Debian releases, assigned to the machines in turn. `arch`: the architecture that QEMU
+        emulates. `bundle`: provide the lab's bundle, and build it if necessary. `since`: the oldest
+        Kubernetes minor version in the bundle.
         """
         name = f"test-{os.getpid()}"
         counts = ("--control-planes", str(control_planes), "--workers", str(workers))
@@ -117,7 +118,7 @@ class Lab:
 
 @contextmanager
 def repeatedly(target: Callable[[], object], every: float) -> Iterator[None]:
-    """Done again and again within the block, beside it; `every`: seconds between two times."""
+    """Call `target` repeatedly in a thread during the block, pausing `every` seconds between calls."""
     over = threading.Event()
 
     def work() -> None:
@@ -134,7 +135,7 @@ def repeatedly(target: Callable[[], object], every: float) -> Iterator[None]:
 
 
 def ill(machine: Machine) -> list[str]:
-    """What doctor would mend; how full the disk is, is this computer's affair."""
+    """Return doctor's errors and drop-in warnings, except disk errors, which depend on the test host."""
     found = machine.run("kubeboot", "doctor", check=False).out.splitlines()
     return [
         line for line in found if "[ERROR" in line or "[WARNING DropIn" in line if "[ERROR Disk" not in line
@@ -142,7 +143,7 @@ def ill(machine: Machine) -> list[str]:
 
 
 def await_health(*machines: Machine, seconds: float = 120) -> None:
-    """Until doctor has nothing to mend on any of them; the failure says what it still finds."""
+    """Wait until doctor finds no problems on these machines. On timeout, report the remaining findings."""
     end = time.monotonic() + seconds
     while found := [f"{machine.name}: {line}" for machine in machines for line in ill(machine)]:
         assert time.monotonic() < end, "\n".join((f"after {seconds:.0f} s doctor says", *found))
@@ -150,13 +151,13 @@ def await_health(*machines: Machine, seconds: float = 120) -> None:
 
 
 def restarts(container: Mapping[str, Any]) -> int:
-    """How often it has ended, by its status; a start that the runtime failed at is no fault of its own."""
+    """Return a container's restart count, excluding a last start that failed because of the runtime."""
     last = container.get("lastState", {}).get("terminated", {}).get("reason")
     return int(container["restartCount"]) - (last == "StartError")
 
 
 def members(machine: Machine) -> dict[str, bool]:
-    """Name and whether it votes, as etcd itself says."""
+    """Query etcd and return, for each member name, whether the member is a voting member."""
     pki = "/etc/kubernetes/pki/etcd"
     identity = ("--cert", f"{pki}/healthcheck-client.crt", "--key", f"{pki}/healthcheck-client.key")
     url = "https://127.0.0.1:2379/v3/cluster/member/list"
@@ -173,24 +174,24 @@ def _machines(name: str) -> tuple[Machine, ...]:
 
 
 def _logs(name: str) -> str:
-    """Outside the checkout, which stays clean."""
+    """Return a log directory outside the checkout, so that the checkout stays clean."""
     return str(Path(os.environ.get("KUBEBOOT_TEST_LOGS", "/tmp")) / f"kubeboot-{name}-logs")
 
 
 def snapshot(machine: Machine) -> dict[str, str]:
-    """What the machine is: files, mounts, links, units, processes …, by section."""
+    """Return the machine's state by section: files, mounts, links, units, processes and so on."""
     found = sections(machine.run("sh", "-s", stdin=SNAPSHOT.encode()).out)
     return {name: _without_logs(body) for name, body in found.items()}
 
 
 def sections(text: str) -> dict[str, str]:
-    """What follows each `=== NAME` line, by the name."""
+    """Split the text at its `=== NAME` lines, and return the sections by name."""
     parts = (part.partition("\n") for part in text.split("=== ")[1:])
     return {name.split()[0]: body for name, _, body in parts}
 
 
 def difference(before: dict[str, str], after: dict[str, str]) -> list[str]:
-    """Every line that came or went, with its section."""
+    """Return every added or removed line, with its section."""
     found = []
     for section in sorted(before.keys() | after.keys()):
         first, second = (side.get(section, "").splitlines() for side in (before, after))

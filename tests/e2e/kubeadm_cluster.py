@@ -1,6 +1,7 @@
-"""A cluster that kubeadm makes on the lab's machines, with what its documentation asks for around it.
+"""Create a kubeadm cluster on the lab's machines, with the prerequisites from kubeadm's documentation.
 
-The machines have Debian's containerd and runc, and the kubelet and kubeadm as their packages install them.
+The machines have Debian's containerd and runc. The kubelet and kubeadm are laid out as their packages install
+them.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ RUNTIME_CONFIG = """version = 2
   runtime_type = "io.containerd.runc.v2"
   options = {SystemdCgroup = true}
 """
-"""With a second runtime, `own`."""
+"""The containerd configuration, with a second runtime named `own`."""
 START_RUNTIME = """set -e
 sed -i /^OOMScoreAdjust/d /usr/lib/systemd/system/containerd.service # a container may not lower it
 echo "$1" >/etc/containerd/kept-by-kubeboot # kubeboot's steps import the images, and leave containerd alone
@@ -68,13 +69,13 @@ rm -rf $root $root.deb /var/lib/kubeboot /run/kubeboot.lock /etc/containerd/kept
 systemctl daemon-reload
 systemctl enable --quiet kubelet.service
 """
-"""No sign is left of who has prepared the machine. The package's removal ends the kubelet, as upstream's."""
+"""Removes all traces of kubeboot's preparation. As upstream, removing the package stops the kubelet."""
 UNPRIVILEGED = {
     "op": "replace",
     "path": "/spec/template/spec/containers/0/securityContext",
     "value": {"capabilities": {"add": ["NET_ADMIN", "NET_RAW"]}},
 }
-"""The lab's containers run no privileged container, so they have set kube-proxy's sysctls themselves."""
+"""Lab containers cannot run privileged containers, so they set kube-proxy's sysctls themselves."""
 PROXY = {
     "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
     "kind": "KubeProxyConfiguration",
@@ -95,11 +96,13 @@ def make(
     domain: str = "",
     proxy_mode: str = "",
 ) -> None:
-    """All control planes and workers of the lab; several control planes have the first one as their endpoint.
+    """Create a cluster from all control planes and workers of the lab.
 
-    `version`: of Kubernetes, if not the newest. `etcd_image`: its tag, if not the bundle's.
-    `before_init` runs when the machines are prepared. `settings`: of the ClusterConfiguration.
-    `domain`: of the Nodes' names. `proxy_mode`: kube-proxy's, if not the default.
+    With several control planes, the first one is the endpoint.
+
+    `version`: the Kubernetes version, if not the newest. `etcd_image`: the etcd image tag, if not the
+    bundle's. `before_init`: called after the machines are prepared. `settings`: ClusterConfiguration fields.
+    `domain`: the domain suffix of the Node names. `proxy_mode`: the kube-proxy mode, if not the default.
     """
     names = [each.name for each in lab.machines if each.role in ("control_plane", "worker")]
     found = {name: each for name, each in machines.of(lab.name).items() if name in names}
@@ -130,24 +133,24 @@ def make(
 
 
 def wait_until_ready(cp: Machine) -> None:
-    """All Nodes, and DNS."""
+    """Wait until all Nodes and CoreDNS are ready."""
     cp.run(*KUBECTL, "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=300s")
     cp.run(*KUBECTL, "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=300s")
 
 
 def read_catalog(version: str = "") -> Catalog:
-    """What the lab's bundle has of this version of Kubernetes."""
+    """Return the catalog of the lab's bundle for this Kubernetes version."""
     return Bundle(build.bundle_path(), *filter(None, (version,))).catalog()
 
 
 def read_image(component: str) -> bytes:
-    """An image of the lab's bundle, for `ctr images import`."""
+    """Return an image from the lab's bundle as an archive for `ctr images import`."""
     bundle = Bundle(build.bundle_path())
     return b"".join(bundle.image(bundle.catalog().image(component)))
 
 
 def prepare(machine: Machine, catalog: Catalog) -> None:
-    """A machine on which `kubeadm init` or `kubeadm join` can run."""
+    """Prepare a machine for `kubeadm init` or `kubeadm join`."""
     packages = subprocess.run(
         ("tar", "-c", "-C", debian_files("containerd"), *RUNTIME_FILES), capture_output=True, check=True
     )
@@ -160,7 +163,7 @@ def prepare(machine: Machine, catalog: Catalog) -> None:
 
 
 def debian_files(*packages: str) -> Path:
-    """The directory in which these packages of Debian's are unpacked."""
+    """Unpack these Debian packages and return the directory."""
     locked = lock.load()
     debian = lock.Debian(locked.debian.suites, locked.debian.security, packages)
     made = cache.cached(
@@ -172,10 +175,10 @@ def debian_files(*packages: str) -> Path:
 
 
 def _configure(cp: Machine, settings: Mapping[str, Any], domain: str, proxy_mode: str) -> None:
-    """A setting that is None is removed."""
+    """Write the kubeadm configuration. A setting whose value is None is removed."""
     init, cluster, kubelet = yaml.safe_load_all(cp.read(CONFIG) or b"")
     kubelet["evictionHard"] = dict.fromkeys(("nodefs.available", "imagefs.available"), "1Gi")  # a shared disk
-    kubelet["imageGCHighThresholdPercent"] = 100  # no registry gives an image back
+    kubelet["imageGCHighThresholdPercent"] = 100  # no registry is available to pull an image again
     if not cp.container:  # its CPU may be emulated
         init["timeouts"] = dict.fromkeys(("controlPlaneComponentHealthCheck", "kubernetesAPICall"), "15m")
     proxy = {**PROXY, "mode": proxy_mode}
@@ -193,7 +196,7 @@ def _named(document: Mapping[str, Any], machine: Machine, domain: str) -> dict[s
 
 
 def join_control_plane(lab: Lab, name: str, domain: str = "") -> None:
-    """`kubeadm join --control-plane` on a prepared machine."""
+    """Run `kubeadm join --control-plane` on a prepared machine."""
     found = machines.of(lab.name)
     key = found["cp-1"].run(*UPLOAD).split()[-1]
     plane = {"certificateKey": key, "localAPIEndpoint": {"advertiseAddress": found[name].address}}
@@ -201,7 +204,7 @@ def join_control_plane(lab: Lab, name: str, domain: str = "") -> None:
 
 
 def join_worker(lab: Lab, name: str, domain: str = "") -> None:
-    """`kubeadm token create` on the first control plane, and `kubeadm join` on a prepared machine."""
+    """Run `kubeadm token create` on the first control plane, then `kubeadm join` on a prepared machine."""
     found = machines.of(lab.name)
     _join(found["cp-1"], found[name], {}, domain)
 

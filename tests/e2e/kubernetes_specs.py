@@ -1,4 +1,4 @@
-"""Kubernetes' own specs, built from its sources, against a cluster of the lab."""
+"""Build the upstream Kubernetes e2e specs from source and run them against a lab cluster."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from tests.e2e.harness import Lab, Machine
 
 PROGRAMS = {"specs": "kubeboot.io/lab/conformance", "agnhost": "k8s.io/kubernetes/test/images/agnhost"}
 IMAGE = "registry.k8s.io/e2e-test-images/agnhost:2.66.1"
-"""What the specs' pods run."""
+"""The image that the specs' pods run."""
 
 
 def prepare(lab: Lab, directory: Path) -> Path:
-    """Build both programs, and give the specs' image to all machines; the directory of the programs."""
+    """Build both programs, import the test image on all machines, and return the programs' directory."""
     programs = component_programs.build("conformance", **PROGRAMS)
     data = image_archive.write(IMAGE, programs / "agnhost", directory, image_archive.SHELL)
     for machine in lab.machines:
@@ -24,13 +24,16 @@ def prepare(lab: Lab, directory: Path) -> Path:
 
 
 def run(programs: Path, cp: Machine, directory: Path, focus: str, *flags: str) -> int:
-    """Run those whose names contain `focus`, without SCTP; how many. They must pass."""
+    """Run the non-SCTP specs that match `focus`, assert that they pass, and return how many ran."""
     chosen = (f"--ginkgo.focus={focus}", "--ginkgo.skip=SCTP|sctp")
     return _run(programs / "specs", cp, directory, "--allowed-not-ready-nodes=0", *flags, *chosen)
 
 
 def run_kubeadms(cp: Machine, directory: Path) -> int:
-    """Run kubeadm's own suite, without the specs that need `--upload-certs`; how many. They must pass."""
+    """Run kubeadm's e2e suite, assert that it passes, and return how many specs ran.
+
+    The specs that need `--upload-certs` are skipped.
+    """
     program = component_programs.build_tests("conformance", "k8s.io/kubernetes/test/e2e_kubeadm")
     return _run(program, cp, directory, "--ginkgo.skip=copy-certs")
 

@@ -1,4 +1,4 @@
-"""A running IPv4 cluster gets IPv6: nobody notices, and a workstation that dies in between costs nothing."""
+"""Add IPv6 to a running IPv4 cluster without disruption, even if `up` is killed partway through."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = [
 ]
 
 REPLACED = "ipv6/range-worker-1:after-8:kill"
-"""The Node's object has been replaced, and the workstation has not heard of it."""
+"""Kills the run after the Node object is replaced, but before the workstation receives the result."""
 EXCEPT = (
     "kube-flannel-",
     "kube-proxy-",
@@ -31,7 +31,7 @@ EXCEPT = (
     "kube-scheduler-",
     "haproxy-cp-",
 )
-"""Pods that get new settings, and the scheduler, which may end when its API server does."""
+"""Pods that get new settings, and the scheduler, which may exit when its API server stops."""
 CLIENT = """
 while [ ! -e /root/stop ]; do
   curl -s -o /dev/null -m 5 "http://$1" || echo "$? $(date)" >>/root/failed
@@ -42,7 +42,7 @@ done
 
 
 def pods(cp: Machine) -> dict[str, tuple[Any, ...]]:
-    """UID, address and restarts of each pod."""
+    """Return the UID, IP address and restart count of each pod."""
     return {
         pod["metadata"]["name"]: (
             pod["metadata"]["uid"],
@@ -56,7 +56,7 @@ def pods(cp: Machine) -> dict[str, tuple[Any, ...]]:
 
 @contextlib.contextmanager
 def clients(lab: Lab, address: str) -> Iterator[None]:
-    """Ask a Service from each machine, ten times a second; no request may fail."""
+    """Send ten requests per second to a Service from each machine, and assert that none fails."""
     for machine in lab.machines:
         machine.run("sh", "-c", "cat >/root/client", stdin=CLIENT.encode())
         machine.run("systemd-run", "--unit=client", "sh", "/root/client", address)

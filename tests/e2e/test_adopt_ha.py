@@ -1,6 +1,7 @@
-"""Three control planes and two workers of kubeadm behind nginx: adopted, given back, adopted through kills.
+"""Adopt an HA kubeadm cluster, roll the adoption back, and adopt it again with repeated kills.
 
-These tests run in their order on the same machines.
+The cluster has three control planes behind nginx, and two workers. These tests run in order on the same
+machines.
 """
 
 from __future__ import annotations
@@ -56,25 +57,29 @@ VERSIONS = "jsonpath={range .items[*]}{.kind}/{.metadata.name} {.metadata.resour
 KINDS = "configmaps,secrets,services,serviceaccounts,clusterroles,clusterrolebindings,roles,rolebindings"
 HAPROXY = "https://127.0.0.1:8443"
 GAP = 3.5
-"""Seconds between two writes through a worker's haproxy."""
+"""Maximum seconds between two successful writes through a worker's haproxy."""
 RANDOM_KILLS = 10
 
 
 @pytest.fixture(scope="module")
 def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The cluster's inventory."""
+    """Create the cluster and return its inventory."""
     make_cluster(lab)
     return adoption.without(lab, tmp_path_factory.mktemp("inventory"), "lb-1")
 
 
 @pytest.fixture(scope="module")
 def decided(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
-    """The options that decide where control planes differ."""
+    """Return the options that resolve the differences between the control planes."""
     return ("--config", adoption.write_config(tmp_path_factory.mktemp("config") / "cluster.yaml", **DECIDED))
 
 
 def make_cluster(lab: Lab) -> None:
-    """All API servers have a flag and a variable; one has a further flag, one scheduler asks for memory."""
+    """Create a kubeadm cluster whose control planes differ.
+
+    All API servers have an extra flag and an environment variable. One API server has a second extra flag,
+    and one scheduler has a memory request.
+    """
     balancer, files = lab["lb-1"], kubeadm_cluster.debian_files("nginx", "libnginx-mod-stream")
     for path in ("usr/sbin/nginx", "usr/lib/nginx/modules/ngx_stream_module.so"):
         place = f"/opt/{path.rpartition('/')[2]}"
@@ -108,7 +113,7 @@ def objects(cp: Machine) -> set[str]:
     return set(kubectl(cp, "get", KINDS, "-A", "-o", VERSIONS).splitlines())
 
 
-def test_a_dry_run_names_the_differences_and_changes_nothing(
+def test_a_dry_run_reports_the_differences_and_changes_nothing(
     lab: Lab, cp: Machine, hosts: Path, decided: tuple[str, ...], tmp_path: Path
 ) -> None:
     before = adoption.files(lab), objects(cp)
@@ -125,7 +130,7 @@ def test_a_dry_run_names_the_differences_and_changes_nothing(
     assert (adoption.files(lab), objects(cp)) == before
 
 
-def test_a_dead_member_of_etcd_is_a_finding(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> None:
+def test_a_dead_etcd_member_blocks_the_adoption(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> None:
     lab["cp-3"].run("mv", ETCD, "/root/")
     eventually("its end", 120, lambda: not lab["cp-3"].run("pgrep", "-x", "etcd", check=False).out)
     refused = kubeboot(lab, "adopt", *decided, inventory=hosts, code=3).err
@@ -137,9 +142,10 @@ def test_a_dead_member_of_etcd_is_a_finding(lab: Lab, hosts: Path, decided: tupl
 
 @contextmanager
 def asking_kubelets(machine: Machine) -> Iterator[list[str]]:
-    """`logs` and `exec` with kubeadm's admin.conf; gives the errors.
+    """Run `kubectl logs` and `exec` repeatedly with kubeadm's admin.conf, and yield the list of errors.
 
-    They use the machine's haproxy once it is there: nginx also leads to API servers that are not ready.
+    The commands use the machine's haproxy once it is available, because nginx also forwards to API servers
+    that are not ready.
     """
     failed: list[str] = []
     verbs = itertools.cycle((("logs", "deployment/web"), ("exec", "deployment/web", "--", "sleep", "0")))
@@ -160,7 +166,7 @@ def has_haproxy(machine: Machine) -> bool:
 
 @pytest.fixture(scope="module")
 def adopted(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> tuple[set[str], dict[str, str]]:
-    """The files before an adoption under load, and the static pods after it."""
+    """Adopt the cluster under load. Return the file checksums before, and the static pod manifests after."""
     user, before, started = lab["worker-2"], adoption.files(lab), adoption.started(lab["cp-1"])
     with without_failed_requests(user), asking_kubelets(user) as failed, ThreadPoolExecutor(1) as beside:
         running = beside.submit(kubeboot, lab, "adopt", *decided, inventory=hosts)
@@ -178,14 +184,18 @@ def adopted(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> tuple[set[str], 
     return before, adoption.manifests(lab)
 
 
-def test_it_is_adopted_under_load(lab: Lab, hosts: Path, adopted: tuple[set[str], dict[str, str]]) -> None:
+def test_the_cluster_is_adopted_under_load(
+    lab: Lab, hosts: Path, adopted: tuple[set[str], dict[str, str]]
+) -> None:
     adoption.require_nothing_left(lab, *NAMES, inventory=hosts)
     for name in NAMES:
         for setting in ("--event-ttl=2h", "--request-timeout=70s", "GOGC", "memory: 99Mi"):
             assert setting in adopted[1][name]
 
 
-def test_it_is_given_back_as_it_was(lab: Lab, hosts: Path, adopted: tuple[set[str], dict[str, str]]) -> None:
+def test_undo_restores_the_original_kubeadm_cluster(
+    lab: Lab, hosts: Path, adopted: tuple[set[str], dict[str, str]]
+) -> None:
     with without_failed_requests(lab["worker-2"]):
         kubeboot(lab, "adopt", "--undo", inventory=hosts)
     assert adoption.files(lab) ^ adopted[0] == set()
@@ -193,7 +203,7 @@ def test_it_is_given_back_as_it_was(lab: Lab, hosts: Path, adopted: tuple[set[st
     assert "kubeboot" not in kubectl(lab["cp-1"], "get", "nodes", "--show-labels")
 
 
-def test_killed_anywhere_it_comes_to_the_same_end(
+def test_an_adoption_that_is_killed_repeatedly_gives_the_same_result(
     lab: Lab,
     hosts: Path,
     decided: tuple[str, ...],
@@ -222,7 +232,7 @@ def test_killed_anywhere_it_comes_to_the_same_end(
     adoption.require_nothing_left(lab, *NAMES, inventory=hosts)
 
 
-def test_kubeadms_own_suite_passes(cp: Machine, hosts: Path, tmp_path: Path) -> None:
+def test_the_kubeadm_e2e_suite_passes(cp: Machine, hosts: Path, tmp_path: Path) -> None:
     assert kubernetes_specs.run_kubeadms(cp, tmp_path) > 20
 
 
@@ -242,7 +252,7 @@ def test_machines_are_reset_and_join_again(lab: Lab, hosts: Path) -> None:
     )
 
 
-def test_doctor_names_a_kubelet_that_went_with_its_package(lab: Lab, hosts: Path) -> None:
+def test_doctor_reports_and_up_repairs_a_kubelet_whose_package_was_removed(lab: Lab, hosts: Path) -> None:
     worker = lab["worker-2"]
     worker.run("dpkg", "--remove", "kubelet")
     assert any("kubelet" in line for line in ill(worker)), ill(worker)

@@ -1,4 +1,7 @@
-"""The oldest minor, whose kubelets forget which pods are ready: a machine alone, then with two workers."""
+"""Adopt a cluster of the oldest minor version, whose kubelets lose pod readiness when they restart.
+
+The cluster first has a single machine, and then also two workers.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ def held(cp: Machine) -> str:
     return kubectl(cp, "get", "services", "-A", "-o", "jsonpath={..publishNotReadyAddresses}")
 
 
-def test_a_machine_alone_needs_no_inventory(lab: Lab, cp: Machine) -> None:
+def test_a_single_machine_is_adopted_without_an_inventory(lab: Lab, cp: Machine) -> None:
     kubeadm_cluster.make(dataclasses.replace(lab, machines=(cp,)), OLDEST)
     adoption.deploy(cp, "alone", 1, ALONE_PORT)
     before, started = adoption.files(lab), adoption.started(cp)
@@ -40,7 +43,7 @@ def test_a_machine_alone_needs_no_inventory(lab: Lab, cp: Machine) -> None:
     assert (adoption.files(lab) ^ before, adoption.started(cp), held(cp)) == (set(), started, "")
 
 
-def test_with_two_workers_no_service_notices(lab: Lab, cp: Machine) -> None:
+def test_adoption_with_two_workers_disrupts_no_service(lab: Lab, cp: Machine) -> None:
     for name in ("worker-1", "worker-2"):
         kubeadm_cluster.prepare(machines.of(lab.name)[name], kubeadm_cluster.read_catalog(OLDEST))
         kubeadm_cluster.join_worker(lab, name)

@@ -1,6 +1,6 @@
-"""A cluster of kubeadm with its owner's haproxy and keepalived, etcd, pod network and static pod.
+"""Adopt a kubeadm cluster with user-managed haproxy, keepalived, etcd, pod network and static pod.
 
-These tests run in their order on the same machines.
+These tests run in order on the same machines.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ systemd-run /opt/etcd --data-dir /var/lib/etcd/own --client-cert-auth --trusted-
   --listen-client-urls https://$1:2379 --advertise-client-urls https://$1:2379
 """
 NEWER_COREDNS = "CoreDNSUnsupportedPlugins,CoreDNSMigration"
-"""The lab has a version that kubeadm does not know yet."""
+"""The lab has a CoreDNS version that kubeadm does not know yet."""
 CLIENT = {"caFile": "ca.crt", "certFile": "client.crt", "keyFile": "client.key"}
 
 
@@ -103,7 +103,7 @@ def static_pod(name: str, image: str, source: str, target: str, **container: obj
 
 
 def install_balancer(lab: Lab, machine: Machine) -> None:
-    """As kubeadm's docs/ha-considerations.md has it."""
+    """Install haproxy and keepalived as described in kubeadm's docs/ha-considerations.md."""
     catalog, config = kubeadm_cluster.read_catalog(OLD), "/usr/local/etc/haproxy/haproxy.cfg"
     servers = "\n".join(f"  server {name} {lab[name].address}:6443" for name in PLANES)
     write(machine, "/etc/haproxy/haproxy.cfg", HAPROXY % servers)
@@ -121,7 +121,7 @@ def install_balancer(lab: Lab, machine: Machine) -> None:
 
 
 def install_network(lab: Lab, machine: Machine) -> None:
-    """The bridge plugin, and static routes."""
+    """Install a pod network that uses the bridge plugin and static routes."""
     write(machine, "/etc/cni/net.d/10-own.conflist", PLUGINS % (BRIDGE, RANGES[machine.name]))
     others = (name for name in RANGES if name != machine.name)
     routes = (f"ExecStart=ip route replace {RANGES[name]} via {lab[name].address}" for name in others)
@@ -132,7 +132,7 @@ def install_network(lab: Lab, machine: Machine) -> None:
 
 
 def make_cluster(lab: Lab) -> None:
-    """`reader` mounts admin.conf, as kube-vip does."""
+    """Create the kubeadm cluster. The static pod `reader` mounts admin.conf, as kube-vip does."""
     etcd = lab["etcd-1"]
     etcd.run("install", "/dev/stdin", "/opt/etcd", stdin=machines.executable("etcd", OLD).read_bytes())
     etcd.run("sh", "-c", ETCD_PKI, "sh", etcd.address)
@@ -168,14 +168,14 @@ def make_cluster(lab: Lab) -> None:
 
 @pytest.fixture(scope="module")
 def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The cluster's inventory: its etcd is no machine of it."""
+    """Create the cluster and return its inventory, which excludes the etcd machine."""
     make_cluster(lab)
     return adoption.without(lab, tmp_path_factory.mktemp("inventory"), "etcd-1")
 
 
 @pytest.fixture(scope="module")
 def external(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
-    """The options that the finding names."""
+    """Return the options that the finding recommends."""
     path = tmp_path_factory.mktemp("config") / "cluster.yaml"
     return ("--config", adoption.write_config(path, loadBalancer={"mode": "external"}))
 
@@ -184,7 +184,7 @@ def own_files(lab: Lab) -> set[str]:
     return {line for line in adoption.files(lab) if line.endswith((*OWN, "haproxy.cfg", "10-own.conflist"))}
 
 
-def test_the_names_and_the_port_of_its_pods_are_a_finding(lab: Lab, hosts: Path) -> None:
+def test_conflicting_static_pod_names_and_port_block_the_adoption(lab: Lab, hosts: Path) -> None:
     before = adoption.files(lab)
     refused = kubeboot(lab, "adopt", inventory=hosts, code=3).err
     for text in ("haproxy.yaml", "keepalived.yaml", "8443", "loadBalancer: {mode: external}"):
@@ -192,7 +192,7 @@ def test_the_names_and_the_port_of_its_pods_are_a_finding(lab: Lab, hosts: Path)
     assert adoption.files(lab) == before
 
 
-def test_half_way_it_is_given_back(
+def test_a_partial_adoption_is_rolled_back(
     lab: Lab, cp: Machine, hosts: Path, external: tuple[str, ...], tmp_path: Path
 ) -> None:
     def is_at_the_third(event: Event) -> bool:
@@ -208,7 +208,7 @@ def test_half_way_it_is_given_back(
     cp.run("kubeadm", "upgrade", "plan", OLD, f"--ignore-preflight-errors={NEWER_COREDNS}")
 
 
-def test_the_virtual_address_answers_throughout(
+def test_the_virtual_ip_responds_throughout_the_adoption(
     lab: Lab, cp: Machine, hosts: Path, external: tuple[str, ...]
 ) -> None:
     before, started = own_files(lab), adoption.started(cp)
@@ -230,7 +230,9 @@ def test_a_static_pod_that_mounts_admin_conf_gets_the_renewed_one(lab: Lab, host
     eventually("its restart", 120, lambda: machine.run(*asked, check=False).out == renewed)
 
 
-def test_its_network_stays_through_a_reboot_and_an_upgrade(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_user_managed_pod_network_survives_a_reboot_and_an_upgrade(
+    lab: Lab, cp: Machine, hosts: Path
+) -> None:
     before, worker = own_files(lab), lab["worker-1"]
     for verb in ("stop", "start"):
         power(lab, worker, verb)

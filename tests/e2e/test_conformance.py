@@ -1,4 +1,4 @@
-"""Kubernetes' own specs of NetworkPolicy."""
+"""The upstream Kubernetes e2e specs for NetworkPolicy."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.e2e.test_cluster import join_command
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 
 
-def test_the_specs_of_network_policies_pass(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+def test_the_network_policy_specs_pass(lab: Lab, cp: Machine, tmp_path: Path) -> None:
     cp.run("kubeboot", "init")
     lab["worker-1"].run(*join_command(cp))
     programs = kubernetes_specs.prepare(lab, tmp_path)

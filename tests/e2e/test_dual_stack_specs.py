@@ -1,4 +1,4 @@
-"""Kubernetes' own specs of dual stack."""
+"""The upstream Kubernetes e2e specs for dual-stack networking."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = [
 ]
 
 
-def test_the_specs_of_dual_stack_pass(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+def test_the_dual_stack_specs_pass(lab: Lab, cp: Machine, tmp_path: Path) -> None:
     config = tmp_path / "cluster.yaml"
     config.write_text(DUAL_STACK)
     kubeboot(lab, "up", "--config", str(config))

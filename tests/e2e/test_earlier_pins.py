@@ -1,4 +1,4 @@
-"""A cluster with the versions that an earlier kubeboot pinned gets today's, while somebody uses it."""
+"""Update a cluster from the versions that an earlier kubeboot pinned to the current ones, while in use."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def old_bundle() -> Path:
 
 
 def running(lab: Lab) -> set[str]:
-    """The images of all pods, and the Nodes' container runtimes."""
+    """Return the images of all pods and the container runtime versions of all Nodes."""
     found = json.loads(kubectl(lab["cp-1"], "get", "pods,nodes", "-A", "-o", "json"))["items"]
     images = {each["image"] for item in found for each in item["spec"].get("containers", ())}
     return images | {
@@ -39,7 +39,7 @@ def running(lab: Lab) -> set[str]:
 
 
 def with_new_pins(old_bundle: Path, directory: Path) -> Path:
-    """A bundle of today's pins with the old Kubernetes patch, as `up` downloads them for this cluster."""
+    """Build a bundle of the current pins and the old Kubernetes patch, as `up` would download them."""
     old, new = Bundle(old_bundle), build.contents(LOCKED, directory)
 
     def blob(digest: str) -> Blob:
@@ -64,7 +64,7 @@ def with_new_pins(old_bundle: Path, directory: Path) -> Path:
     return directory / "new-pins.bundle"
 
 
-def test_the_earlier_kubeboot_makes_it(lab: Lab, old_bundle: Path) -> None:
+def test_the_earlier_kubeboot_creates_the_cluster(lab: Lab, old_bundle: Path) -> None:
     earlier.share_bundle(lab, old_bundle)
     for machine in lab.machines:
         earlier.install(machine, earlier.BEFORE_NEW_PINS, earlier.HEAD)
@@ -78,17 +78,17 @@ def test_the_earlier_kubeboot_makes_it(lab: Lab, old_bundle: Path) -> None:
     assert set(versions(lab).values()) == {OLD}
 
 
-def test_with_its_own_bundle_it_keeps_its_versions(lab: Lab, old_bundle: Path) -> None:
+def test_up_with_the_old_bundle_keeps_the_old_versions(lab: Lab, old_bundle: Path) -> None:
     before = running(lab)
     kubeboot(lab, "up", "--bundle", str(old_bundle))
     assert running(lab) == before
 
 
-def test_up_gives_it_the_new_pins_without_a_failed_request(
+def test_up_installs_the_newly_pinned_versions_without_a_failed_request(
     lab: Lab, old_bundle: Path, tmp_path: Path
 ) -> None:
     bundle = with_new_pins(old_bundle, tmp_path)
-    web_image = Bundle(bundle).catalog().image("httpd")  # the earlier bundle has another one
+    web_image = Bundle(bundle).catalog().image("httpd")  # the earlier bundle has a different image
     for machine in lab.machines:
         machine.run(
             "ctr", "-n", "k8s.io", "images", "import", "-", stdin=b"".join(Bundle(bundle).image(web_image))
@@ -102,7 +102,7 @@ def test_up_gives_it_the_new_pins_without_a_failed_request(
     assert api.gap < 5
 
 
-def test_upgrade_gives_it_the_new_patch_without_a_failed_request(lab: Lab) -> None:
+def test_upgrade_installs_the_new_patch_release_without_a_failed_request(lab: Lab) -> None:
     kubectl(lab["cp-1"], "delete", "configmaps", "-l", "by=user")
     with in_use(lab) as (web, api):
         kubeboot(lab, "upgrade", "apply", "1.37", before=2)

@@ -1,4 +1,4 @@
-"""etcd's data on real machines: saved, damaged, restored; the quorum lost for good; all power gone."""
+"""etcd on real machines: snapshots, corrupted data, restores, permanent quorum loss and a power outage."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from tests.e2e.test_ha import eventually, kubectl
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=5)]
 
 COLD = 90.0
-"""Seconds from the last boot until every Node is Ready and DNS answers."""
+"""Maximum seconds from the last boot until every Node is Ready and DNS responds."""
 FILE = "/root/etcd.db"
 MANUAL = Path(__file__).parents[2] / "docs" / "backup.md"
 PLACE = "recover/alone:after-1"
-"""The manifest with --force-new-cluster is written."""
+"""The failure injection point just after the manifest with --force-new-cluster is written."""
 RESOLVE = (
     "import socket; s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.settimeout(1);"
     r"q = b'\0\7\1\0\0\1\0\0\0\0\0\0\nkubernetes\7default\3svc\7cluster\5local\0\0\1\0\1';"
@@ -32,7 +32,7 @@ RESOLVE = (
 
 @pytest.fixture(scope="module")
 def cp(lab: Lab) -> Machine:
-    """The first control plane, of a cluster of three."""
+    """Create a cluster of three control planes and return the first one."""
     first = lab["cp-1"]
     command = first.run("kubeboot", "init", "--upload-certs").out.splitlines()[1].split()
     together(lab, ("cp-2", "cp-3"), *command)
@@ -66,14 +66,14 @@ def configmaps(machine: Machine) -> set[str]:
     return set(kubectl(machine, "get", "configmaps", "-o", "name").split())
 
 
-def test_status_tells_what_etcd_could_lose(cp: Machine) -> None:
+def test_status_reports_how_many_members_etcd_can_lose(cp: Machine) -> None:
     found = status(cp)
     assert (found["healthy"], found["voters"], found["survivesLossOf"]) == (True, 3, 1)
     shown = cp.run("kubeboot", "etcd", "status").out
     assert "survives the loss of 1 more member" in shown and "leader" in shown
 
 
-def test_a_full_disk_keeps_no_half_of_a_snapshot(cp: Machine) -> None:
+def test_a_full_disk_leaves_no_partial_snapshot(cp: Machine) -> None:
     cp.run("mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", "/mnt")
     done = cp.run("kubeboot", "etcd", "snapshot", "save", "/mnt/etcd.db", check=False)
     assert done.code == 1 and "no space left" in done.err and "KB_DISK" in done.err, done.err
@@ -81,7 +81,7 @@ def test_a_full_disk_keeps_no_half_of_a_snapshot(cp: Machine) -> None:
     cp.run("umount", "/mnt")
 
 
-def test_what_was_saved_comes_back_and_what_came_later_is_gone(lab: Lab, cp: Machine) -> None:
+def test_a_restore_recovers_saved_data_and_discards_later_changes(lab: Lab, cp: Machine) -> None:
     kubectl(cp, "create", "configmap", "kept")
     saved = json.loads(lab["cp-2"].run("kubeboot", "etcd", "snapshot", "save", FILE, "-o", "json").out)
     assert sorted(saved["members"]) == ["cp-1", "cp-2", "cp-3"] and saved["revision"] > 100
@@ -104,13 +104,13 @@ def test_what_was_saved_comes_back_and_what_came_later_is_gone(lab: Lab, cp: Mac
 
 
 def scaled(cp: Machine, replicas: int) -> bool:
-    """Controllers follow, whose watches began before the restore."""
+    """Scale CoreDNS and return whether the controllers, whose watches predate the restore, reacted."""
     kubectl(cp, "-n", "kube-system", "scale", "deployment/coredns", f"--replicas={replicas}")
     shown = kubectl(cp, "-n", "kube-system", "get", "deployment/coredns", "-o", "jsonpath={.status.replicas}")
     return shown == str(replicas)
 
 
-def test_damaged_data_is_replaced(lab: Lab, cp: Machine) -> None:
+def test_a_restore_replaces_corrupted_data(lab: Lab, cp: Machine) -> None:
     together(lab, ("cp-2", "cp-3"), "kubeboot", "reset", "--yes")
     kubectl(cp, "create", "configmap", "later")
     cp.run("sh", "-c", "head -c 100000 /dev/zero >/var/lib/etcd/member/snap/db; pkill -x etcd")
@@ -126,7 +126,7 @@ def test_the_other_control_planes_join_again(lab: Lab, cp: Machine) -> None:
     assert done.code == 7 and "KB_ETCD_HAS_QUORUM" in done.err
 
 
-def test_one_of_three_goes_on_alone(lab: Lab, cp: Machine) -> None:
+def test_recover_turns_the_last_of_three_members_into_a_single_member_cluster(lab: Lab, cp: Machine) -> None:
     kubectl(cp, "create", "configmap", "survives")
     power(lab, "kill", "cp-2", "cp-3")
     eventually("the quorum is lost", 30, lambda: status(cp)["hasQuorum"] is False)
@@ -147,7 +147,7 @@ def test_one_of_three_goes_on_alone(lab: Lab, cp: Machine) -> None:
 
 
 def test_a_restore_after_the_recovery_raises_the_revision(cp: Machine) -> None:
-    """What docs/backup.md advises for a member that had fallen behind."""
+    """docs/backup.md recommends this procedure for a member that had fallen behind."""
     began = time.time()
     cp.run("kubeboot", "etcd", "snapshot", "save", "/var/tmp/recovered.db")
     cp.run("kubeboot", "etcd", "snapshot", "restore", "/var/tmp/recovered.db", "--yes")
@@ -163,7 +163,7 @@ def test_new_control_planes_replace_the_lost_ones(lab: Lab, cp: Machine) -> None
     assert (status(cp)["survivesLossOf"], status(cp)["healthy"]) == (1, True)
 
 
-def test_a_lost_machine_that_boots_again_is_kept_out(lab: Lab, cp: Machine) -> None:
+def test_a_lost_machine_that_boots_again_does_not_rejoin_etcd(lab: Lab, cp: Machine) -> None:
     power(lab, "start", "cp-2")
     time.sleep(20)
     assert members(cp) == dict.fromkeys(("cp-1", "cp-4", "cp-5"), True)
@@ -171,7 +171,9 @@ def test_a_lost_machine_that_boots_again_is_kept_out(lab: Lab, cp: Machine) -> N
 
 
 @pytest.mark.parametrize("order", [("cp-5", "cp-4", "cp-1")])
-def test_all_come_back_by_themselves(lab: Lab, cp: Machine, order: tuple[str, ...]) -> None:
+def test_the_cluster_recovers_automatically_after_a_power_outage(
+    lab: Lab, cp: Machine, order: tuple[str, ...]
+) -> None:
     power(lab, "kill", *order)
     boots = {}
     for name in order:
@@ -187,13 +189,16 @@ def test_all_come_back_by_themselves(lab: Lab, cp: Machine, order: tuple[str, ..
 
 
 def inside(lab: Lab, name: str, *argv: str, timeout: float = 20) -> subprocess.CompletedProcess[str]:
-    """Not by SSH: the connection died with the machine."""
+    """Run a command with `docker exec`, because the SSH connection was lost when the machine was killed."""
     machine = ("docker", "exec", "--workdir", "/root", f"kubeboot-{lab.name}-{name}")
     return subprocess.run((*machine, *argv), capture_output=True, text=True, timeout=timeout)
 
 
 def all_ready(lab: Lab, boots: dict[str, float]) -> bool:
-    """Ready, and said so after the boot: etcd remembers what was so before."""
+    """Return whether each Node is Ready and has renewed its Lease since it booted.
+
+    The Ready condition alone is not enough, because etcd still has the status from before the boot.
+    """
     admin = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "--request-timeout=3s")
     done = inside(lab, "cp-4", *admin, "get", "nodes,leases", "-A", "-o", "json")
     if done.returncode:
@@ -218,8 +223,8 @@ def answers(lab: Lab, name: str) -> bool:
     return inside(lab, name, "python3", "-c", RESOLVE).returncode == 0
 
 
-def test_a_member_without_its_disk_starts_no_old_copy_and_returns_with_it(lab: Lab) -> None:
-    """Its data moved to another disk, which is not mounted at the next boot."""
+def test_etcd_does_not_start_on_stale_data_and_recovers_once_its_disk_is_mounted(lab: Lab) -> None:
+    """The member's data is moved to another disk, which is not mounted at the next boot."""
     manifest = "/etc/kubernetes/manifests/etcd.yaml"
     move = (
         f"mv {manifest} /root/ && while pgrep -x etcd; do sleep 1; done; mkdir /srv/disk && "
@@ -241,8 +246,8 @@ def test_a_member_without_its_disk_starts_no_old_copy_and_returns_with_it(lab: L
     eventually("etcd is back by itself", 180, lambda: status(lab["cp-4"])["healthy"] is True)
 
 
-def test_a_new_machine_takes_the_place_of_all_that_are_gone(lab: Lab) -> None:
-    """By the commands of the manual, each as it is written there."""
+def test_a_new_machine_restores_the_cluster_after_all_control_planes_are_lost(lab: Lab) -> None:
+    """Run the commands in docs/backup.md exactly as they are written."""
     for command in ("kubeboot etcd snapshot save etcd.db --force", "tar -C /etc/kubernetes -cf pki.tar pki"):
         assert inside(lab, "cp-1", *command.split()).returncode == 0
     power(lab, "start", "cp-3")
@@ -258,7 +263,7 @@ def test_a_new_machine_takes_the_place_of_all_that_are_gone(lab: Lab) -> None:
         assert done.returncode == 0, f"{command}\n{done.stdout}\n{done.stderr}"
         said += done.stderr
     assert all(f"kubeboot node remove {name}" in said for name in ("cp-1", "cp-4", "cp-5"))
-    for name in ("cp-4", "cp-5"):  # the manual names one
+    for name in ("cp-4", "cp-5"):  # docs/backup.md removes only one node
         assert inside(lab, "cp-3", "kubeboot", "node", "remove", name, timeout=200).returncode == 0
     admin = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "get", "nodes,configmaps", "-o", "name")
     found = inside(lab, "cp-3", *admin).stdout.split()

@@ -1,4 +1,4 @@
-"""etcd elsewhere: on three machines of its own that kubeboot makes, and one that is not kubeboot's at all."""
+"""etcd outside the control planes: on three dedicated machines that kubeboot manages, and external etcd."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = [
 ADMIN = "/etc/kubernetes/admin.conf"
 ETCD = ("etcd-1", "etcd-2", "etcd-3")
 WITHIN = 10.0
-"""Seconds until a write is taken again after a member has died; `tests/bench/failover` has the bar."""
+"""Maximum seconds until writes succeed after a member dies. The target is in `tests/bench/failover`."""
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def kubectl(machine: Machine, *argv: str, check: bool = True) -> str:
 
 
 def configmaps(machine: Machine) -> set[str]:
-    """None while the API does not answer."""
+    """Return the ConfigMap names, or an empty set while the API is unavailable."""
     return set(kubectl(machine, "get", "configmaps", "-o", "name", check=False).split())
 
 
@@ -66,7 +66,7 @@ def test_two_more_machines_join_etcd_at_the_same_time(lab: Lab, first: None) -> 
     assert members(lab["etcd-2"]) == dict.fromkeys(ETCD, True)
 
 
-def test_nobody_else_reads_the_keys_and_nobody_reaches_the_kubelet(lab: Lab, first: None) -> None:
+def test_keys_are_private_and_the_kubelet_port_is_closed(lab: Lab, first: None) -> None:
     machine = lab["etcd-2"]
     keys = machine.run("find", "/etc/kubernetes", "-name", "*.key", "-perm", "/077").out
     listening = machine.run("ss", "-Hltn", "sport = :10250").out
@@ -82,7 +82,7 @@ def test_a_second_run_changes_nothing(lab: Lab, first: None) -> None:
     assert [json.loads(out.splitlines()[-1])["changed"] for out in (again, joined)] == [0, 0]
 
 
-def test_doctor_finds_these_machines_well(lab: Lab, first: None) -> None:
+def test_doctor_reports_no_errors_on_dedicated_etcd_machines(lab: Lab, first: None) -> None:
     for name in ETCD:
         done = lab[name].run("kubeboot", "doctor", "-o", "json", check=False)
         found = [f for f in json.loads(done.out.splitlines()[-1])["findings"] if f["level"] == "error"]
@@ -91,7 +91,7 @@ def test_doctor_finds_these_machines_well(lab: Lab, first: None) -> None:
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab, first: None) -> list[str]:
-    """Two control planes and a worker on it; the join commands."""
+    """Create two control planes and a worker that use the dedicated etcd. Return the join commands."""
     access = exported(lab["etcd-3"], "control-planes")
     argv = ("kubeboot", "init", "--upload-certs", "--external-etcd", "-")
     began = time.monotonic()
@@ -105,7 +105,7 @@ def cluster(lab: Lab, first: None) -> list[str]:
     return lines
 
 
-def test_control_planes_share_the_way_into_etcd_and_have_none_of_their_own(
+def test_control_planes_use_the_same_etcd_endpoints_and_run_no_local_etcd(
     lab: Lab, cluster: list[str]
 ) -> None:
     for name in ("cp-1", "cp-2"):
@@ -131,7 +131,7 @@ def test_a_rerun_and_doctor_find_nothing_to_do(lab: Lab, cluster: list[str]) -> 
         time.sleep(2)
 
 
-def test_writes_go_on_when_a_member_dies(lab: Lab, cluster: list[str]) -> None:
+def test_writes_continue_when_a_member_dies(lab: Lab, cluster: list[str]) -> None:
     kubectl(lab["cp-1"], "create", "configmap", "before")
     subprocess.run(("docker", "kill", f"kubeboot-{lab.name}-etcd-1"), check=True, stdout=subprocess.DEVNULL)
     died = time.monotonic()
@@ -148,7 +148,7 @@ def test_writes_go_on_when_a_member_dies(lab: Lab, cluster: list[str]) -> None:
     assert "before" in kubectl(lab["cp-2"], "get", "configmaps", "-o", "name")
 
 
-def test_what_would_break_the_quorum_is_refused_and_the_dead_one_replaced(
+def test_a_reset_that_would_break_quorum_is_refused_and_the_dead_member_is_replaced(
     lab: Lab, cluster: list[str]
 ) -> None:
     refused = lab["etcd-2"].run("kubeboot", "reset", "--yes", check=False)
@@ -163,7 +163,7 @@ def test_what_would_break_the_quorum_is_refused_and_the_dead_one_replaced(
     assert lab["etcd-4"].address in manifest and lab["etcd-1"].address not in manifest
 
 
-def test_a_member_that_is_reset_leaves_first_and_leaves_nothing(
+def test_reset_removes_the_member_from_etcd_and_leaves_the_machine_clean(
     lab: Lab, cluster: list[str], before: dict[str, str]
 ) -> None:
     lab["etcd-3"].run("kubeboot", "reset", "--yes")
@@ -172,7 +172,7 @@ def test_a_member_that_is_reset_leaves_first_and_leaves_nothing(
     assert kubectl(lab["cp-2"], "get", "--raw", "/readyz") == "ok"
 
 
-def test_another_cluster_is_kept_out_of_it(lab: Lab, cluster: list[str]) -> None:
+def test_a_second_cluster_cannot_use_the_same_etcd(lab: Lab, cluster: list[str]) -> None:
     lab["cp-2"].run("kubeboot", "reset", "--yes")
     nodes = kubectl(lab["cp-1"], "get", "nodes", "-o", "name").split()
     assert sorted(nodes) == ["node/cp-1", "node/worker-1"]
@@ -184,8 +184,8 @@ def test_another_cluster_is_kept_out_of_it(lab: Lab, cluster: list[str]) -> None
 SAVED = "/root/etcd.db"
 
 
-def test_these_machines_take_the_cluster_back_to_a_snapshot(lab: Lab, cluster: list[str]) -> None:
-    """Its API server goes on meanwhile, and is not told."""
+def test_a_snapshot_is_restored_on_dedicated_etcd_machines(lab: Lab, cluster: list[str]) -> None:
+    """The API server keeps running during the restore and is not notified."""
     etcd, cp = lab["etcd-2"], lab["cp-1"]
     assert (status(etcd)["voters"], status(etcd)["survivesLossOf"]) == (2, 0)
     kubectl(cp, "create", "configmap", "kept")
@@ -202,7 +202,7 @@ def test_these_machines_take_the_cluster_back_to_a_snapshot(lab: Lab, cluster: l
     eventually("a Deployment changes", 60, lambda: scaled(cp, 3))
 
 
-def test_the_other_machine_joins_again_and_when_it_dies_one_goes_on_alone(
+def test_the_other_member_rejoins_and_recover_restores_quorum_after_it_dies(
     lab: Lab, cluster: list[str]
 ) -> None:
     etcd, other, cp = lab["etcd-2"], lab["etcd-4"], lab["cp-1"]
@@ -224,8 +224,11 @@ def test_the_other_machine_joins_again_and_when_it_dies_one_goes_on_alone(
 FOREIGN = "/srv/etcd"
 
 
-def test_an_etcd_that_is_not_kubeboots(lab: Lab) -> None:
-    """Its own authority, its own place, a kubeadm document: a process on a machine that was reset above."""
+def test_init_uses_an_external_etcd_that_kubeboot_does_not_manage(lab: Lab) -> None:
+    """The external etcd has its own CA and directory, and is specified in a kubeadm configuration.
+
+    It runs as a plain process on a machine that an earlier test reset.
+    """
     machine, cp = lab["etcd-3"], lab["cp-2"]
     signer = bare.authority("somebody's")
     names = (machine.address, "127.0.0.1")

@@ -1,7 +1,7 @@
-"""The Gateway API's own conformance suite against the addon's Contour and Envoy.
+"""Run the Gateway API conformance suite against the addon's Contour and Envoy.
 
-The suite makes many Gateways, of which the addon has one. So Contour's own provisioner makes them, with the
-addon's images, as in the runs whose results upstream publishes.
+The suite creates many Gateways, but the addon has only one. Contour's Gateway provisioner therefore deploys
+them with the addon's images, as in the runs whose results upstream publishes.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ PROGRAMS = {
     "echo-basic": "sigs.k8s.io/gateway-api/conformance/echo-basic",
 }
 ECHO = "gcr.io/k8s-staging-gateway-api/echo-basic:v20240412-v1.0.0-394-g40c666fd"
-"""What the suite's pods run."""
+"""The image that the suite's pods run."""
 CLASS = """\
 apiVersion: projectcontour.io/v1alpha1
 kind: ContourDeployment
@@ -45,19 +45,19 @@ SKIPPED = (
     "HTTPRouteInvalidParentRefSectionNameNotMatchingPort",
     "HTTPRouteHTTPSListener",
 )
-"""Contour's own runs leave these out, and this feature."""
+"""Contour's upstream runs skip these tests, and exempt the feature below."""
 EXEMPT = "HTTPRouteRequestPercentageMirror"
 
 
 @pytest.fixture(scope="module")
 def programs() -> Path:
-    """The directory of the suite and of its server."""
+    """Build the suite and its echo server, and return their directory."""
     return component_programs.build("gateway-conformance", **PROGRAMS)
 
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab, programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Machine:
-    """A machine with Contour's provisioner, and an address for each Gateway."""
+    """Return a single-machine cluster with Contour's provisioner and an address pool for the Gateways."""
     cp, contour = lab["cp-1"], component_programs.module_files("contour", "github.com/projectcontour/contour")
     cp.run("kubeboot", "init", "--single")
     image = image_archive.write(ECHO, programs / "echo-basic", tmp_path_factory.mktemp("image"))
@@ -74,11 +74,11 @@ def cluster(lab: Lab, programs: Path, tmp_path_factory: pytest.TempPathFactory) 
 
 
 @pytest.mark.parametrize(("profile", "core", "extended"), [("TLS", 11, 0), ("GRPC", 12, 0), ("HTTP", 32, 21)])
-def test_no_fewer_tests_pass_than_in_upstreams_report(
+def test_at_least_as_many_tests_pass_as_in_the_upstream_report(
     cluster: Machine, programs: Path, tmp_path: Path, profile: str, core: int, extended: int
 ) -> None:
-    """`core`, `extended`: how many Contour 1.33.0 has passed."""
-    # the pods of the profile before may take five minutes to end, while clients are connected to them
+    """`core` and `extended` are the numbers of tests that Contour 1.33.0 passed."""
+    # the previous profile's pods may take five minutes to terminate while clients are connected
     kubectl(cluster, "delete", "namespace", "-l", "gateway-conformance", "--timeout=360s")
     config, report = tmp_path / "admin.conf", tmp_path / "report.yaml"
     config.write_text(cluster.run("kubeboot", "kubeconfig").out)

@@ -1,6 +1,6 @@
-"""What else ends a run: Ctrl-C, a full disk, an API server that goes, a power cut; and drift when none runs.
+"""Runs interrupted by Ctrl-C, a full disk, an API server crash or a power cut, and drift between runs.
 
-After each of them the same command makes what a clean run makes (tests/e2e/picture.py).
+In each case, repeating the command must give the same result as an uninterrupted run (tests/e2e/picture.py).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ until [ -e "$there" ] || ! kill -0 $pid; do sleep 0.02; done
 eval "$evil"
 wait $pid; code=$?; cat /root/err >&2; rm -f /root/out /root/err; exit $code
 """
-"""Run a command, and do something to it once a file is there."""
+"""Runs a command, and executes a disruptive action as soon as a given file exists."""
 SERVES = "until curl -sk https://127.0.0.1:6443/readyz | grep -q ok; do sleep 0.1; done"
 STALE = """
 cd /etc/systemd/system/kubelet.service.d && file=$(grep -l KUBEBOOT_INPUTS *) && cp -p "$file" /root/kept
@@ -38,7 +38,7 @@ sed -i 's/KUBEBOOT_INPUTS=.*/KUBEBOOT_INPUTS=old/' "$file"
 systemctl daemon-reload && systemctl restart kubelet
 cp -p /root/kept "$file" && rm /root/kept && systemctl daemon-reload
 """
-"""The kubelet runs with what it was told before its files were as they are."""
+"""Leaves the kubelet running with a configuration that is older than its files on disk."""
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +48,7 @@ def clean(cp: Machine) -> Trial:
 
 @pytest.fixture
 def first(clean: Trial) -> Iterator[Trial]:
-    """The next test finds the machine as it was, whatever has become of this one."""
+    """Reset the machine after the test, whatever its outcome, so that the next test starts clean."""
     yield clean
     clean.machine.run(*killing.RESET, check=False)
 
@@ -59,7 +59,7 @@ def meanwhile(machine: Machine, there: str, evil: str, *command: str) -> Done:
     return done
 
 
-def test_ctrl_c_once_ends_what_is_being_done_and_says_how_to_go_on(first: Trial) -> None:
+def test_one_ctrl_c_finishes_the_current_steps_and_prints_how_to_resume(first: Trial) -> None:
     done = meanwhile(first.machine, ETCD, "kill -INT $pid", *INIT)
     assert done.code == 130, done.err
     assert "stopping after the current steps" in done.err
@@ -68,7 +68,7 @@ def test_ctrl_c_once_ends_what_is_being_done_and_says_how_to_go_on(first: Trial)
     first.back()
 
 
-def test_a_second_init_at_the_same_time_is_told_who_and_where(first: Trial) -> None:
+def test_a_concurrent_init_is_refused_and_reports_the_running_process_and_step(first: Trial) -> None:
     other = "kubeboot init 2>/root/other; echo $? >>/root/other"
     done = meanwhile(first.machine, ETCD, other, *INIT)
     *said, code = first.machine.run("sh", "-c", "cat /root/other; rm /root/other").out.splitlines()
@@ -79,7 +79,7 @@ def test_a_second_init_at_the_same_time_is_told_who_and_where(first: Trial) -> N
     first.back()
 
 
-def test_ctrl_c_twice_ends_it_at_once(first: Trial) -> None:
+def test_a_second_ctrl_c_exits_immediately(first: Trial) -> None:
     done = meanwhile(first.machine, ETCD, "kill -INT $pid; sleep 0.3; kill -INT $pid", *INIT)
     assert done.code == 130, done.err
     first.again()
@@ -94,7 +94,9 @@ def test_ctrl_c_twice_ends_it_at_once(first: Trial) -> None:
         ("/var/lib/kubeboot", "12k", "16m"),
     ],
 )
-def test_a_disk_that_fills_up(first: Trial, point: str, small: str, large: str) -> None:
+def test_init_reports_a_full_disk_and_succeeds_once_there_is_space(
+    first: Trial, point: str, small: str, large: str
+) -> None:
     cp = first.machine
     with mounted(cp, point, small):
         bare = snapshot(cp)
@@ -113,7 +115,7 @@ def test_a_disk_that_fills_up(first: Trial, point: str, small: str, large: str) 
 
 @contextmanager
 def mounted(machine: Machine, point: str, size: str) -> Iterator[None]:
-    """A small disk of its own, until the machine has been reset."""
+    """Mount a small tmpfs at `point` during the block, then reset the machine and unmount the tmpfs."""
     there = machine.run("test", "-d", point, check=False).code == 0
     machine.run("mkdir", "-p", point)
     machine.run("mount", "-t", "tmpfs", "-o", f"size={size},mode=755", "full", point)
@@ -126,13 +128,13 @@ def mounted(machine: Machine, point: str, size: str) -> Iterator[None]:
             machine.run("rmdir", point)
 
 
-def test_an_api_server_that_dies_in_the_middle(first: Trial) -> None:
+def test_init_can_be_repeated_after_the_api_server_is_killed(first: Trial) -> None:
     meanwhile(first.machine, ETCD, f"{SERVES}; pkill -9 -x kube-apiserver", *INIT)
     first.again()
     first.back()
 
 
-def test_a_power_cut(lab: Lab, first: Trial) -> None:
+def test_init_can_be_repeated_after_a_power_cut(lab: Lab, first: Trial) -> None:
     cut = subprocess.Popen(
         ("docker", "exec", container(lab, first.machine), *INIT), stderr=subprocess.DEVNULL
     )
@@ -149,7 +151,7 @@ def container(lab: Lab, machine: Machine) -> str:
 
 
 def power(lab: Lab, machine: Machine, verb: str) -> None:
-    """Off or on; on until it answers."""
+    """Power a machine off or on. After powering it on, wait until it has booted."""
     subprocess.run(("docker", verb, container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
     if verb == "start":
         inside = ("docker", "exec", container(lab, machine), "systemctl", "is-system-running", "--wait")
@@ -158,7 +160,7 @@ def power(lab: Lab, machine: Machine, verb: str) -> None:
 
 @pytest.fixture(scope="module")
 def further(lab: Lab, cp: Machine, clean: Trial) -> Trial:
-    """A control plane that has joined, and what a clean join was."""
+    """Join a second control plane, and record the result of an uninterrupted join."""
     command = cp.run(*INIT, "--upload-certs").out.splitlines()[1].split()
 
     def alone() -> None:
@@ -170,7 +172,7 @@ def further(lab: Lab, cp: Machine, clean: Trial) -> Trial:
 
 
 EDITS = "/var/lib/kubeboot/edits"
-"""A repair keeps a copy of a manually edited file here, and says so."""
+"""A repair saves a copy of each manually edited file here, and prints the copy's path."""
 DAMAGE = (
     ("sed -i s/--leader-elect=true/--leader-elect=false/ /etc/kubernetes/manifests/kube-scheduler.yaml",
      "kube-scheduler"),
@@ -204,7 +206,7 @@ def test_drift_of_a_joined_control_plane_is_shown_and_repaired(
     further.expect_clean_result()
 
 
-def test_a_second_join_of_a_control_plane_touches_nothing(further: Trial) -> None:
+def test_a_second_join_of_a_control_plane_changes_nothing(further: Trial) -> None:
     machine = further.machine
     state = picture(machine, further.cp)
     pids = machine.run("pgrep", "-x", "kubelet|containerd|haproxy|etcd|kube-.*").out
@@ -216,7 +218,7 @@ def test_a_second_join_of_a_control_plane_touches_nothing(further: Trial) -> Non
     assert seconds <= 3.5, f"{seconds:.1f} s"
 
 
-def test_a_join_that_loses_its_api(further: Trial) -> None:
+def test_join_can_be_repeated_after_the_api_server_is_killed(further: Trial) -> None:
     further.back()
     machine = further.machine
     with ThreadPoolExecutor(1) as pool:

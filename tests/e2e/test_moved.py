@@ -1,4 +1,4 @@
-"""Machines that get other addresses, and are corrected by the commands that people type anyway."""
+"""Machines whose IP addresses change are reconfigured by the usual commands."""
 
 from __future__ import annotations
 
@@ -23,34 +23,34 @@ PODS = ("get", "pods", "-A", "--field-selector", "spec.nodeName=worker-1", "-o",
 
 @dataclasses.dataclass
 class Site:
-    """The machines by `docker exec`, because their addresses change, and an inventory that follows them."""
+    """Lab machines with changing addresses, reached by `docker exec`, and an inventory that tracks them."""
 
     lab: Lab
     folder: Path
     options: tuple[str, ...] = ()
-    """Of every `up`."""
+    """Options passed to every `up`."""
     moved: dict[str, str] = dataclasses.field(default_factory=dict)
 
     def run(self, machine: str, *argv: str) -> str:
-        """The output of a command on a machine; it must succeed."""
+        """Run a command on a machine and return its output. The command must succeed."""
         container = f"kubeboot-{self.lab.name}-{machine}"
         return subprocess.run(
             ("docker", "exec", container, *argv), check=True, capture_output=True, text=True
         ).stdout
 
     def move_running(self, machine: str, address: str) -> None:
-        """Give it another address while it runs."""
+        """Change the address of a running machine."""
         old = self.address(machine)
         for change, each in (("del", old), ("add", address)):
             self.run(machine, "ip", "address", change, f"{each}/24", "dev", "eth1")
         self.moved[machine] = address
 
     def move_off(self, machine: str, address: str) -> None:
-        """Switch it off, and on again with another address."""
+        """Power off a machine and start it with a new address."""
         self.move_all_off({machine: address})
 
     def move_all_off(self, current: Mapping[str, str], network: str | None = None) -> None:
-        """Switch all of them off, and then on again with these addresses, or in another network."""
+        """Power off all these machines, then start them with new addresses, optionally in another network."""
         former = f"kubeboot-{self.lab.name}"
         containers = {f"kubeboot-{self.lab.name}-{name}": at for name, at in current.items()}
         for argv in (
@@ -70,11 +70,11 @@ class Site:
         return self.moved.get(machine, self.lab[machine].address)
 
     def free_address(self, number: int) -> str:
-        """An address of the lab's network that no machine has."""
+        """Return an unused address in the lab's network."""
         return f"{self.lab['cp-1'].address.rpartition('.')[0]}.{number}"
 
     def up(self, *machines: str, code: int = 0, **variables: str) -> str:
-        """What `kubeboot up` says, with an inventory of these machines."""
+        """Run `kubeboot up` with an inventory of these machines and return its stderr."""
         argv = (str(LAB), "inventory", "--name", self.lab.name)
         found = json.loads(subprocess.run(argv, check=True, capture_output=True, text=True).stdout)
         for name, address in self.moved.items():
@@ -91,7 +91,7 @@ class Site:
         return self.run("cp-1", *ADMIN, "get", "node", machine, "-o", f"jsonpath={path}")
 
     def ordinary_pods(self) -> dict[str, int]:
-        """How often each pod of the worker's with an address of its own was restarted."""
+        """Return the restart count of each pod on the worker that does not use the host network."""
         pods = json.loads(self.run("cp-1", *ADMIN, *PODS))["items"]
         return {
             pod["metadata"]["name"]: pod["status"]["containerStatuses"][0]["restartCount"]
@@ -100,7 +100,7 @@ class Site:
         }
 
     def members(self, machine: str = "cp-1") -> dict[str, tuple[str, list[str]]]:
-        """ID and peer URLs of etcd's members, by name, as this one says."""
+        """Return the ID and peer URLs of each etcd member by name, as reported by this machine."""
         pki = "/etc/kubernetes/pki/etcd"
         identity = ("--cert", f"{pki}/healthcheck-client.crt", "--key", f"{pki}/healthcheck-client.key")
         url = "https://127.0.0.1:2379/v3/cluster/member/list"
@@ -116,7 +116,7 @@ def site(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Site:
     return made
 
 
-def test_a_worker_that_moves_while_it_runs_keeps_its_pods(site: Site) -> None:
+def test_a_running_worker_keeps_its_pods_when_its_address_changes(site: Site) -> None:
     pods, address = site.ordinary_pods(), site.free_address(61)
     assert pods
     site.move_running("worker-1", address)
@@ -126,7 +126,7 @@ def test_a_worker_that_moves_while_it_runs_keeps_its_pods(site: Site) -> None:
     site.run("cp-1", "timeout", "60", "sh", "-c", f"until {execute}; do sleep 1; done")
 
 
-def test_the_only_control_plane_is_corrected_and_then_its_worker(site: Site) -> None:
+def test_up_reconfigures_the_only_control_plane_and_its_worker_after_an_address_change(site: Site) -> None:
     uid = site.run("cp-1", *ADMIN, "get", "namespace", "kube-system", "-o", "jsonpath={.metadata.uid}")
     address, (member, _) = site.free_address(62), site.members()["cp-1"]
     site.move_off("cp-1", address)
@@ -142,7 +142,7 @@ def test_the_only_control_plane_is_corrected_and_then_its_worker(site: Site) -> 
     site.run("cp-1", *ADMIN, "wait", "--for=condition=Ready", "--timeout=30s", "node/worker-1")
 
 
-def test_one_of_three_is_corrected_by_the_others_and_no_write_is_lost(site: Site) -> None:
+def test_one_of_three_control_planes_changes_its_address_without_losing_a_write(site: Site) -> None:
     machines = ("cp-1", "cp-2", "cp-3", "worker-1")
     site.up(*machines)
     before, address, written = site.members(), site.free_address(63), list[str]()
@@ -150,7 +150,7 @@ def test_one_of_three_is_corrected_by_the_others_and_no_write_is_lost(site: Site
 
     def write() -> None:
         name = next(names)
-        with contextlib.suppress(subprocess.CalledProcessError):  # etcd may be choosing a leader
+        with contextlib.suppress(subprocess.CalledProcessError):  # etcd may be electing a leader
             site.run("cp-1", *ADMIN, "create", "configmap", name)
             written.append(f"configmap/{name}")
 

@@ -1,4 +1,4 @@
-"""The first control plane gets another address, and is corrected without a workstation."""
+"""The first control plane gets a new address and is reconfigured without a workstation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from tests.e2e.test_moved import ADMIN, Site
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 
 
-def test_init_and_join_correct_it_and_another_control_plane_joins(lab: Lab, tmp_path: Path) -> None:
+def test_init_and_join_apply_the_new_address_and_another_control_plane_joins(
+    lab: Lab, tmp_path: Path
+) -> None:
     site = Site(lab, tmp_path)
 
     def join_command() -> list[str]:

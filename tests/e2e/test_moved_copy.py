@@ -1,4 +1,4 @@
-"""What is refused of machines with other addresses, and the ways on that the refusals name."""
+"""Address changes that kubeboot refuses, and the remedies that its error messages suggest."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def site(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Site:
     return made
 
 
-def test_a_copy_beside_its_original_is_refused(site: Site, lab: Lab, tmp_path: Path) -> None:
+def test_a_clone_is_refused_while_its_original_is_running(site: Site, lab: Lab, tmp_path: Path) -> None:
     archive = tmp_path / "files.tar"
     with archive.open("wb") as file:
         argv = ("docker", "exec", f"kubeboot-{lab.name}-cp-2", "tar", "-cC", "/", *FILES)
@@ -39,7 +39,7 @@ def test_a_copy_beside_its_original_is_refused(site: Site, lab: Lab, tmp_path: P
     assert "4 unchanged" in site.up(*MACHINES)
 
 
-def test_the_last_of_three_goes_on_at_its_new_address(site: Site, lab: Lab) -> None:
+def test_the_last_of_three_control_planes_recovers_at_its_new_address(site: Site, lab: Lab) -> None:
     site.run("cp-1", *ADMIN, "create", "configmap", "kept")
     lost = [f"kubeboot-{lab.name}-{name}" for name in ("cp-2", "cp-3")]
     subprocess.run(("docker", "kill", *lost), check=True, stdout=subprocess.DEVNULL)
@@ -53,8 +53,8 @@ def test_the_last_of_three_goes_on_at_its_new_address(site: Site, lab: Lab) -> N
     site.run("cp-1", *ADMIN, "wait", "--for=condition=Ready", "--timeout=60s", "node/cp-1", "node/worker-1")
 
 
-def test_the_copy_is_reset_and_becomes_a_control_plane_of_its_own(site: Site) -> None:
-    # the first one says that it could not tell the cluster, which is elsewhere by now
+def test_the_clone_is_reset_and_joins_as_a_separate_control_plane(site: Site) -> None:
+    # the first reset reports that it could not notify the cluster, whose address has changed
     site.run("cp-4", "sh", "-c", "kubeboot reset --yes --force || kubeboot reset --yes")
     site.run("cp-4", "sh", "-c", "rm /etc/machine-id; systemd-machine-id-setup")
     site.up("cp-1", "cp-4", "worker-1")

@@ -1,4 +1,4 @@
-"""etcd and the balancer on machines of their own: they get IPv6 with all others, and may move."""
+"""Dedicated etcd and load balancer machines get IPv6 with the rest of the cluster, and can change address."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def site(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Site:
 
 
 def check(site: Site, before: dict[str, tuple[str, list[str]]]) -> None:
-    """etcd has the same members, at the addresses of today, and its clients know these."""
+    """Assert that etcd has the same members at their current addresses, and that its clients use these."""
     assert site.members("etcd-1") == {
         name: (member, [f"https://{site.address(name)}:2380"]) for name, (member, _) in before.items()
     }
@@ -50,18 +50,18 @@ def test_the_cluster_gets_ipv6_and_then_another_worker(site: Site) -> None:
     site.run("cp-1", *ADMIN, "create", "configmap", "kept")
 
 
-def test_every_pair_of_machines_has_both_families(site: Site, lab: Lab) -> None:
+def test_every_pair_of_machines_communicates_over_ipv4_and_ipv6(site: Site, lab: Lab) -> None:
     check_network(lab, [4, 6])
 
 
-def test_one_of_three_is_corrected_by_the_others(site: Site) -> None:
+def test_one_of_three_etcd_members_changes_its_address(site: Site) -> None:
     before = site.members("etcd-1")
     site.move_off("etcd-2", site.free_address(62))
     site.up(*FIRST, "worker-2")
     check(site, before)
 
 
-def test_all_of_them_come_back_although_two_exchanged_addresses(site: Site) -> None:
+def test_etcd_recovers_after_all_addresses_change_and_two_are_swapped(site: Site) -> None:
     before, first, second = site.members("etcd-1"), site.address("etcd-1"), site.address("etcd-2")
     site.move_all_off({"etcd-1": second, "etcd-2": first, "etcd-3": site.free_address(63)})
     site.up(*FIRST, "worker-2", code=-signal.SIGKILL, KUBEBOOT_FAIL=BETWEEN)

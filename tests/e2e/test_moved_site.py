@@ -1,4 +1,4 @@
-"""A whole site that was off and has other addresses since: `up` brings it back with all its data."""
+"""All machines of a site get new addresses while powered off. `up` recovers the cluster with all its data."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(contro
 
 MACHINES = ("cp-1", "cp-2", "cp-3", "worker-1")
 BETWEEN = "moved/members:after-1:kill"
-"""One member of etcd is recorded at its new address, and the others are not yet."""
+"""Kills the run when the new address of one etcd member is recorded and those of the others are not."""
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +29,7 @@ def site(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Site:
 
 @contextmanager
 def another_network(lab: Lab) -> Iterator[tuple[str, str]]:
-    """Its name, and the beginning of its addresses."""
+    """Create a second Docker network, and yield its name and address prefix."""
     name, prefix = f"kubeboot-{lab.name}-b", f"10.155.{os.getpid() % 256}"
     argv = ("docker", "network", "create", "--subnet", f"{prefix}.0/24", name)
     subprocess.run(argv, check=True, stdout=subprocess.DEVNULL)
@@ -42,7 +42,7 @@ def another_network(lab: Lab) -> Iterator[tuple[str, str]]:
         subprocess.run(("docker", "network", "rm", name), check=True, stdout=subprocess.DEVNULL)
 
 
-def test_a_site_comes_back_although_control_planes_exchanged_addresses(site: Site) -> None:
+def test_a_site_recovers_after_control_planes_swap_addresses(site: Site) -> None:
     before, first, second = site.members(), site.address("cp-1"), site.address("cp-2")
     site.run("cp-1", *ADMIN, "create", "configmap", "last-write")
     others = {"cp-3": site.free_address(63), "worker-1": site.free_address(71)}
@@ -60,7 +60,7 @@ def test_a_site_comes_back_although_control_planes_exchanged_addresses(site: Sit
     assert "4 unchanged" in site.up(*MACHINES)
 
 
-def test_a_site_comes_back_in_another_network(site: Site, lab: Lab) -> None:
+def test_a_site_recovers_in_another_network(site: Site, lab: Lab) -> None:
     before = site.members()
     site.run("cp-1", *ADMIN, "create", "configmap", "before-the-move")
     with another_network(lab) as (network, prefix):

@@ -1,4 +1,4 @@
-"""An adopted cluster of the oldest minor, with etcd 3.5: it is run like any other, upgraded, and returns."""
+"""Operate, upgrade and roll back an adopted cluster of the oldest minor version, which has etcd 3.5."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ etcd:
   featureGates: {{CompactHashCheck: true}}
   extraArgs: [{{name: quota-backend-bytes, value: "{QUOTA}"}}, {{name: corrupt-check-time, value: 5h}}]
 """
-"""By the names that later versions of etcd have."""
+"""These settings use the names from later etcd versions."""
 
 
 def require_whole(lab: Lab, version: str) -> None:
-    """All machines have this version, and need nothing."""
+    """Assert that all machines run this version and are healthy, and that `plan` finds no changes."""
     assert versions(lab) == {machine.name: version for machine in lab.machines}
     assert members(lab["cp-1"]) == dict.fromkeys(PLANES, True)
     await_health(*lab.machines)
     kubeboot(lab, "plan")
 
 
-def test_it_is_adopted(lab: Lab) -> None:
+def test_the_cluster_is_adopted(lab: Lab) -> None:
     kubeadm_cluster.make(lab, OLDEST)
     kubeboot(lab, "adopt")
     require_whole(lab, OLDEST)
 
 
-def test_it_gets_other_settings(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+def test_up_applies_new_settings(lab: Lab, cp: Machine, tmp_path: Path) -> None:
     (tmp_path / "cluster.yaml").write_text(SETTINGS)
     kubeboot(lab, "up", "--config", str(tmp_path / "cluster.yaml"))
     assert "--experimental-corrupt-check-time=5h" in cp.run("pgrep", "-ax", "etcd").out
@@ -51,7 +51,7 @@ def test_it_gets_other_settings(lab: Lab, cp: Machine, tmp_path: Path) -> None:
     assert [each["dbQuotaBytes"] for each in status["members"]] == [QUOTA] * 3
 
 
-def test_its_certificates_are_renewed(cp: Machine) -> None:
+def test_certificates_are_renewed(cp: Machine) -> None:
     files = ("/etc/kubernetes/pki/apiserver.crt", "/etc/kubernetes/pki/etcd/server.crt")
     before = {cp.run("cat", path).out for path in files}
     cp.run("kubeboot", "certs", "renew")
@@ -72,7 +72,7 @@ def test_a_snapshot_is_restored_and_the_other_machines_join_again(lab: Lab, cp: 
     require_whole(lab, OLDEST)
 
 
-def test_it_returns_from_the_next_minor_and_its_etcd(lab: Lab, cp: Machine) -> None:
+def test_abort_rolls_back_both_kubernetes_and_etcd_after_a_minor_upgrade(lab: Lab, cp: Machine) -> None:
     with watching_etcd(lab, ETCD[1], ETCD[2], ETCD[1]):
         kubeboot(lab, "upgrade", "apply", "1.34", before=2)
         require_whole(lab, VERSIONS["1.34"])

@@ -1,4 +1,4 @@
-"""Kubernetes' authority and etcd's change while a cluster is in use."""
+"""Rotate the Kubernetes CA and the etcd CA while the cluster is in use."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(contro
 
 
 def workloads(lab: Lab) -> dict[str, str]:
-    """When the containers of the user's own pods were started."""
+    """Return the container start times of the workload pods."""
     return {name: started for name, started in starts(lab).items() if name.startswith("web-")}
 
 
 def knows_new_services(lab: Lab) -> None:
-    """The cluster's own pods reach the API by new connections: a new Service has a name, and answers."""
+    """Assert that system pods can open new API connections: a new Service must resolve and respond."""
     cp = lab["cp-1"]
     cp.run("pkill", "-x", "kube-apiserver")
     expose = (*KUBECTL, "expose", "deployment", "web", "--name=late", "--port=80")
@@ -30,7 +30,7 @@ def knows_new_services(lab: Lab) -> None:
     cp.run(*KUBECTL, "delete", "service", "late")
 
 
-def test_kubernetes_authority_changes_without_a_failed_request(lab: Lab) -> None:
+def test_the_kubernetes_ca_is_rotated_without_a_failed_request(lab: Lab) -> None:
     kubeboot(lab, "up")
     cp = lab["cp-1"]
     cp.run("cp", "/etc/kubernetes/admin.conf", "/root/old.conf")
@@ -38,7 +38,7 @@ def test_kubernetes_authority_changes_without_a_failed_request(lab: Lab) -> None
     with in_use(lab):
         pods = workloads(lab)
         rotate(lab, "ca", "--until", "trust")
-        lab["worker-1"].run("systemctl", "stop", "kubelet")  # as a run that was killed there leaves it
+        lab["worker-1"].run("systemctl", "stop", "kubelet")  # the state that a killed run leaves
         rotate(lab, "ca")
         assert workloads(lab) == pods
     require_whole(lab)
@@ -47,10 +47,10 @@ def test_kubernetes_authority_changes_without_a_failed_request(lab: Lab) -> None
     assert old.code != 0
     knows_new_services(lab)
     logs = (*KUBECTL, "logs", "deployment/web")
-    eventually("logs", 10, lambda: cp.run(*logs, check=False).code == 0)  # by a new connection to the kubelet
+    eventually("logs", 10, lambda: cp.run(*logs, check=False).code == 0)  # needs a new kubelet connection
 
 
-def test_etcds_authority_changes_and_returns_without_a_failed_request(lab: Lab) -> None:
+def test_the_etcd_ca_rotation_is_rolled_back_and_repeated_without_a_failed_request(lab: Lab) -> None:
     kubeboot(lab, "up")
     cp, name = lab["cp-1"], f"{PKI}/etcd/ca.crt"
     authority = cp.run("cat", name).out
@@ -69,6 +69,9 @@ def test_etcds_authority_changes_and_returns_without_a_failed_request(lab: Lab) 
 
 
 def require_whole(lab: Lab) -> None:
-    """The cluster needs nothing. A scheduler ends when no API server answers, and starts again."""
+    """Assert that the cluster is healthy and that `plan` finds no changes.
+
+    The wait allows for a scheduler, which exits and restarts when no API server responds.
+    """
     await_health(lab["cp-1"], seconds=180)
     kubeboot(lab, "plan")

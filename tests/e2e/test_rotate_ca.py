@@ -1,4 +1,4 @@
-"""Keys change while a cluster is in use: nothing fails, and what was valid before is refused."""
+"""Rotate keys while the cluster is in use: no request fails, and the old credentials are rejected."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def api_of(lab: Lab) -> str:
 
 
 def token_file(lab: Lab) -> str:
-    """That of a pod on worker-1."""
+    """Return the path of the ServiceAccount token of a pod on worker-1."""
     pods = json.loads(lab["cp-1"].run(*KUBECTL, "get", "pods", "-l", "app=web", "-o", "json").out)["items"]
     pod = next(pod for pod in pods if pod["spec"]["nodeName"] == "worker-1")
     volume = next(v["name"] for v in pod["spec"]["volumes"] if "projected" in v)
@@ -43,7 +43,7 @@ def token_file(lab: Lab) -> str:
 
 @contextmanager
 def in_use(lab: Lab) -> Iterator[None]:
-    """Somebody asks a Service, and a pod asks the API: neither may be refused."""
+    """Send requests to a Service, and to the API with a pod's token. Assert that none is rejected."""
     cp, worker = lab["cp-1"], lab["worker-1"]
     cp.run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
     cp.run(*KUBECTL, "rollout", "status", "deployment/web", "--timeout=120s")
@@ -62,12 +62,12 @@ def in_use(lab: Lab) -> Iterator[None]:
 
 
 def status_of(machine: Machine, url: str, *argv: str) -> str:
-    """The HTTP status of a request."""
+    """Return the HTTP status of a request."""
     return machine.run("curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}", *argv, url).out
 
 
 def starts(lab: Lab) -> dict[str, str]:
-    """When each container of a workload was started."""
+    """Return the container state, including its start time, of each pod that is not a static pod."""
     pods = json.loads(lab["cp-1"].run(*KUBECTL, "get", "pods", "-A", "-o", "json").out)["items"]
     return {
         pod["metadata"]["name"]: str(pod["status"]["containerStatuses"][0]["state"])
@@ -83,7 +83,7 @@ def rotate(lab: Lab, name: str, *argv: str) -> str:
 
 
 def killed_at(lab: Lab, words: str, *argv: str) -> None:
-    """Kill the command as soon as it says this."""
+    """Run `certs rotate-ca` and kill it as soon as it prints these words."""
     command = (sys.executable, "-m", "kubeboot", "certs", "rotate-ca", "-i", str(INVENTORY), *argv)
     environment = {**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP)}
     with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as run:
@@ -93,7 +93,7 @@ def killed_at(lab: Lab, words: str, *argv: str) -> None:
     assert said, f"it never said {words}"
 
 
-def test_the_front_proxys_authority_changes_and_changes_back(lab: Lab) -> None:
+def test_the_front_proxy_ca_rotation_is_resumed_rolled_back_and_completed(lab: Lab) -> None:
     kubeboot(lab, "up")
     cp, api = lab["cp-1"], api_of(lab)
     cp.run("cp", f"{PKI}/front-proxy-client.crt", f"{PKI}/front-proxy-client.key", "/root")
@@ -110,7 +110,7 @@ def test_the_front_proxys_authority_changes_and_changes_back(lab: Lab) -> None:
     assert status_of(cp, f"{api}/apis", *proxy) in ("401", "403")
 
 
-def test_keys_change_without_a_failed_request(lab: Lab) -> None:
+def test_service_account_and_encryption_keys_are_rotated_without_a_failed_request(lab: Lab) -> None:
     cp, api = lab["cp-1"], api_of(lab)
     token = cp.run(*KUBECTL, "create", "token", "default", "--duration", "24h").out.strip()
     bearer, encryption = ("-H", f"Authorization: Bearer {token}"), cp.run("cat", f"{PKI}/encryption.yaml").out

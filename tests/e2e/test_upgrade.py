@@ -1,4 +1,4 @@
-"""From one Kubernetes minor to the next and back, on real machines, while somebody uses the cluster."""
+"""Upgrade real machines to the next Kubernetes minor version and roll back, while the cluster is in use."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ spec: {minAvailable: 2, selector: {matchLabels: {app: web}}}
 
 @dataclasses.dataclass
 class Seen:
-    """What somebody saw who used the cluster. `good`: numbers of requests. `gap`: the longest pause."""
+    """A client's observations. `good`: the numbers of the successful requests. `gap`: the longest pause."""
 
     good: list[int] = dataclasses.field(default_factory=list)
     failed: list[str] = dataclasses.field(default_factory=list)
@@ -67,7 +67,7 @@ class Seen:
 
 @contextmanager
 def using(machine: Machine, *how: str) -> Iterator[Seen]:
-    """`cluster_user.py` runs on a machine; the result is complete after the block."""
+    """Run `cluster_user.py` on a machine during the block. The result is complete after the block."""
     seen, unit, output = Seen(), f"cluster-user-{how[0]}", f"/run/cluster-user-{how[0]}.json"
     machine.run("tee", "/run/cluster_user.py", stdin=Path(__file__).with_name("cluster_user.py").read_bytes())
     to_file = ("--property", f"StandardOutput=truncate:{output}")
@@ -82,9 +82,9 @@ def using(machine: Machine, *how: str) -> Iterator[Seen]:
 
 @contextmanager
 def in_use(lab: Lab, *api_server: str) -> Iterator[tuple[Seen, Seen]]:
-    """Requests to a Service from outside of it, and writes through the API.
+    """Send external requests to a Service, and write through the API, during the block.
 
-    `api_server`: its address and port, if not those of the local load balancer.
+    `api_server`: the API server's address and port, if not those of the local load balancer.
     """
     cp = lab["cp-1"]
     cp.run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
@@ -104,25 +104,25 @@ def versions(lab: Lab) -> dict[str, str]:
 
 
 def images(lab: Lab) -> set[str]:
-    """The tags of the control plane's images."""
+    """Return the image tags of the control plane pods."""
     argv = (*KUBECTL, "get", "pods", "-n", "kube-system", "-l", "tier=control-plane", "-o", "json")
     pods = json.loads(lab["cp-1"].run(*argv).out)["items"]
     return {pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in pods}
 
 
 def make_old_cluster(lab: Lab, directory: Path) -> None:
-    """All machines of the lab become a cluster of the minor before."""
+    """Create a cluster of the previous minor version from all lab machines."""
     config = directory / "old.yaml"
     config.write_text(f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubernetesVersion: {OLD}\n")
     kubeboot(lab, "up", "--config", str(config))
     assert set(versions(lab).values()) == {OLD}
 
 
-def test_a_cluster_of_the_minor_before_is_made(lab: Lab, tmp_path: Path) -> None:
+def test_up_creates_a_cluster_of_the_previous_minor_version(lab: Lab, tmp_path: Path) -> None:
     make_old_cluster(lab, tmp_path)
 
 
-def test_it_is_upgraded_without_a_failed_request(lab: Lab) -> None:
+def test_the_cluster_is_upgraded_without_a_failed_request(lab: Lab) -> None:
     plan = kubeboot(lab, "upgrade", "plan", code=10, before=2)
     assert NEW in plan.out and "etcd" in plan.out
     with in_use(lab) as (web, api):
@@ -137,7 +137,7 @@ def test_it_is_upgraded_without_a_failed_request(lab: Lab) -> None:
     kubeboot(lab, "plan")
 
 
-def test_it_goes_back(lab: Lab) -> None:
+def test_abort_rolls_back_the_upgrade(lab: Lab) -> None:
     kubeboot(lab, "upgrade", "abort", before=2)
     assert set(versions(lab).values()) == {OLD}
     assert OLD in images(lab) and NEW not in images(lab)

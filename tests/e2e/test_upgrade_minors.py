@@ -1,6 +1,6 @@
-"""A cluster that kubeadm made with the oldest minor is adopted, and gets the newest one by one command.
+"""Adopt a kubeadm cluster of the oldest minor version, and upgrade it to the newest with one command.
 
-Two of its control planes have been replaced before: etcd 3.6 can bring back members that 3.5 has removed.
+Two control planes are replaced first, because etcd 3.6 can resurrect members that were removed under 3.5.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ VERSIONS = {minor: lock.load(minor=minor).kubernetes for minor in lock.earlier_m
 OLDEST = VERSIONS["1.33"]
 KUBEADMS_ETCD = "3.5.24"
 ETCD = (KUBEADMS_ETCD, "3.5.33", "3.6.16", "3.7.3")
-"""What each member runs, one after the other."""
+"""The etcd versions that each member runs, in order."""
 PLANES = ("cp-1", "cp-2", "cp-3")
 API_SERVICE = ("10.96.0.1", "443")
-"""Before the adoption no machine has a load balancer."""
+"""Used before the adoption, when no machine has a local load balancer."""
 PKI = "/etc/kubernetes/pki/etcd"
 ASK_ETCD = (
     "curl", "--silent", "--max-time", "2", "--cacert", f"{PKI}/ca.crt", "--data", "{}",
@@ -40,13 +40,13 @@ ASK_ETCD = (
 
 @dataclasses.dataclass
 class EtcdSeen:
-    """What etcd's members have said: their lists of members, and by its ID the versions of each in turn."""
+    """The member lists that etcd has reported, and the sequence of versions for each member ID."""
 
     lists: set[tuple[str, ...]] = dataclasses.field(default_factory=set)
     versions: dict[str, list[str]] = dataclasses.field(default_factory=dict)
 
     def look(self, lab: Lab) -> None:
-        """Ask each member itself; one that is being replaced does not answer."""
+        """Query each member directly. A member that is being replaced does not respond."""
         paths = ("cluster/member/list", "maintenance/status")
         urls = (f"https://{lab[name].address}:2379/v3/{path}" for name in PLANES for path in paths)
         for line in lab["cp-1"].run(*ASK_ETCD, *urls, check=False).out.splitlines():
@@ -60,7 +60,7 @@ class EtcdSeen:
 
 @contextmanager
 def watching_etcd(lab: Lab, *expected: str) -> Iterator[None]:
-    """etcd has its three members throughout the block, each of which runs these versions in turn."""
+    """Assert that etcd keeps its three members during the block, and each runs these versions in order."""
     seen = EtcdSeen()
     seen.look(lab)
     with repeatedly(lambda: seen.look(lab), every=2):
@@ -72,7 +72,7 @@ def watching_etcd(lab: Lab, *expected: str) -> Iterator[None]:
 
 @contextmanager
 def losing_nothing(lab: Lab, *api_server: str) -> Iterator[None]:
-    """No request to a Service fails within the block, and the cluster keeps each write that it confirms."""
+    """Assert that no Service request fails during the block, and that no acknowledged write is lost."""
     with in_use(lab, *api_server) as (web, api):
         yield
     cp, written = lab["cp-1"], "/api/v1/namespaces/default/configmaps?labelSelector=by=user"
@@ -83,13 +83,13 @@ def losing_nothing(lab: Lab, *api_server: str) -> Iterator[None]:
 
 
 def _delete(cp: Machine, collection: str) -> bool:
-    """Whether it is empty now: one request ends after a minute."""
+    """Delete a collection and return whether that succeeded. A request times out after a minute."""
     command = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "delete", "--raw", collection)
     return cp.run(*command, check=False).code == 0
 
 
 def import_kubeadms_etcd(lab: Lab, directory: Path) -> None:
-    """Without etcdutl, as the images up to 3.5.21 are."""
+    """Import an image of kubeadm's etcd version that lacks etcdutl, like the images up to 3.5.21."""
     programs = {
         **build.executables(lock.load(minor="1.33", etcd=f"v{KUBEADMS_ETCD}"), "etcd"),
         **build.executables(lock.load(minor="1.33"), "etcdctl"),
@@ -101,7 +101,7 @@ def import_kubeadms_etcd(lab: Lab, directory: Path) -> None:
         lab[name].run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=data)
 
 
-def test_kubeadm_makes_it_and_replaces_two_control_planes(lab: Lab, tmp_path: Path) -> None:
+def test_kubeadm_creates_the_cluster_and_replaces_two_control_planes(lab: Lab, tmp_path: Path) -> None:
     kubeadm_cluster.make(
         lab,
         version=OLDEST,
@@ -120,22 +120,22 @@ def test_kubeadm_makes_it_and_replaces_two_control_planes(lab: Lab, tmp_path: Pa
     assert len(before.versions.keys() - after.versions.keys()) == 2
 
 
-def test_it_is_adopted_with_its_version_and_etcd_makes_its_first_stop(lab: Lab) -> None:
+def test_adoption_keeps_the_kubernetes_version_and_upgrades_etcd_to_a_later_patch(lab: Lab) -> None:
     with watching_etcd(lab, *ETCD[:2]), losing_nothing(lab, *API_SERVICE):
         kubeboot(lab, "adopt")
     assert set(versions(lab).values()) == {OLDEST} and OLDEST in images(lab)
     kubeboot(lab, "plan")
 
 
-def test_the_plan_names_each_minor_on_the_way(lab: Lab) -> None:
+def test_the_plan_lists_each_intermediate_minor_version(lab: Lab) -> None:
     shown = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", code=10, before=2).out
     found = json.loads(shown.splitlines()[-1])
     assert (found["from"], found["to"]) == (OLDEST, NEW)
     assert [step["to"] for step in found["steps"]] == [*list(VERSIONS.values())[1:], NEW]
 
 
-def test_an_abort_on_the_way_returns_to_the_last_minor(lab: Lab, tmp_path: Path) -> None:
-    """All API servers, the addons and one worker have 1.36 by then."""
+def test_an_abort_rolls_back_to_the_last_completed_minor_version(lab: Lab, tmp_path: Path) -> None:
+    """At the time of the abort, all API servers, the addons and one worker are at 1.36."""
     with watching_etcd(lab, *ETCD[1:3]), losing_nothing(lab):
         with upgrading_until(lab, f"Wait for worker-1 to run {VERSIONS['1.36']}", tmp_path / "home") as run:
             run.kill()
@@ -144,7 +144,7 @@ def test_an_abort_on_the_way_returns_to_the_last_minor(lab: Lab, tmp_path: Path)
     assert VERSIONS["1.35"] in images(lab) and VERSIONS["1.36"] not in images(lab)
 
 
-def test_the_same_command_leads_to_the_newest_minor(lab: Lab) -> None:
+def test_repeating_the_command_upgrades_to_the_newest_minor_version(lab: Lab) -> None:
     with watching_etcd(lab, *ETCD[2:]), losing_nothing(lab):
         kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW} and images(lab) >= {NEW, "3.7.3-0"}
