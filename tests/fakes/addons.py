@@ -1,4 +1,4 @@
-"""The addons' objects and steps, by the names of their images."""
+"""The objects and steps of the addons, looked up by image name."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ ADDONS = {addon.image: addon for addon in addons.ADDONS}
 
 
 def addon_objects(image: str, spec: ClusterSpec, name: str = "example.org/image:1") -> tuple[Object, ...]:
-    """What is applied to the cluster, with the image called `name`."""
+    """Return the objects that the addon applies to the cluster, with `name` as the image reference."""
     return ADDONS[image].objects(spec, name)
 
 
 def addon_steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, *images: str) -> tuple[Step, ...]:
-    """The steps of these addons."""
+    """Return the steps of the addons that have these images."""
     return tuple(step for image in images for step in addons.addon_steps(ADDONS[image], spec, node, catalog))

@@ -1,7 +1,8 @@
-"""FakeApi: a cluster's API in memory.
+"""FakeApi: an in-memory Kubernetes API.
 
-Server-side apply is a deep merge (lists are replaced), every object gets a uid and a resourceVersion, writes
-are listed in `changes`, `reactions` stand in for controllers, and it is `unavailable` or fails on request.
+Server-side apply is a deep merge (lists are replaced). Every object gets a uid and a resourceVersion. Writes
+are listed in `changes`, and `reactions` stand in for controllers. A test can make the API `unavailable` or
+inject failures.
 """
 
 from __future__ import annotations
@@ -24,24 +25,24 @@ class Change(NamedTuple):
 
 
 def subject(kind: str, name: str, namespace: str | None) -> str:
-    """How `changes` and `fail_at` name an object."""
+    """Return the name by which `changes` and `fail_at` refer to an object."""
     return f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
 
 
 class FakeApi:
-    """An in-memory Api. State is public: a test arranges it with `put` and looks at it with `get`."""
+    """An in-memory Api. Its state is public: a test sets it up with `put` and inspects it with `get`."""
 
     def __init__(self, *objects: Object) -> None:
         self.objects: dict[tuple[str, str, str, str], dict[str, Any]] = {}
         self.unavailable: str | None = None
         self.protected: dict[str, str] = {}
-        """Pods (namespace/name) that may not be evicted, and what is said of them."""
+        """Pods (namespace/name) that may not be evicted, with the message of each refusal."""
         self.ending = False
-        """Evicted pods begin to end, and nobody ends them."""
+        """If true, evicted pods stay in the Terminating state."""
         self.server_version = "v1.37.3"
         self.time: float | None = None
         self.answers: dict[str, Mapping[str, Any]] = {}
-        """What `ask` returns, by path."""
+        """The responses of `ask`, by path."""
         self.changes: list[Change] = []
         self.reactions: list[Callable[[FakeApi, str, dict[str, Any]], None]] = []
         self.faults: dict[int | str, BaseException] = {}
@@ -54,12 +55,12 @@ class FakeApi:
     # --- for tests ---------------------------------------------------------------------------------------
 
     def put(self, obj: Object) -> dict[str, Any]:
-        """Arrange an object as if somebody else had made it: no change recorded, nobody reacts."""
+        """Store an object as if another client had created it: record no change and run no reactions."""
         with self._mutex:
             return self._store(obj)
 
     def alone(self) -> AbstractContextManager[object]:
-        """Nobody else writes meanwhile."""
+        """Return a lock that blocks writes by other threads."""
         return self._mutex
 
     def fail_at(self, at: int | str, error: BaseException | None = None) -> None:
@@ -69,14 +70,14 @@ class FakeApi:
             self.faults[key] = error or ApiUnavailable(f"injected at {at}")
 
     def snapshot(self) -> dict[tuple[str, str, str, str], dict[str, Any]]:
-        """Everything that is there, for comparison."""
+        """Return a copy of all objects, for comparison."""
         with self._mutex:
             return copied(self.objects)
 
     # --- ApiView -----------------------------------------------------------------------------------------
 
     def clock(self) -> float | None:
-        """The server's time."""
+        """Return the server's time."""
         return self.time
 
     def readiness_problem(self) -> str | None:
@@ -180,10 +181,10 @@ class FakeApi:
             self._react("delete", gone)
             return True
 
-    # --- inside ------------------------------------------------------------------------------------------
+    # --- internals ---------------------------------------------------------------------------------------
 
     def _discover(self, path: str) -> Mapping[str, Any] | None:
-        """The API groups, or the kinds of a version, of which there are objects."""
+        """Return the discovery document for `path`: the API groups or kinds of the stored objects."""
         versions = {version for version, *_ in self.objects if "/" in version}
         if path == "/apis":
             groups = sorted({version.partition("/")[0] for version in versions})
@@ -247,14 +248,14 @@ class FakeApi:
 
 
 def copied(value: Any) -> Any:
-    """As copy.deepcopy does it, for what JSON is made of: several times as fast."""
+    """Deep-copy JSON data, several times as fast as copy.deepcopy."""
     if isinstance(value, dict):
         return {name: copied(one) for name, one in value.items()}
     return [copied(one) for one in value] if isinstance(value, list) else value
 
 
 def merge(live: Mapping[str, Any], obj: Mapping[str, Any], drop_none: bool = False) -> dict[str, Any]:
-    """`obj` over `live`, mappings merged at every depth, everything else replaced."""
+    """Merge `obj` into a copy of `live`: merge mappings recursively and replace other values."""
     out = copied(dict(live))
     for name, value in obj.items():
         if drop_none and value is None:
@@ -268,7 +269,7 @@ def merge(live: Mapping[str, Any], obj: Mapping[str, Any], drop_none: bool = Fal
 
 
 def has_field(obj: Object, selector: str | None) -> bool:
-    """A field selector: `spec.nodeName=a` or `type=b`."""
+    """Return whether the object matches a field selector such as `spec.nodeName=a` or `type=b`."""
     path, _, value = (selector or "").partition("=")
     found: Any = obj
     for name in path.split("."):
@@ -277,7 +278,7 @@ def has_field(obj: Object, selector: str | None) -> bool:
 
 
 def matches(obj: Object, selector: str | None) -> bool:
-    """Equality-based label selectors: `a=b,c,!d`."""
+    """Return whether the object matches an equality-based label selector such as `a=b,c,!d`."""
     labels = obj["metadata"].get("labels") or {}
     return all(_term(labels, term.strip()) for term in (selector or "").split(",") if term)
 

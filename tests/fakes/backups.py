@@ -1,4 +1,4 @@
-"""Backups of a cluster in memory, whose snapshot is a real bbolt file with the cluster's objects."""
+"""Backups of an in-memory cluster. The etcd snapshot is a real bbolt file with the cluster's objects."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _made() -> tuple[State, State]:
 
 
 def running_site() -> Site:
-    """cp-1 and w-1, as `up` has set them up."""
+    """Return a site on which `up` has set up cp-1 and w-1."""
     return Site(_made())
 
 
@@ -95,7 +95,7 @@ def _map(number: int, entries: Mapping[str, str] | None, *, is_base64: bool = Fa
 
 
 def database(values: Iterable[tuple[str, bytes]]) -> tuple[bytes, bytes]:
-    """A database with one revision for each value, and its checksum."""
+    """Return a database with one revision for each value, and its checksum."""
     entries = [
         (struct.pack(">QcQ", revision, b"_", 0), message((1, key.encode()), (5, value)))
         for revision, (key, value) in enumerate(values, 1)

@@ -22,7 +22,7 @@ def use_chart(
     chart: Callable[[Values], Sequence[Object] | str],
     values: Values | None = None,
 ) -> None:
-    """The chart `shop` renders these objects, or this text."""
+    """Make the chart `shop` render the objects or the text that `chart` returns."""
 
     def render(_: Chart, name: str, namespace: str, overlay: Values, paths: object) -> bytes:
         found = chart(_merge(values or {}, overlay))
@@ -46,7 +46,7 @@ def import_shop(*options: str, **more: Any) -> Imported:
 
 
 def objects_of(done: Imported, **options: Any) -> dict[str, Any]:
-    """The objects in the addon's files, by KIND/NAME."""
+    """Return the objects in the addon's files, by KIND/NAME."""
     templates = AddonTemplates(directory=str(done.directory.parent))
     spec, problems, _ = included_files.read(
         ClusterSpec(addons={done.addon.name: options}, addon_templates=templates)
@@ -73,7 +73,7 @@ def a_deployment(annotations: Values | None = None, meta: Values | None = None, 
 
 
 def a_definition(kind: str, group: str = "example.org") -> Object:
-    """The definition of a cluster-scoped kind with any fields."""
+    """Return a CustomResourceDefinition of a cluster-scoped kind that accepts any fields."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
     plural = f"{kind.lower()}s"

@@ -1,4 +1,4 @@
-"""Time that passes only when a test says so, or somebody waits."""
+"""A fake clock that advances only when a test sets it or the code under test waits."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import dataclasses
 
 @dataclasses.dataclass
 class Clock:
-    """Seconds; called as time.monotonic is."""
+    """A clock in seconds that can be called in place of time.monotonic."""
 
     now: float = 0.0
 
@@ -15,5 +15,5 @@ class Clock:
         return self.now
 
     def wait(self, seconds: float) -> None:
-        """Instead of time.sleep."""
+        """Advance the clock, in place of time.sleep."""
         self.now += seconds

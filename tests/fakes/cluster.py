@@ -1,4 +1,4 @@
-"""A cluster in memory as its steps make it, for tests of those steps."""
+"""An in-memory cluster created by the cluster steps, for tests of those steps."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def known() -> Values:
 
 
 def on(api: FakeApi, host: FakeHost | None = None) -> Target:
-    """What steps act with; a machine that nobody describes has a kubelet that runs."""
+    """Return a Target for steps. The default host has a running kubelet."""
     if host is None:
         host = FakeHost()
         host.systemd.units[KUBELET_UNIT] = Unit(KUBELET_UNIT, active="active")
@@ -72,7 +72,7 @@ NOT_READY = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
 
 
 def sign(api: FakeApi, token: tokens.BootstrapToken) -> None:
-    """What kube-controller-manager does."""
+    """Sign cluster-info with the token, as kube-controller-manager does."""
     info = api.get("v1", "ConfigMap", "cluster-info", "kube-public")
     assert info is not None
     signature = tokens.sign_cluster_info(info["data"]["kubeconfig"], token)

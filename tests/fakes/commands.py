@@ -1,4 +1,4 @@
-"""kubeboot's commands on machines in memory, which a test runs, kills at a place, and compares."""
+"""kubeboot's commands on in-memory machines, for tests that run them, kill them and compare the results."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ TOKEN = Secret(tokens.parse("abcdef.0123456789abcdef"))
 
 
 def quiet(event: Event) -> None:
-    """Nobody listens."""
+    """Discard the event."""
 
 
 def a_machine() -> World:
@@ -109,7 +109,7 @@ def reset_plan(world: World) -> Plan:
 
 
 def leave(world: World) -> tuple[Step, ...]:
-    """As actions.reset finds it, by haproxy's servers alone."""
+    """Return the steps that leave the cluster, as actions.reset does, using only haproxy's server list."""
     given = cluster_access.read_shared_files(world.host)
     mine = machine_addresses(world.host.facts())
     others = [host for host, _ in haproxy.read_api_servers(world.host) if host not in mine]
@@ -127,7 +127,7 @@ def leave(world: World) -> tuple[Step, ...]:
 def go(
     plan: Plan, world: World, watch: FailpointHook = NO_FAILPOINTS, stop: threading.Event | None = None
 ) -> Outcome:
-    """As fleet.run does it."""
+    """Run the plan in the same way as fleet.run."""
     if not plan.steps:
         return run(plan, {}, quiet)
     book = journal.Journal(world.host)
@@ -139,12 +139,12 @@ def go(
 
 
 RACED = ("network/first-pods",)
-"""flannel may have written what such a step is about to write: then it does less, and has no such place."""
+"""Steps that race with flannel: if flannel writes a file first, the step skips that write's failpoint."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Command:
-    """A command with the world that it runs in, what a clean run makes of that, and the places it passes."""
+    """A command, its simulated environment, and the result and failpoints of an uninterrupted run."""
 
     name: str
     make: Callable[[], World]

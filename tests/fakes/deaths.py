@@ -1,4 +1,4 @@
-"""The places of a run in memory: told in their order, or one at which it dies."""
+"""Failpoint callbacks for in-memory runs: one records the failpoints, the other kills the run at one."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ Place = tuple[str, str]
 
 
 class Killed(BaseException):
-    """As SIGKILL: nothing catches it, and nothing is changed any more."""
+    """Simulates SIGKILL: no handler catches this exception, and the run changes nothing afterwards."""
 
 
 class Recorder:
-    """The places of a run, in the order in which it passes them."""
+    """Records the failpoints of a run in the order in which they are reached."""
 
     def __init__(self) -> None:
         self.places: list[Place] = []
@@ -24,7 +24,7 @@ class Recorder:
 
 
 class Killer:
-    """Kills the run at one place."""
+    """Kills the run at one failpoint."""
 
     def __init__(self, place: Place, stop: threading.Event) -> None:
         self._place = place

@@ -1,4 +1,4 @@
-"""Minimal cloud images of each family, in memory: what they lack, and what their packages bring."""
+"""In-memory minimal cloud images of each distribution family, and the packages that they lack."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ POLICY = "/var/lib/selinux/targeted/active/modules/200/container/cil"
 
 @dataclasses.dataclass(frozen=True)
 class Image:
-    """`tools`: the commands that it lacks, and their packages. `modules`: the package with br_netfilter."""
+    """A cloud image.
+
+    `tools` lists the missing commands and their packages. `modules` is the package that has br_netfilter.
+    """
 
     name: str
     os_ids: tuple[str, ...]
@@ -27,7 +30,7 @@ class Image:
 
     @property
     def packages(self) -> tuple[str, ...]:
-        """All that a control plane needs."""
+        """Return all packages that a control plane needs."""
         policy = "container-selinux" if self.selinux else ""
         return tuple(sorted(filter(None, (*(package for _, package in self.tools), self.modules, policy))))
 
@@ -63,12 +66,12 @@ def change_facts(host: FakeHost, **changes: object) -> None:
 
 
 def provides(command: str) -> Callable[[FakeHost], None]:
-    """A package with this command."""
+    """Return the installation callback of a package that provides this command."""
     return lambda host: change_facts(host, commands=host.known_facts.commands | {command})
 
 
 def boot(host: FakeHost, image: Image) -> FakeHost:
-    """Make the host a machine of this image, which is fit for a cluster but for its packages."""
+    """Make the host a machine of this image that meets all requirements except for its packages."""
     seeds.fit(host)
     commands = seeds.FIT.commands - {"apt-get", *(command for command, _ in image.tools)} | {image.manager}
     selinux = "enforcing" if image.selinux else "disabled"
@@ -92,5 +95,5 @@ def _install_policy(host: FakeHost) -> None:
 
 
 def installations(host: FakeHost) -> list[str]:
-    """Each run of the package manager: its name and the packages."""
+    """Return each run of the package manager, as its name followed by the packages."""
     return [change.subject for change in host.changes if change.op == "install_packages"]

@@ -1,4 +1,4 @@
-"""A name server's answer on the wire, for the cluster's own name."""
+"""A DNS response in wire format for the name of the `kubernetes` Service."""
 
 from __future__ import annotations
 

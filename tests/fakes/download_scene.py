@@ -1,4 +1,4 @@
-"""A site that does what networks do, and somebody who downloads from it."""
+"""A download server with injectable network faults, and a client that downloads from it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PATH = "/release/kubelet"
 
 @dataclasses.dataclass
 class Scene:
-    """A site, and somebody who downloads from it."""
+    """A download server and its client."""
 
     site: fake.Site
     url: str
@@ -47,11 +47,11 @@ class Scene:
 
 
 PATIENT, QUICK = Timeouts(connect=30, read=30), Timeouts(connect=30, read=0.3)
-"""Who is quick takes a server for a dead one that only has little of the CPU: for the dead alone."""
+"""Use QUICK only with unresponsive servers: it also times out on a server that is short of CPU."""
 
 
 def refusal(scene: Scene, *faults: fake.Fault, **more: int) -> errors.KubebootError:
-    """What is said; nothing is in the cache afterwards under the file's name."""
+    """Return the error of a failing download. Assert that it has a hint and that the file is not cached."""
     with pytest.raises(errors.KubebootError) as caught:
         scene.fetch(*faults, **more)  # type: ignore[arg-type]
     assert not scene.cache.has(SUM)

@@ -1,4 +1,4 @@
-"""A web server of files on loopback, over TLS, that misbehaves in every way that networks know."""
+"""An HTTPS file server on loopback with injectable network and HTTP faults."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ AUTHORITY = "downloads"
 
 @dataclasses.dataclass(frozen=True)
 class Asked:
-    """One request: what a test may want to look at."""
+    """A recorded request."""
 
     method: str
     path: str
@@ -28,11 +28,11 @@ class Asked:
 
 
 Fault = Callable[["Handler", bytes], None]
-"""Answers instead of the server; the bytes are those of the file."""
+"""A function that responds in place of the normal handler. The bytes are the file's content."""
 
 
 class Site:
-    """Files by path, and what happens to the next requests of a path before all is well."""
+    """Files by path, and the faults to inject into the next requests for each path."""
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
@@ -46,12 +46,12 @@ class Site:
         self.faults[path] = deque(faults)
 
     def of(self, path: str) -> list[Asked]:
-        """The requests for one path."""
+        """Return the requests for one path."""
         return [each for each in self.asked if each.path == path]
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    """One connection."""
+    """Handles one connection."""
 
     site: Site
     protocol_version = "HTTP/1.1"
@@ -75,7 +75,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
     do_HEAD = do_GET
 
     def serve(self, data: bytes) -> None:
-        """As a good server does, ranges and If-Range included."""
+        """Serve the file correctly, with support for Range and If-Range."""
         begin = self.begin(data)
         if begin is None:
             self.reply(200, data, self.validators())
@@ -113,11 +113,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
             super().finish()
 
     def log_message(self, *args: Any) -> None:
-        """Tests are quiet."""
+        """Suppress the request log."""
 
 
 def cut(count: int) -> Fault:
-    """The connection breaks after so many bytes of the answer."""
+    """Return a fault that closes the connection after `count` bytes of the body."""
 
     def fault(handler: Handler, data: bytes) -> None:
         begin = handler.begin(data)
@@ -131,7 +131,7 @@ def cut(count: int) -> Fault:
 
 
 def stall(count: int) -> Fault:
-    """Nothing more comes after so many bytes, and nobody hangs up."""
+    """Return a fault that stops sending after `count` bytes and keeps the connection open."""
 
     def fault(handler: Handler, data: bytes) -> None:
         handler.reply(200, data[:count], handler.validators(), length=len(data))
@@ -142,7 +142,7 @@ def stall(count: int) -> Fault:
 
 
 def trickle(handler: Handler, data: bytes) -> None:
-    """One byte at a time, for ever: the answer's head is as slow as the rest."""
+    """Send the response one byte at a time, and never finish the headers."""
     handler.close_connection = True
     for byte in b"HTTP/1.1 200 OK\r\nX-Long: " + data:
         handler.wfile.write(bytes([byte]))
@@ -151,7 +151,7 @@ def trickle(handler: Handler, data: bytes) -> None:
 
 
 def trickling_body(handler: Handler, data: bytes) -> None:
-    """A head, and then one byte at a time."""
+    """Send the headers at once, and then the body one byte at a time."""
     handler.reply(200, b"", handler.validators(), length=len(data))
     handler.close_connection = True
     for byte in data:
@@ -161,7 +161,7 @@ def trickling_body(handler: Handler, data: bytes) -> None:
 
 
 def length(count: int) -> Fault:
-    """A Content-Length that is not true; the connection ends with the bytes."""
+    """Return a fault that sends a wrong Content-Length and closes the connection after the body."""
 
     def fault(handler: Handler, data: bytes) -> None:
         handler.reply(200, data, handler.validators(), length=count)
@@ -171,7 +171,7 @@ def length(count: int) -> Fault:
 
 
 def endless(count: int) -> Fault:
-    """No length at all, and so many bytes in chunks."""
+    """Return a fault that sends `count` bytes in chunks, without a Content-Length."""
 
     def fault(handler: Handler, data: bytes) -> None:
         handler.send_response(200)
@@ -185,7 +185,7 @@ def endless(count: int) -> Fault:
 
 
 def until_closed(count: int | None = None) -> Fault:
-    """No length, and the end of the connection is the end of the file, or not."""
+    """Return a fault that sends no Content-Length and closes after the whole file or `count` bytes."""
 
     def fault(handler: Handler, data: bytes) -> None:
         handler.send_response(200)
@@ -198,39 +198,39 @@ def until_closed(count: int | None = None) -> Fault:
 
 
 def answer(status: int, body: bytes = b"", **headers: str) -> Fault:
-    """Something else."""
+    """Return a fault that sends this response instead of the file."""
     shown = {name.replace("_", "-"): value for name, value in headers.items()}
     return lambda handler, data: handler.reply(status, body, shown)
 
 
 def other_bytes(handler: Handler, data: bytes) -> None:
-    """A file of the same length."""
+    """Send different content of the same length."""
     handler.reply(200, bytes(reversed(data)), handler.validators())
 
 
 def whole(handler: Handler, data: bytes) -> None:
-    """The whole file, whatever part was asked for."""
+    """Send the whole file, whichever range was requested."""
     handler.reply(200, data)
 
 
 def elsewhere(handler: Handler, data: bytes) -> None:
-    """A part, but not the one that was asked for."""
+    """Send a range other than the requested one."""
     handler.reply(206, data[1:], {"Content-Range": f"bytes 1-{len(data) - 1}/{len(data)}"})
 
 
 def beyond(handler: Handler, data: bytes) -> None:
-    """There is nothing there, whatever was asked for."""
+    """Respond with 416 (Range Not Satisfiable), whichever range was requested."""
     handler.reply(416, b"<p>range</p>", {"Content-Range": "bytes */7"})
 
 
 def hang_up(handler: Handler, data: bytes) -> None:
-    """No answer at all."""
+    """Close the connection without a response."""
     handler.close_connection = True
 
 
 @contextlib.contextmanager
 def serving(site: Site, *, secure: bool = True) -> Iterator[str]:
-    """The site's URL; with `secure` its certificate is by the authority `downloads`."""
+    """Serve the site and yield its URL. With `secure`, the CA `downloads` signs its certificate."""
     handler = type("SiteHandler", (Handler,), {"site": site})
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     server.daemon_threads = True
@@ -250,5 +250,5 @@ def serving(site: Site, *, secure: bool = True) -> Iterator[str]:
 
 
 def authority() -> build.KeyPair:
-    """Who signs the sites' certificates."""
+    """Return the CA that signs the certificates of the sites."""
     return tls.authority(AUTHORITY)

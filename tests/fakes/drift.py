@@ -1,4 +1,4 @@
-"""What a dry run and a run say of a machine in memory that somebody has changed."""
+"""The results of a dry run and of a real run on an in-memory machine that has drifted."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.fakes.world import World
 
 
 def look(world: World, plan: Plan) -> dict[str, StepFinished]:
-    """What a dry run says is to be done, by step."""
+    """Return the pending changes that a dry run reports, by step."""
     events: list[Event] = []
     preview(plan, {on: world.target(on).view for on in (world.host.name, CLUSTER)}, events.append)
     found = (event for event in events if isinstance(event, StepFinished))
@@ -20,7 +20,7 @@ def look(world: World, plan: Plan) -> dict[str, StepFinished]:
 
 
 def rerun(world: World, plan: Plan) -> dict[str, StepFinished]:
-    """What a run did, by step."""
+    """Run the plan and return the changes that it made, by step."""
     events: list[Event] = []
     book = journal.Journal(world.host)
     book.begin(plan.command)
@@ -31,5 +31,5 @@ def rerun(world: World, plan: Plan) -> dict[str, StepFinished]:
 
 
 def announced(found: dict[str, StepFinished]) -> set[str]:
-    """The steps that are said to restart something."""
+    """Return the steps that are reported to restart something."""
     return {step for step, event in found.items() if event.impact != "none" and event.change == "change"}

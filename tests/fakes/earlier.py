@@ -1,10 +1,10 @@
-"""A control plane and a worker as an earlier kubeboot made them in memory: recorded, and brought to life.
+"""A recording of an in-memory control plane and worker that an earlier kubeboot version created.
 
     cp tests/fakes/world.py CHECKOUT/tests/fakes/
     cd CHECKOUT && PYTHONPATH=. python PATH/TO/tests/fakes/earlier.py > earlier.json
 
-records what that checkout makes of OWN: a real machine's files say the same.
-Its keys are those of a cluster that never was.
+records what that checkout creates from the configuration OWN. A real machine's files have the same content.
+The keys in the recording do not belong to any real cluster.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ KINDS = {kind.__name__: kind for kind in (File, Dir, *vars(model).values()) if d
 
 
 def record() -> dict[str, Any]:
-    """What this checkout's init makes, and its join with the taint on another machine."""
+    """Record this checkout's `init` on one machine, and its `join` with a taint on another."""
     world, spec = World("cp-1"), ClusterSpec.model_validate_json(json.dumps(render.load(OWN)))
     node = node_settings.derive(spec, world.host.facts(), "control_plane")
     plan = init.plan(spec, node, commands.SOURCE, bootstrap_token.steps(node, commands.TOKEN))
@@ -61,7 +61,7 @@ def record() -> dict[str, Any]:
             obj["data"].pop("expiration", None)  # the token outlives the recording
     worker = _worker(world)
     for key in world.api.objects.keys() & worker.api.objects.keys():
-        del worker.api.objects[key]  # they are said once
+        del worker.api.objects[key]  # record shared objects only once
     return {"cp-1": _state(world), "worker-1": _state(worker)}
 
 
@@ -92,7 +92,7 @@ def _state(world: World) -> dict[str, Any]:
 
 
 def revive(name: str = "cp-1") -> World:
-    """The machine and its cluster, which go on living."""
+    """Return a working simulation of the recorded machine and its cluster."""
     recorded = json.loads(RECORDED.read_text())
     signer = None if name == "cp-1" else _authority(decode(recorded["cp-1"]["host"]["files"]))
     world, state = World(name, signer), recorded[name]
@@ -106,7 +106,7 @@ def revive(name: str = "cp-1") -> World:
 
 
 def encode(value: Any) -> Any:
-    """As JSON; values of classes and bytes are tagged."""
+    """Convert a value to JSON data, tagging dataclass instances and bytes."""
     if dataclasses.is_dataclass(value):
         fields = {field.name: encode(getattr(value, field.name)) for field in dataclasses.fields(value)}
         return {"is": type(value).__name__, **fields}
@@ -121,7 +121,7 @@ def encode(value: Any) -> Any:
 
 
 def decode(value: Any) -> Any:
-    """The inverse; every list is a tuple."""
+    """Reverse `encode`. Every list becomes a tuple."""
     if isinstance(value, list):
         return tuple(map(decode, value))
     if not isinstance(value, dict):

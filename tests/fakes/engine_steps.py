@@ -1,4 +1,4 @@
-"""Steps of a few words, and a run of them on a machine in memory."""
+"""Minimal steps, and helpers that run them on an in-memory machine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ COLOUR: Key[str] = Key("colour")
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Put(Step):
-    """Make a file exist."""
+    """A step that ensures that a file exists."""
 
     path: str = ""
     data: bytes = b"x"
@@ -41,7 +41,7 @@ class Put(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Says(Step):
-    """Answer every check in one way; an apply that changes nothing."""
+    """A step whose check always returns `answer` and whose apply changes nothing."""
 
     answer: Check = Ok()
 
@@ -54,7 +54,7 @@ class Says(Step):
 
 @dataclasses.dataclass(frozen=True)
 class After:
-    """Holds from the n-th look on."""
+    """A condition that is met from the third check on."""
 
     looks: list[int]
     deadline: float = 5.0

@@ -1,4 +1,4 @@
-"""What a machine in memory is made of: files, directories and their owners, what it has at first, faults."""
+"""The parts of an in-memory machine: files, directories, owners, initial state and injected faults."""
 
 from __future__ import annotations
 
@@ -75,14 +75,14 @@ class Dir:
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """Raise `error` at a write: `after` it took effect, or instead of it."""
+    """Raises `error` instead of a write or, with `after`, once the write has taken effect."""
 
     error: BaseException
     after: bool = False
 
 
 def ids(owner: str) -> tuple[int, int]:
-    """`root:root` or `0:0` as numbers."""
+    """Return the uid and gid of an owner such as `root:root` or `0:0`."""
     user, _, group = owner.partition(":")
     uid, gid = (int(word) if word.isdigit() else ACCOUNTS[word] for word in (user, group or user))
     return uid, gid
@@ -90,13 +90,13 @@ def ids(owner: str) -> tuple[int, int]:
 
 @functools.cache
 def by_name(owner: str) -> str:
-    """`0:0` and `root:root` are the same owner, so snapshots know only one of them."""
+    """Normalize an owner to names, so that `0:0` and `root:root` are equal in snapshots."""
     names = {number: name for name, number in ACCOUNTS.items()}
     return ":".join(names.get(number, str(number)) for number in ids(owner))
 
 
 def below(path: str, roots: tuple[str, ...]) -> bool:
-    """Whether it is one of these or in one of them."""
+    """Return whether the path is one of `roots` or is inside one of them."""
     return path in roots or path.startswith(_insides(roots))
 
 
@@ -106,7 +106,7 @@ def _insides(roots: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def digests_of(data: bytes) -> dict[str, str]:
-    """Name to digest, where `data` is an OCI image layout."""
+    """Return the digests by image name if `data` is an OCI image layout."""
     try:
         with tarfile.open(fileobj=io.BytesIO(data)) as tar:
             member = tar.extractfile("index.json")

@@ -1,5 +1,7 @@
-"""etcd's members in memory, with its own rules: nobody is added while a voter is away, one learner at a time,
-promotion once it is in sync.
+"""In-memory etcd membership that enforces etcd's rules.
+
+No member can be added while a voting member is down, only one learner can exist at a time, and a learner can
+be promoted only when it is in sync with the leader.
 """
 
 from __future__ import annotations
@@ -17,14 +19,14 @@ TOO_MANY = "etcdserver: too many learner members in cluster"
 
 
 def member(number: int, *, learner: bool = False, started: bool = True) -> Member:
-    """cp-NUMBER at 192.0.2.1NUMBER."""
+    """Return the member cp-NUMBER at 192.0.2.1NUMBER."""
     host = f"192.0.2.1{number}"
     client = (f"https://{host}:2379",) if started else ()
     return Member(str(number), f"cp-{number}" if started else "", (f"https://{host}:2380",), client, learner)
 
 
 def manifest(image: str) -> bytes:
-    """The static pod of cp-1's member."""
+    """Return the static pod manifest of cp-1's member."""
     flags = {
         "name": "cp-1",
         "data-dir": "/var/lib/etcd",
@@ -36,7 +38,7 @@ def manifest(image: str) -> bytes:
 
 
 def log_of(member_id: int) -> bytes:
-    """How a file of a member's write-ahead log begins: a checksum, the member, a snapshot."""
+    """Return the start of a member's write-ahead log: a checksum, the member ID and a snapshot record."""
     member = b"\x08" + _varint(member_id) + b"\x10" + _varint(77)
     records = (
         b"\x08\x04\x10\x00",
@@ -58,7 +60,11 @@ def _varint(number: int) -> bytes:
 
 
 class FakeEtcd:
-    """State is public. `lost`: the next change is made, its answer is lost; `unsynced`: refusals to come."""
+    """An in-memory etcd cluster whose state is public.
+
+    With `lost`, the next change takes effect but its response is lost. `unsynced` is the number of promotions
+    that will still be refused.
+    """
 
     def __init__(self, *members: Member) -> None:
         self.found = list(members)

@@ -1,4 +1,4 @@
-"""Fixtures of all rooms: servers, machines and commands that stand in for real ones."""
+"""Fixtures for all test directories: fake servers, machines and commands."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from tests.fakes.sshd import Sshd
 
 @pytest.fixture
 def sshd(tmp_path: Path) -> Iterator[Sshd]:
-    """A server of the test's own."""
+    """Start an sshd for this test only."""
     with servers.running(tmp_path / "sshd") as server:
         yield server
 
 
 @pytest.fixture(scope="module")
 def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshHost]:
-    """A machine behind a real sshd, for all tests of a file."""
+    """Provide a host behind a real sshd, shared by all tests of a module."""
     with servers.running(tmp_path_factory.mktemp("sshd")) as sshd:
         host = SshHost.from_ssh_config(sshd.ssh_config, sshd.name)
         yield host
@@ -37,7 +37,7 @@ def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshHost]:
 
 @pytest.fixture(scope="session")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The file of the authority that all who are downloaded from have their certificates of."""
+    """Return the path of the CA certificate that all fake download servers are signed with."""
     path = tmp_path_factory.mktemp("authority") / "ca.pem"
     path.write_bytes(downloads.authority().certificate)
     return str(path)
@@ -45,14 +45,14 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.fixture
 def user(tmp_path: Path, authority: str) -> Iterator[User]:
-    """Somebody who downloads a release, for whom the internet is here."""
+    """Provide a user who downloads a release from a local fake of the upstream servers."""
     with using(tmp_path, authority, a_release()) as user:
         yield user
 
 
 @pytest.fixture
 def scene(tmp_path: Path, authority: str) -> Iterator[Scene]:
-    """A site, and somebody who downloads from it."""
+    """Provide a download server and its client."""
     site, web = downloads.Site(), HttpClient(authority, PATIENT, environ={})
     with downloads.serving(site) as url:
         yield Scene(site, url, Cache(tmp_path / "cache"), web, [], [])
@@ -61,13 +61,13 @@ def scene(tmp_path: Path, authority: str) -> Iterator[Scene]:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> fleet.World:
-    """A fleet whose machines only note their work."""
+    """Provide a fleet whose machines only record the tasks that run on them."""
     return fleet.noted(monkeypatch)
 
 
 @pytest.fixture
 def acts() -> Iterator[Actions]:
-    """No command does anything but tell these."""
+    """Replace the action of every command with a stub that records its calls."""
     found = Actions()
     with contextlib.ExitStack() as stack:
         stack.enter_context(replaced("administrator"))
@@ -78,6 +78,6 @@ def acts() -> Iterator[Actions]:
 
 @pytest.fixture
 def lab_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where labs are remembered: nobody's are there."""
+    """Point the lab state directory at a temporary path that contains no labs."""
     monkeypatch.setenv("KUBEBOOT_LAB_STATE", str(tmp_path / "state"))
     return tmp_path / "state"

@@ -1,4 +1,4 @@
-"""kube-flannel.yml as flannel's releases have it: kustomize builds it, with `commonLabels`."""
+"""kube-flannel.yml as published in flannel's releases, where kustomize builds it with `commonLabels`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kubeboot import render
 
 
 def build(manifest: str) -> list[dict[str, Any]]:
-    """The objects of a manifest from flannel's source tree, with that label and the default packet rules."""
+    """Return the objects of a flannel source manifest, with the common label and nftables turned off."""
     objects = list(render.load_all(manifest.replace('"EnableNFTables": true', '"EnableNFTables": false')))
     spec = next(obj["spec"] for obj in objects if obj["kind"] == "DaemonSet")
     for labels in (spec["selector"]["matchLabels"], spec["template"]["metadata"]["labels"]):

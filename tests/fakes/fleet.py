@@ -1,6 +1,7 @@
-"""A fleet whose machines only note their work.
+"""A fleet whose machines only record the tasks that run on them.
 
-Who is `slow` answers when another machine's work has been done: a world where that waits for it is held up.
+A machine in `slow` responds only after a given task of another machine has run. If that task waits for the
+slow machine, the wait times out and the slow machine is recorded in `held_up`.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ VOTERS = ("e-1", "e-2", "e-3")
 
 @dataclasses.dataclass
 class Silent:
-    """A machine that tells its facts, or does not answer."""
+    """A machine that either reports its facts or is unreachable."""
 
     name: str
     world: World
@@ -65,15 +66,15 @@ class Silent:
         )
 
     def stat(self, path: str) -> Stat | None:
-        """There is nothing on it but what runs an API server, if it does."""
+        """Report no files, except the API server's manifest if the machine is in `serving`."""
         serves = self.name in self.world.serving and path == machine_state.API_SERVER
         return Stat("file", 0o600, 0, 0, 1) if serves else None
 
     def read(self, path: str) -> None:
-        """There is nothing on it."""
+        """Report every file as missing."""
 
     def dial(self, host: str, port: int, timeout: float) -> NoReturn:
-        """No kubelet answers."""
+        """Refuse the connection, because no kubelet is running."""
         raise ConnectionRefusedError
 
     @contextlib.contextmanager
@@ -86,14 +87,14 @@ class Silent:
 
 @dataclasses.dataclass
 class Batched:
-    """A view of such a machine as over SSH: what is asked for is there after `fetch`."""
+    """A view of a `Silent` machine that batches reads as SSH does: results are available after `fetch`."""
 
     host: Silent
     asked: set[str] = dataclasses.field(default_factory=set)
     fetched: set[str] = dataclasses.field(default_factory=set)
 
     def fetch(self) -> None:
-        """Fetch what was asked for."""
+        """Fetch the requested paths."""
         self.fetched |= self.asked
 
     def stat(self, path: str) -> Stat | None:
@@ -115,7 +116,7 @@ class Batched:
 
 @dataclasses.dataclass
 class World:
-    """What there is: who is dead, who is a node already, on whom something differs, whose work fails."""
+    """The simulated fleet: which machines are unreachable, have joined, have drifted or fail their tasks."""
 
     dead: set[str] = dataclasses.field(default_factory=set)
     members: set[str] = dataclasses.field(default_factory=set)
@@ -171,9 +172,10 @@ class World:
         return Silent(machine.name, self)
 
     def wait_for(self, name: str, slow: dict[str, tuple[str, str]]) -> None:
-        """A slow machine answers when another's work has been done; if that waits for it, it is held up.
+        """Block a slow machine until another machine's task has run. On timeout, add it to `held_up`.
 
-        Where nobody should wait, patience is for a busy computer; where somebody does, all of it passes.
+        If a test expects no blocking, `patience` only allows for a busy computer. If it expects blocking, the
+        whole of `patience` elapses.
         """
         end = time.monotonic() + self.patience
         while name in slow and slow[name] not in self.worked:
@@ -203,7 +205,7 @@ class World:
         return HostFinished(task.name, "changed", changed=1)
 
     def wait_for_looks(self, name: str) -> None:
-        """Its work goes on until so many others have been looked at."""
+        """Block the machine's task until the configured number of machines have been previewed."""
         end = time.monotonic() + 60.0
         while len(self.looks) < self.awaiting.get(name, self.hanging.get(name, 0)):
             if time.monotonic() > end:
@@ -272,7 +274,7 @@ def _serving(addresses: tuple[str, ...], spec: ClusterSpec) -> ClusterFacts:
 
 
 def _described(roles: Iterable[str]) -> ClusterSpec:
-    """What a cluster of such machines says of itself."""
+    """Return the configuration that a cluster with machines of these roles reports."""
     there = set(roles)
     balancer = LoadBalancer(mode="machines") if "load_balancer" in there else LoadBalancer()
     external = ExternalEtcd(endpoints=("https://192.0.2.9:2379",)) if "etcd" in there else None
@@ -291,12 +293,12 @@ ROLES: dict[str, Role] = {"cp": "control_plane", "w": "worker", "e": "etcd", "lb
 
 
 def role_of(name: str) -> Role:
-    """What a machine of this name is."""
+    """Return the role that a machine's name implies."""
     return ROLES.get(name.partition("-")[0], "control_plane")
 
 
 def noted(monkeypatch: pytest.MonkeyPatch) -> World:
-    """A fleet of which all that `up` would do to it comes here."""
+    """Return a World that intercepts everything that `up` would do to the machines."""
     made = World()
     kept = Machine("kept", frozenset({"worker"}))
     record_task = made.task(ConnectedMachine(kept, Silent("kept", made), Facts("kept")))  # type: ignore[arg-type]
@@ -329,5 +331,5 @@ def noted(monkeypatch: pytest.MonkeyPatch) -> World:
 
 
 def done(world: World) -> list[str]:
-    """Who was worked on, in order; the cluster's own record does not count."""
+    """Return the machines on which tasks ran, in order, without the task that writes the cluster's record."""
     return [name for name, _ in world.worked if name != "kept"]

@@ -1,4 +1,4 @@
-"""A cluster in memory that is well, to fall ill in a test, and what the doctor's checks find in it."""
+"""A healthy in-memory cluster for tests to break, and helpers that collect the findings of `doctor`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def a_pod(name: str, node: str, ip: str, label: str, value: str, image: str = "x
 
 
 def well() -> DoctorContext:
-    """A control plane and a worker, of which everything is as it should be."""
+    """Return the context of a healthy cluster with one control plane and one worker."""
     host = FakeHost()
     for unit in cluster_checks.UNITS:
         host.write(f"/etc/systemd/system/{unit}", b"[Service]\n")

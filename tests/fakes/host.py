@@ -1,7 +1,8 @@
-"""FakeHost: a machine in memory.
+"""FakeHost: an in-memory machine.
 
-It keeps what a real machine keeps (files with modes and owners, directories, links, units, sysctls, modules,
-images …), lists every write in `changes`, compares by `snapshot()`, and fails on request.
+It keeps the state of a real machine (files with modes and owners, directories, links, units, sysctls,
+modules, images …) and lists every write in `changes`. Tests can compare it with `snapshot()` and inject
+failures.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class FakeHost(FakeView):
         return path in self.files or path in self.dirs or path in self.symlinks
 
     def _parents(self, path: str) -> str:
-        """Make what is missing above `path`, and answer where it really is."""
+        """Create the missing parent directories of `path`, and return its resolved path."""
         real = self._real(path, last=False)
         above = posixpath.dirname(real)
         while above not in self.dirs:
@@ -204,7 +205,7 @@ class FakeHost(FakeView):
     def install_packages(
         self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
     ) -> None:
-        """As the real ones, it installs all packages or none."""
+        """Install all packages or none, as real package managers do."""
         with self._change("install_packages", " ".join((manager.program, *names))):
             assert manager.program in self.known_facts.commands, f"{manager.program} is not installed"
             for name in names:
@@ -371,7 +372,7 @@ class FakeHost(FakeView):
 
 
 def _without(found: IptablesTable, gone: IptablesTable) -> IptablesTable:
-    """The rules of a chain go with it."""
+    """Return `found` without the chains and rules of `gone`. A chain's rules are removed with it."""
     if (found.tool, found.name) != (gone.tool, gone.name):
         return found
     chains = tuple(chain for chain in found.chains if chain not in gone.chains)

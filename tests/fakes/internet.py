@@ -1,4 +1,4 @@
-"""All of upstream on one loopback server: releases with published sums, and every registry."""
+"""All upstream servers on one loopback server: releases with published checksums, and every registry."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ REGISTRIES = ("registry.k8s.io", "ghcr.io", "docker.io")
 
 
 class Internet:
-    """What upstream publishes of one release, and who may be asked for it."""
+    """The upstream files and images of one release, and the server that serves them."""
 
     def __init__(self, release: Release, login: registry.Login = "bearer") -> None:
         self.release = release
@@ -49,7 +49,7 @@ class Internet:
             return
         data = content(executable)
         if executable.member:
-            prefix = "./" if executable.name.startswith("cni-") else ""  # as upstream's archives have it
+            prefix = "./" if executable.name.startswith("cni-") else ""  # as in the upstream archives
             packed = (each for each in self.release.executables if each.url == executable.url)
             files = {prefix + each.member: content(each) for each in packed}
             data = registry.layer(files)
@@ -74,13 +74,13 @@ class Internet:
             yield self
 
     def mirrors(self) -> Mirrors:
-        """This server in everybody's place."""
+        """Return mirrors that redirect every upstream host to this server."""
         table = {host: (f"{self.url}/{host.partition('://')[2]}",) for host in HOSTS}
         return Mirrors(table | {f"https://{host}": (f"{self.url}/{host}",) for host in REGISTRIES})
 
 
 def content(executable: Executable) -> bytes:
-    """What an executable consists of here."""
+    """Return the fake content of an executable."""
     return f"\x7fELF {executable.name} {executable.version} {executable.url}".encode() * 50
 
 
@@ -94,7 +94,7 @@ def _path(reference: Reference) -> str:
 
 @contextlib.contextmanager
 def using(root: Path, authority: str, release: Release) -> Iterator[User]:
-    """Somebody with an internet of their own."""
+    """Yield a user who has a private fake of the upstream servers."""
     with Internet(release).running() as net:
         user = User(root, net, authority)
         yield user
@@ -103,7 +103,7 @@ def using(root: Path, authority: str, release: Release) -> Iterator[User]:
 
 @dataclasses.dataclass
 class User:
-    """A machine with a cache and a lock of its own."""
+    """A machine with its own cache and lock file."""
 
     root: Path
     internet: Internet
@@ -144,7 +144,7 @@ class User:
         mirrors: Mirrors | None = None,
         shipped: LockData | None = None,
     ) -> ReleaseSource:
-        """Upstream, as this user sees it."""
+        """Return a release source that downloads with this user's settings."""
         return ReleaseSource(
             self.internet.release, Upstream(self.ways(mirrors, shipped), locked=locked, offline=peek)
         )
@@ -155,6 +155,6 @@ def a_release(version: str = "v1.37.3", arch: str = "amd64") -> Release:
 
 
 def members(chunks: Iterator[bytes]) -> dict[str, bytes]:
-    """What is in an archive, by name."""
+    """Return the content of each member of an archive, by name."""
     with tarfile.open(fileobj=io.BytesIO(b"".join(chunks))) as tar:
         return {each.name: tar.extractfile(each).read() for each in tar}  # type: ignore[union-attr]

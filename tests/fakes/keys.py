@@ -1,4 +1,4 @@
-"""SSH keys in OpenSSH's form, made without a process for each; and lines of known-hosts files."""
+"""SSH keys in OpenSSH format, generated without a subprocess, and known_hosts lines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _FORM = serialization.PrivateFormat.OpenSSH
 
 
 def make(path: Path, passphrase: str = "") -> None:
-    """A fresh Ed25519 pair: the private half here, the public one beside it."""
+    """Generate an Ed25519 key pair: the private key at `path`, and the public key in a .pub file."""
     key = ed25519.Ed25519PrivateKey.generate()
     lock = serialization.NoEncryption() if not passphrase else _locked(passphrase)
     path.unlink(missing_ok=True)
@@ -27,6 +27,6 @@ def _locked(passphrase: str) -> serialization.KeySerializationEncryption:
 
 
 def line(name: str, key: str = "A", kind: str = "ssh-ed25519") -> str:
-    """As a known-hosts file says it; keys of a kind differ by a letter."""
+    """Return a known_hosts line. The letter `key` distinguishes keys of the same type."""
     blob = len(kind).to_bytes(4, "big") + kind.encode() + b"\0\0\0\40" + key.encode() * 32
     return f"{name} {kind} {base64.b64encode(blob).decode()}"

@@ -1,6 +1,6 @@
-"""A control plane and a worker in memory as kubeadm leaves them, on which `adopt` runs its real steps.
+"""An in-memory control plane and worker as kubeadm creates them, on which `adopt` runs its real steps.
 
-Manifests, the kubelet's configuration and the objects are those of kubeadm and flannel (tests/golden).
+The manifests, the kubelet configuration and the objects come from kubeadm and flannel (tests/golden).
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class _Source(FakeSource):
 
 
 class KubeadmSite(Site):
-    """`machine_id`: the one that both machines have, if they are clones."""
+    """A kubeadm cluster. Set `machine_id` to give both machines the same ID, as clones have."""
 
     api: ManagedApi
 
@@ -90,13 +90,13 @@ class KubeadmSite(Site):
         _require_success(self._fleet(rollback.undo, {}, {}))
 
     def find(self, kind: str, name: str) -> Any:
-        """The object, in whichever namespace it is."""
+        """Return the object from whichever namespace contains it."""
         version, _, namespace, _ = next(key for key in self.api.objects if key[1::2] == (kind, name))
         return self.api.get(version, kind, name, namespace)
 
     @contextlib.contextmanager
     def editing(self, kind: str, name: str) -> Iterator[Any]:
-        """As `kubectl edit`."""
+        """Yield an object for editing and then store it, as `kubectl edit` does."""
         obj = self.find(kind, name)
         yield obj
         self.api.put_as("kubectl-edit", obj)
@@ -109,7 +109,7 @@ class KubeadmSite(Site):
 
     @contextlib.contextmanager
     def editing_file(self, machine: str, path: str) -> Iterator[Any]:
-        """The document in a YAML file."""
+        """Yield the document of a YAML file for editing and then write it back."""
         document = render.load(self.text(machine, path))
         yield document
         self.write(machine, path, render.dump(document))
@@ -124,7 +124,7 @@ class KubeadmSite(Site):
         return host.process_table[host.unit(kubelet_service.UNIT).pid].cmdline
 
     def state(self) -> dict[object, object]:
-        """Files, links, units, sysctls and API objects: what `adopt --undo` must restore."""
+        """Return what `adopt --undo` must restore: files, links, units, sysctls and API objects."""
         objects = {key: comparable(obj, {}) for key, obj in self.api.snapshot().items() if key[1] != "Pod"}
         snapshots = {name: host.snapshot() for name, host in self.hosts.items()}
         return objects | {  # type: ignore[return-value]
@@ -177,7 +177,10 @@ def _recorded(name: str) -> str:
 
 @functools.cache
 def _made_by_kubeadm() -> tuple[State, State]:
-    """Certificates, kubeconfigs and Nodes come from a cluster of kubeboot, which has kubeadm's layout."""
+    """Return the saved state of a kubeadm cluster.
+
+    Its certificates, kubeconfigs and Nodes come from a kubeboot cluster, which has kubeadm's layout.
+    """
     donor, site = Site(), KubeadmSite(is_empty=True)
     donor.up({"profile": "kubeadm"})
     for name, host in site.hosts.items():
@@ -233,7 +236,7 @@ def _objects(authority: bytes) -> Iterator[Any]:
 
 
 def _with_server_defaults(obj: Any) -> Any:
-    """Those that kubeboot's templates spell out."""
+    """Add the API server defaults that kubeboot's templates set explicitly."""
     for container in obj.get("spec", {}).get("template", {}).get("spec", {}).get("containers", ()):
         for probe in container.keys() & {"livenessProbe", "readinessProbe"}:
             container[probe] = _PROBE_DEFAULTS | container[probe]

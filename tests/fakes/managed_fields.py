@@ -1,6 +1,6 @@
-"""An API in memory that knows who owns each field, so that a server-side apply removes fields.
+"""An in-memory API that tracks field ownership, so that a server-side apply can remove fields.
 
-Lists count as single values, and selectors and role references are immutable.
+Lists are atomic, and selectors and role references are immutable.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class ManagedApi(LivingApi):
     denied: frozenset[str] = frozenset()
 
     def put_as(self, manager: str, obj: Object) -> None:
-        """Store an object of which this manager has written everything."""
+        """Store an object with this manager as the owner of all its fields."""
         entry = _entry(manager, "Update", _paths(comparable(obj, {})))
         self.put(merge(obj, {"metadata": {"managedFields": [entry]}}))
 

@@ -1,4 +1,4 @@
-"""A cluster in memory in which addons are enabled and disabled, by the plans of `kubeboot addon`."""
+"""An in-memory cluster in which the plans of `kubeboot addon` enable and disable addons."""
 
 from __future__ import annotations
 
@@ -58,18 +58,18 @@ ANSWER = {
     "data": {"result": ["a"]},
     "status": {"availableReplicas": 1, "listeners": ["a"], "notAfter": "2036-01-01T00:00:00Z"},
 }
-"""One that satisfies all of kubeboot's own addons."""
+"""A response that passes the health checks of all built-in addons."""
 
 
 def deploy(api: FakeApi, op: str, obj: dict[str, Any]) -> None:
-    """The controller of Deployments: every pod is available at once."""
+    """Simulate the Deployment controller: every replica is available immediately."""
     if op == "apply" and obj["kind"] == "Deployment":
         replicas = obj["spec"].get("replicas", 1)
         obj["status"] = {"updatedReplicas": replicas, "availableReplicas": replicas}
 
 
 def a_cluster(api: FakeApi | None = None) -> FakeApi:
-    """One whose Deployments run, and whose addons answer."""
+    """Return a cluster in which Deployments become available and addon health checks pass."""
     api = api or FakeApi()
     api.put({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kube-system"}})
     api.reactions.append(deploy)
@@ -80,14 +80,14 @@ def a_cluster(api: FakeApi | None = None) -> FakeApi:
 
 
 def enable(api: FakeApi, name: str, spec: ClusterSpec | None = None, **options: Any) -> Outcome:
-    """As `kubeboot addon enable` on a machine whose cluster pulls its images."""
+    """Run the plan of `kubeboot addon enable` for a cluster that pulls its images."""
     described = (spec or ClusterSpec()).model_copy(update={"addons": {name: options}})
     plan = plans.plan_enable("cp-1", "cp-1", addons.available(described)[name], described, None)
     return run(plan, sites(api), quiet, timeout_scale=0.01)
 
 
 def disable(api: FakeApi, name: str, *, delete_volumes: bool = False) -> Outcome:
-    """As `kubeboot addon disable`."""
+    """Run the plan of `kubeboot addon disable`."""
     plan = plans.plan_disable("cp-1", name, delete_volumes=delete_volumes)
     return run(plan, sites(api), quiet, timeout_scale=0.01)
 

@@ -1,4 +1,4 @@
-"""Who writes on the machines of the host contract, and what."""
+"""The file owner and the file content that the host contract tests use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a machine and its cluster look like, less what differs between any two runs."""
+"""Comparable snapshots of a machine and its cluster, without the values that differ in every run."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.fakes.world import World
 SECRET = re.compile(r"/etc/kubernetes/(pki/.*|[a-z-]+\.conf)|/var/lib/kubelet/pki/.*|/var/lib/etcd/.*")
 INPUTS = re.compile(rb"(kubeboot\.io/inputs: )\S+")
 STAYS = ("net.bridge.bridge-nf-call-iptables", "net.bridge.bridge-nf-call-ip6tables")
-"""Kernel modules stay, and bring these."""
+"""Sysctls that remain after a reset, because their kernel module stays loaded."""
 
 
 def essence(world: World) -> dict[str, Any]:
-    """What two runs have in common: not keys, signatures and what is computed from them."""
+    """Return the state that two runs have in common: without keys, signatures and derived values."""
     found = world.host.snapshot()
     found["files"] = {path: _plain(path, file) for path, file in found["files"].items()}
     objects = sorted(map(_object, world.api.objects.values()), key=operator.itemgetter(0))
@@ -44,14 +44,14 @@ def _object(obj: dict[str, Any]) -> tuple[str, object]:
 
 
 def bare(world: World) -> dict[str, Any]:
-    """The machine without its modules, which nobody unloads."""
+    """Return a snapshot of the machine without its kernel modules, which are never unloaded."""
     found = world.host.snapshot(ignore=("/var/log/kubeboot",))
     found["sysctls"] = {key: value for key, value in found["sysctls"].items() if key not in STAYS}
     return {name: table for name, table in found.items() if name != "modules"} | world.cluster()
 
 
 def differing(one: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
-    """By table, what is in one and not in the other."""
+    """Return the differences between two snapshots, by table."""
     found = {}
     for name in one.keys() | other.keys():
         has, wants = one.get(name), other.get(name)

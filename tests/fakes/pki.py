@@ -1,4 +1,4 @@
-"""Authorities and certificates for tests, made at a fixed moment."""
+"""CAs and certificates for tests, issued at a fixed time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The PKI's steps on a fake machine: run as the engine runs them, checked, and what they left."""
+"""Helpers that run and check the PKI steps on a fake machine, and read the files that they write."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def steps(
 
 
 def run(host: FakeHost, todo: dict[str, Step]) -> tuple[Values, dict[str, Check]]:
-    """As the engine does, without the journal: what each step's check said, and the values."""
+    """Run the steps as the engine does, without a journal. Return the values and each first check result."""
     vals, target, found = Values(), Target(host, NoApi()), {}
     for name, step in todo.items():
         found[name] = step.check(target.view, vals)
@@ -42,17 +42,17 @@ def run(host: FakeHost, todo: dict[str, Step]) -> tuple[Values, dict[str, Check]
 
 
 def pki(host: FakeHost) -> dict[str, File]:
-    """The files below the pki directory."""
+    """Return the files under the pki directory."""
     return {path.removeprefix(f"{PKI}/"): file for path, file in host.files.items() if path.startswith(PKI)}
 
 
 def vals(signer: build.KeyPair) -> Values:
-    """A run's values once the cluster's authority is there."""
+    """Return the values of a run in which the cluster CA exists."""
     values = Values()
     values.put(certificates.CA, Secret(signer))
     return values
 
 
 def check(host: FakeHost, step: Step, values: Values | None = None, api: Api | None = None) -> Check:
-    """What the step finds on the machine."""
+    """Return the result of the step's check on the machine."""
     return step.check(Target(host, api or NoApi()).view, values or Values())

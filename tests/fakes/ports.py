@@ -1,4 +1,4 @@
-"""Ports that nobody else is given while a server is not there yet, or not there any more."""
+"""Port reservations that last while a test server has not started yet or is stopped."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from collections.abc import Iterator
 
 @contextlib.contextmanager
 def kept(address: str = "127.0.0.1") -> Iterator[int]:
-    """A port of one's own: bound, and not listened on.
+    """Reserve a port by binding it without listening.
 
-    The kernel gives it neither to who asks for any port nor to who connects; a server that names it (with
-    SO_REUSEADDR, as sshd and Python's do) gets it. One that is only looked up, and closed, is soon another's.
+    The kernel does not assign the port to a socket that binds port 0 or to an outgoing connection. A server
+    that binds it explicitly with SO_REUSEADDR, as sshd and Python's servers do, gets it. A port that is only
+    looked up and then closed can soon be taken by another process.
     """
     with socket.socket() as place:
         place.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

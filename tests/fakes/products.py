@@ -1,4 +1,4 @@
-"""The files, units and objects that a command's plan makes, taken from the plan and from its journal."""
+"""The files, units and objects that a command creates, taken from its plan and its journal."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from kubeboot.steps.objects import EnsureObject
 from tests.fakes.commands import Command
 
 _WRITTEN_BY_FLANNEL = ("/run/flannel/", "/etc/cni/net.d/")
-"""Its pod may write these before a step does, so they are not always in the journal."""
+"""flannel's pod may write these paths before a step does, so they are not always in the journal."""
 
 
 def files(command: Command) -> dict[str, str]:
-    """The id of the step that writes each regular file."""
+    """Return the id of the step that writes each regular file."""
     host = command.clean[0].host
     return {
         undo.path: step
@@ -24,13 +24,13 @@ def files(command: Command) -> dict[str, str]:
 
 
 def units(command: Command) -> list[str]:
-    """The units that it enables."""
+    """Return the units that the command enables."""
     host = command.clean[0].host
     names = (undo.unit for _, undo in journal.read_undos(host) if isinstance(undo, RestoreUnit))
     return sorted(name for name in names if host.unit(name).enabled)
 
 
 def objects(command: Command) -> dict[str, Object]:
-    """The objects that it applies, by the id of their step."""
+    """Return the objects that the command applies, by step id."""
     steps = (step for step in command.steps.steps if isinstance(step, EnsureObject))
     return {step.id: step.obj for step in steps if step.obj}

@@ -1,4 +1,4 @@
-"""A TCP proxy on loopback that does to connections what networks and machines do to them."""
+"""A TCP proxy on loopback that injects network and machine failures into connections."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from typing import Literal
 from tests.fakes import ports
 
 RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER: what is closed with it says RST and not FIN."""
+"""The SO_LINGER value with which closing a socket sends RST instead of FIN."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """What befalls a connection once so many bytes, of both ways together, have passed."""
+    """A fault that hits a connection after `at` bytes, counted over both directions."""
 
     what: Literal["cut", "reset", "stall"]
     at: int
 
 
 class Link:
-    """One connection through the proxy. `faults` are still to come, on it or on a later one."""
+    """One connection through the proxy, with its pending fault, if any."""
 
     def __init__(self, near: socket.socket, far: socket.socket, fault: Fault | None) -> None:
         self._ends = (near, far)
@@ -36,7 +36,7 @@ class Link:
         self.stalled = False
 
     def admit(self, size: int) -> int:
-        """How many of these bytes still pass before the fault."""
+        """Return how many of `size` bytes may pass before the fault."""
         with self._lock:
             if self.stalled:
                 return 0
@@ -45,14 +45,14 @@ class Link:
             return min(size, room)
 
     def strike(self) -> None:
-        """Let the fault happen."""
+        """Trigger the fault."""
         if self._fault is not None and self._fault.what == "stall":
             self.stalled = True
         else:
             self.end(reset=self._fault is not None and self._fault.what == "reset")
 
     def end(self, *, reset: bool = False) -> None:
-        """Close both ends; who reads from them is woken."""
+        """Close both sockets, which wakes their blocked readers."""
         for each in self._ends:
             with contextlib.suppress(OSError):
                 if reset:
@@ -63,7 +63,7 @@ class Link:
 
 
 class Proxy:
-    """Passes connections from one port on to another. One fault of the list falls to each of them."""
+    """Forwards connections from one port to another. Each connection gets the next fault in the list."""
 
     def __init__(
         self,
@@ -124,21 +124,21 @@ class Proxy:
             link.end()
 
     def down(self) -> None:
-        """The machine is off: connections end, and nobody listens."""
+        """Simulate a power-off: close all connections and stop listening."""
         self._server.shutdown(socket.SHUT_RDWR)
         self._server.close()
         for link in tuple(self._links):
             link.end()
 
     def up(self) -> None:
-        """It is there again."""
+        """Start listening again."""
         self._server = socket.create_server(("127.0.0.1", self.port))
         self._accept()
 
 
 @contextlib.contextmanager
 def through(target: int, faults: Iterable[Fault] = (), **more: object) -> Iterator[Proxy]:
-    """A proxy that runs within the block."""
+    """Run a proxy for the duration of the block."""
     with ports.kept() as port:
         proxy = Proxy(port, target, faults, **more)  # type: ignore[arg-type]
         try:

@@ -1,4 +1,4 @@
-"""A container registry in memory: manifests, lists, blobs, uploads, mounts, tokens."""
+"""An in-memory container registry with manifests, manifest lists, blobs, uploads, mounts and tokens."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Login = Literal["", "bearer", "basic"]
 
 
 def layer(files: Mapping[str, bytes]) -> bytes:
-    """A compressed layer."""
+    """Return a compressed layer with these files."""
     return _layer(tuple(files.items()))
 
 
@@ -42,7 +42,7 @@ def _layer(files: tuple[tuple[str, bytes], ...]) -> bytes:
 
 
 class Registry:
-    """`login`: what a client must show: nothing, a token for its scope, or its password."""
+    """A registry. `login` is the required authentication: none, a scoped bearer token or a password."""
 
     def __init__(self, login: Login = "", *, members_only: bool = False) -> None:
         self.login = login
@@ -62,7 +62,7 @@ class Registry:
         files: Mapping[str, bytes],
         archs: tuple[str, ...] = ("amd64", "arm64"),
     ) -> str:
-        """An image for several architectures; the digest of the first one's manifest."""
+        """Add a multi-architecture image, and return the manifest digest of the first architecture."""
         entries = [self._platform(repository, arch, files) for arch in archs]
         attestation = {**entries[0], "platform": {"os": "unknown", "architecture": "unknown"}}
         body = {"schemaVersion": 2, "mediaType": DOCKER_LIST, "manifests": [attestation, *entries]}
@@ -101,7 +101,7 @@ class Registry:
         return oci.digest(data)
 
     def answer(self, request: Request) -> Reply:
-        """For tls.Server."""
+        """Handle a request for tls.Server."""
         self.asked.append(request)
         parts = urlsplit(request.path)
         query = {name: values[0] for name, values in parse_qs(parts.query).items()}
@@ -181,7 +181,7 @@ class Registry:
 
 
 def token(scope: str) -> str:
-    """What the token service gives for a scope."""
+    """Return the token that the token service issues for a scope."""
     return hashlib.sha256(scope.encode()).hexdigest()[:20]
 
 

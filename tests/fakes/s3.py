@@ -1,8 +1,9 @@
-"""An S3-compatible server that takes objects: it verifies their signature, and keeps them in a directory.
+"""An S3-compatible server that verifies the signature of each upload and stores the object in a directory.
 
     python3 s3.py PORT DIRECTORY CERTIFICATE
 
-serves on the loopback address; CERTIFICATE has the key too. It runs on machines without kubeboot's libraries.
+listens on the loopback address. The file CERTIFICATE also contains the private key. The server runs on
+machines that do not have kubeboot's libraries.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _SIGNED = re.compile(
 
 
 def refusal(method: str, path: str, headers: Mapping[str, str], body: bytes) -> str | None:
-    """The code with which S3 refuses the request; None if its signature is that of version 4."""
+    """Return the S3 error code for the request, or None if it has a valid Signature Version 4."""
     given = {name.lower(): value.strip() for name, value in headers.items()}
     found = _SIGNED.fullmatch(given.get("authorization", ""))
     if found is None:
@@ -52,7 +53,7 @@ def refusal(method: str, path: str, headers: Mapping[str, str], body: bytes) -> 
 
 
 def error(code: str) -> bytes:
-    """The body of a refusal, which repeats the key as S3 does."""
+    """Return the body of an error response, which includes the access key ID as S3's does."""
     return f"<Error><Code>{code}</Code><AWSAccessKeyId>{KEY}</AWSAccessKeyId></Error>".encode()
 
 

@@ -18,7 +18,7 @@ FILES = {
     "/root/registry.json": b'{"auths": {}}',
     "/etc/kubeboot/s3-credentials": b"aws_access_key_id = a\naws_secret_access_key = b\n",
 }
-"""Files that the values name, and that must be on the machines."""
+"""Files that the values refer to, which must exist on the machines."""
 
 
 def _arguments(*flags: str) -> list[dict[str, str]]:
@@ -113,7 +113,7 @@ VALUES: Mapping[str, Any] = {
 
 
 def draw(seed: int) -> tuple[list[str], list[str]]:
-    """The names of the settings in two random halves. A whole Corefile excludes other DNS settings."""
+    """Split the setting names into two random halves. A complete Corefile excludes other DNS settings."""
     chance = random.Random(seed)  # noqa: S311 - test data
     excluded = chance.choice(({"dns.corefile"}, {"dns.upstream", "dns.extraCorefile"}))
     names = [name for name in VALUES if name not in excluded]
@@ -122,7 +122,7 @@ def draw(seed: int) -> tuple[list[str], list[str]]:
 
 
 def fields(model: type[BaseModel] = ClusterSpec) -> Iterator[str]:
-    """The dotted names of all settings in the schema. An optional section counts as one setting."""
+    """Yield the dotted names of all settings in the schema. An optional section counts as one setting."""
     for name, field in model.model_fields.items():
         kind, alias = field.annotation, field.alias or name
         if typing.get_origin(kind) is None and isinstance(kind, type) and issubclass(kind, BaseModel):
@@ -132,7 +132,7 @@ def fields(model: type[BaseModel] = ClusterSpec) -> Iterator[str]:
 
 
 def document(values: Mapping[str, Any]) -> dict[str, Any]:
-    """A configuration from values by their dotted names."""
+    """Build a configuration from values that are keyed by dotted name."""
 
     def nest(name: str, value: Any) -> dict[str, Any]:
         first, _, rest = name.partition(".")

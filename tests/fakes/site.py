@@ -1,4 +1,4 @@
-"""Machines in memory with one cluster, on which `init`, `join`, `up` and `plan` run their real steps."""
+"""In-memory machines of one cluster, on which `init`, `join`, `up` and `plan` run their real steps."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ class _Machine(World):
 
 
 class JoiningMachine(_Machine):
-    """It shares the control plane's API, which signs its certificate once it has a CA."""
+    """A machine that shares the control plane's API, which signs its certificate once the CA exists."""
 
     def __init__(self, name: str, first: World) -> None:
         super().__init__(name, build.KeyPair(b"", b""), ADDRESSES[name])
@@ -104,7 +104,7 @@ class JoiningMachine(_Machine):
 
 
 class Site:
-    """A control plane and a worker. Preflight runs only `checks`; `events` are those of the last command."""
+    """A control plane and a worker. Preflight runs only `checks`; `events` come from the last command."""
 
     def __init__(self, state: tuple[State, State] | None = None) -> None:
         self.first = _Machine("cp-1")
@@ -135,7 +135,7 @@ class Site:
         return self.first.save(), self.worker.save()
 
     def init_and_join(self, said: Said, *, dry_run: bool = False) -> None:
-        """The local command of each machine in turn: `init` on the first, then `join` or `etcd init`."""
+        """Run the local command on each machine in turn: `init` on the first, then `join` or `etcd init`."""
         common: dict[str, Any] = {"timeout_scale": self.timeout_scale, "dry_run": dry_run}
         load_context = preflight.load_join_context
         with self._command():
@@ -169,7 +169,7 @@ class Site:
         return self._fleet(plan.plan, said, more)
 
     def differences(self) -> dict[tuple[str, str], str]:
-        """What the last command found to change, by machine and step."""
+        """Return the changes that the last command reported, by machine and step."""
         steps = (event for event in self.events if isinstance(event, StepFinished) and event.state != "ok")
         return {(step.host, step.step): f"{step.summary}\n{step.diff or ''}" for step in steps}
 

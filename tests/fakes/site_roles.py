@@ -19,7 +19,7 @@ from tests.fakes.world_further import DATA
 
 
 class _SecondControlPlane(JoiningMachine):
-    """Its etcd member gets its name once it runs, under the kubelet or to copy the data."""
+    """A control plane whose etcd member gets its name when etcd starts, as a static pod or to copy data."""
 
     def __init__(self, first: World, etcd: FakeEtcd) -> None:
         super().__init__("cp-2", first)
@@ -40,14 +40,14 @@ class _SecondControlPlane(JoiningMachine):
 
 
 class TwoControlPlanes(Site):
-    """Both run etcd."""
+    """Two control planes that both run etcd."""
 
     def _other_machines(self) -> dict[str, World]:
         return {"cp-2": _SecondControlPlane(self.first, self.etcd)}
 
 
 class _Standalone(JoiningMachine):
-    """Its kubelet runs static pods only, and registers no Node."""
+    """A machine whose kubelet runs only static pods and registers no Node."""
 
     def _controllers(self) -> None:
         pass

@@ -13,7 +13,7 @@ IN_PATH = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "kubelet", "k
 
 
 class FakeSource:
-    """Every binary's bytes are its name, its version and `salt`; `broken` files fail `verify`."""
+    """A source in which each binary consists of its name, version and `salt`. `broken` fails `verify`."""
 
     def __init__(self, salt: str = "") -> None:
         self.salt = salt

@@ -1,4 +1,4 @@
-"""A machine behind a real sshd, and how a test waits for it."""
+"""A host behind a real sshd, and helpers with which tests wait for it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.fakes.sshd import Sshd
 
 PATIENT = Deadlines(absence=30.0)
 QUICK = dataclasses.replace(PATIENT, idle=0.4, answer=2.0, absence=5.0)
-"""Asks soon whether a machine lives; the answer may take its time where tests share a CPU."""
+"""Deadlines that probe an idle machine early, but allow for a slow response when tests share a CPU."""
 
 
 @contextlib.contextmanager
@@ -29,7 +29,7 @@ def reached(
     cluster_keys: Mapping[str, tuple[str, ...]] | None = None,
     **more: object,
 ) -> Iterator[SshHost]:
-    """A host behind this server, closed at the end."""
+    """Yield a host that connects to this server, and close it afterwards."""
     login = Login(server.name, server.ssh_config, deadlines=deadlines, fallback_keys=cluster_keys or {})
     login = dataclasses.replace(login, **more)
     host = SshHost(Connection(login))
@@ -40,7 +40,7 @@ def reached(
 
 
 def failing(host: SshHost) -> errors.Unreachable:
-    """The error of the next look."""
+    """Return the Unreachable error that the next read raises."""
     with pytest.raises(errors.Unreachable) as raised:
         host.read("/etc/hostname")
     assert raised.value.exit_code == 5
@@ -50,19 +50,19 @@ def failing(host: SshHost) -> errors.Unreachable:
 
 
 def host_key(sshd: Sshd) -> str:
-    """The server's public key."""
+    """Return the server's public host key."""
     return " ".join((sshd.folder / "host_key.pub").read_text().split()[:2])
 
 
 def free(path: str) -> bool:
-    """Whether nobody holds the lock."""
+    """Return whether the lock is free."""
     with contextlib.suppress(errors.Occupied), LocalHost("machine").lock(path, "probe"):
         return True
     return False
 
 
 def until(holds: Callable[[], bool]) -> None:
-    """Wait for what comes soon, on a machine that has nothing else to do."""
+    """Poll for up to 60 seconds for a condition that is met quickly on an idle machine."""
     end = time.monotonic() + 60
     while not holds():
         assert time.monotonic() < end, "it never came"
@@ -70,7 +70,7 @@ def until(holds: Callable[[], bool]) -> None:
 
 
 def in_thread(call: Callable[[], object]) -> Callable[[], object]:
-    """Start it, and answer a function that waits for its end."""
+    """Start `call` in a thread, and return a function that waits for its result."""
     got: list[object] = []
     raised: list[BaseException] = []
 

@@ -1,4 +1,4 @@
-"""A machine behind a real sshd, trouble on the way to it, and what is to become of a run's real steps."""
+"""A machine behind a real sshd and a faulty connection, with assertions on the outcome of real steps."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Bytes:
 
 
 class Scene:
-    """One run's machine, its trouble, and what is to become of it."""
+    """The machine of one run, its connection faults, and assertions on the outcome."""
 
     def __init__(self, folder: Path, chance: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
         self.folder, self.chance = folder, chance
@@ -91,23 +91,23 @@ class Scene:
         return {f"{self.home}{where}/bin/tool": self.chance.randbytes(self.size), **small}
 
     def work(self, host: SshHost, wanted: dict[str, bytes]) -> Outcome:
-        """All of it, as `up` does it on a machine."""
+        """Run the steps that write all wanted files, as `up` does on a machine."""
         book = journal.Journal(host)
         book.begin("up")
         return run(a_plan(wanted), {"machine": HostContext(Target(host, NoApi()), book)}, lambda event: None)
 
     def finished(self, wanted: dict[str, bytes]) -> None:
-        """Everything is there, and nothing else."""
+        """Assert that exactly the wanted files exist, with the wanted content."""
         there = {str(p): p.read_bytes() for p in self.home.rglob("*") if p.is_file() and not p.is_symlink()}
         assert there == wanted
 
     def stopped(self, wanted: dict[str, bytes]) -> None:
-        """What is there is whole."""
+        """Assert that each wanted file is either absent or complete."""
         for path, data in wanted.items():
             assert not Path(path).exists() or Path(path).read_bytes() == data
 
     def converges(self, host: SshHost) -> None:
-        """At once, and a second time with nothing to do but to sweep."""
+        """Assert that the first run succeeds, and that a second run only cleans up and reports no change."""
         wanted = self.wanted()
         outcome = self.work(host, wanted)
         outcome.raise_for_failure()
@@ -115,7 +115,7 @@ class Scene:
         self.finished(wanted)
 
     def ends(self, host: SshHost, wanted: dict[str, bytes], reason: str) -> None:
-        """With this reason, and with what to do about it."""
+        """Assert that the run fails with this reason and with a hint or command output."""
         with pytest.raises(errors.KubebootError) as raised:
             self.work(host, wanted).raise_for_failure()
         assert raised.value.reason == reason, raised.value

@@ -1,4 +1,4 @@
-"""A real OpenSSH server on loopback, for as long as a test wants it."""
+"""A real OpenSSH server on loopback that tests start and stop."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ LISTENS = "Server listening on "
 
 
 class Sshd:
-    """Knows its port, its files and an ssh-config for getting in."""
+    """An sshd with its port, its files and an ssh_config for logging in."""
 
     def __init__(self, folder: Path, port: int, name: str, more: str, environment: str) -> None:
         self.folder, self.port, self.name = folder, port, name
@@ -60,21 +60,21 @@ class Sshd:
         self._frozen: list[int] = []
 
     def make_key(self, name: str, passphrase: str = "") -> None:
-        """A fresh Ed25519 pair in the server's folder."""
+        """Generate an Ed25519 key pair in the server's directory."""
         keys.make(self.folder / name, passphrase)
 
     def know(self) -> None:
-        """Write the present host key to the client's known hosts."""
+        """Write the current host key to the client's known_hosts file."""
         key = " ".join((self.folder / "host_key.pub").read_text().split()[:2])
         (self.folder / "known_hosts").write_text(f"[127.0.0.1]:{self.port} {key}\n")
 
     @property
     def ssh_config(self) -> str:
-        """For the client, in the form of `vagrant ssh-config`."""
+        """Return the client configuration in the format of `vagrant ssh-config`."""
         return CLIENT.format(name=self.name, user=getpass.getuser(), port=self.port, folder=self.folder)
 
     def start(self) -> None:
-        """Start, and wait until it listens."""
+        """Start the server and wait until it listens."""
         if os.getuid() == 0:
             Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
         sshd = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin") or "/usr/sbin/sshd"
@@ -88,7 +88,7 @@ class Sshd:
             time.sleep(0.002)
 
     def drop(self) -> None:
-        """End every session, as a reboot does; the server goes on."""
+        """Kill every session, as a reboot does. The server keeps running."""
         for pid in self.sessions():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -102,12 +102,12 @@ class Sshd:
             os.kill(pid, signal.SIGSTOP)
 
     def sessions(self) -> list[int]:
-        """The processes that serve connections."""
+        """Return the PIDs of the processes that serve connections."""
         assert self._process is not None
         return _below(self._process.pid)
 
     def stop(self) -> None:
-        """End the server and every session; nobody gets in between the two."""
+        """Kill every session and the server. Suspend the server first, so that no new session starts."""
         if self._process is not None:
             self._process.send_signal(signal.SIGSTOP)
             self.drop()
@@ -118,7 +118,7 @@ class Sshd:
 
 @contextlib.contextmanager
 def running(folder: Path, name: str = "machine", more: str = "", environment: str = "") -> Iterator[Sshd]:
-    """A server that runs within the block, and may be stopped and started again at its port."""
+    """Run a server for the duration of the block. It may be stopped and restarted on the same port."""
     with ports.kept() as port:
         sshd = Sshd(folder, port, name, more, environment)
         sshd.start()
@@ -129,7 +129,7 @@ def running(folder: Path, name: str = "machine", more: str = "", environment: st
 
 
 def _end(frozen: int) -> None:
-    """By its descriptor: what is stopped outlives the session that would have ended it."""
+    """Kill a stopped process by its pidfd, because it outlives the session that would have ended it."""
     with contextlib.suppress(ProcessLookupError):
         signal.pidfd_send_signal(frozen, signal.SIGKILL)
     os.close(frozen)

@@ -1,4 +1,4 @@
-"""What every step owes: drift is found, apply converges, the second check is Ok, undo restores."""
+"""The contract of every step: check finds drift, apply converges, a second check is Ok, undo restores."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kubeboot.steps import undo
 
 
 def converges(step: Step, host: object, values: Values | None = None, api: Api | None = None) -> Drift:
-    """Run the whole life of a step against a fake machine; the Drift that was found first."""
+    """Check, apply, undo and reapply a step on a fake machine. Return the Drift of the first check."""
     target = Target(host, api or NoApi())  # type: ignore[arg-type]
     values = values or Values()
     before = host.snapshot()  # type: ignore[attr-defined]

@@ -1,4 +1,4 @@
-"""How a step sees a machine in memory."""
+"""Targets and checks for steps on an in-memory machine."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from tests.fakes.host import FakeHost
 
 
 def target(host: FakeHost) -> Target:
-    """The machine as a step changes it, without a cluster."""
+    """Return a Target for the machine, without a cluster."""
     return Target(host, NoApi())
 
 
 def check(step: Step, host: FakeHost) -> Check:
-    """What a step says of the machine."""
+    """Return the result of the step's check on the machine."""
     return step.check(View(host, NoApi()), Values())

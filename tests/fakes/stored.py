@@ -1,9 +1,9 @@
-"""Objects as API servers write them to etcd: protobuf."""
+"""Objects in the protobuf encoding in which the API server stores them in etcd."""
 
 from __future__ import annotations
 
 Part = tuple[int, bytes]
-"""A field of a message: its number, and a text or another message."""
+"""A field of a message: its number, and a string or a nested message."""
 
 
 def message(*parts: Part) -> bytes:
@@ -11,7 +11,7 @@ def message(*parts: Part) -> bytes:
 
 
 def stored(*parts: Part) -> bytes:
-    """runtime.Unknown behind its mark: type, object, and what is empty in it."""
+    """Return the magic prefix and a runtime.Unknown with the type, the object and two empty fields."""
     kind = message((1, b"v1"), (2, b"Thing"))
     return b"k8s\0" + message((1, kind), (2, message(*parts)), (3, b""), (4, b""))
 

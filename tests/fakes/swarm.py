@@ -1,7 +1,7 @@
-"""Many machines behind SSH servers in processes of their own: few ports, an address of 127.0.0.0/8 for each.
+"""Many simulated machines behind SSH servers that run in separate processes and share a few ports.
 
-What a machine answers was seen on this computer: each command that only looks is run here once, and all tell
-its answer. Their names, machine ids and addresses are their own; their keys come from a small pool.
+Each machine has its own name, machine ID and address in 127.0.0.0/8, and a host key from a small pool. The
+responses come from this computer: each read-only command runs here once, and all machines return its output.
 """
 
 from __future__ import annotations
@@ -35,31 +35,31 @@ from tests.fakes import ports as free
 KEYS = 8
 ALL = "0.0.0.0"  # noqa: S104 - the machines' addresses are of 127.0.0.0/8
 _ENV = 3
-"""`env`, the locale and the search path come before every command."""
+"""The number of words before every command: `env`, the locale and the search path."""
 _FIRST = (127 << 24) + (1 << 16)
 NO_UNIT = (
     b"MainPID=0\nNRestarts=0\nResult=success\nLoadState=not-found\nActiveState=inactive\nUnitFileState=\n"
     b"NeedDaemonReload=no\nENVIRON\n"
 )
-"""As systemd tells of a unit that is not installed; this computer need not have systemd."""
+"""systemd's output for a unit that is not installed. This computer does not need to have systemd."""
 _SPAWN = multiprocessing.get_context("spawn")
 
 
 @dataclasses.dataclass(frozen=True)
 class Answer:
-    """How a command ended."""
+    """The exit status and output of a command."""
 
     status: int
     out: bytes
 
 
 def address(number: int) -> str:
-    """Where machine `number` is; the first is 127.1.0.1."""
+    """Return the address of machine `number`. The first is 127.1.0.1."""
     return socket.inet_ntoa((_FIRST + number).to_bytes(4, "big"))
 
 
 def number_of(where: str) -> int:
-    """The machine that an address belongs to."""
+    """Return the number of the machine that has this address."""
     return int.from_bytes(socket.inet_aton(where), "big") - _FIRST
 
 
@@ -76,7 +76,7 @@ _LOOKING = threading.Lock()
 
 
 def looked(argv: tuple[str, ...], stdin: bytes = b"") -> Answer:
-    """What this computer says, asked once."""
+    """Return the result of the command on this computer, where it runs only once."""
     if argv[2:3] == (read.UNIT,):
         return Answer(0, NO_UNIT)
     with _LOOKING:
@@ -84,7 +84,7 @@ def looked(argv: tuple[str, ...], stdin: bytes = b"") -> Answer:
 
 
 def answered(number: int, command: str, given: bytes) -> Answer:
-    """The answer to a command line; of a batch, each command is looked up by itself."""
+    """Return the result of a command line. Each command of a batch is looked up separately."""
     argv = tuple(shlex.split(command))
     argv = argv[_ENV:] if argv[:1] == ("env",) else argv
     if argv[:3] == ("sh", "-c", run.BATCH):
@@ -106,7 +106,7 @@ def _marked(mark: str, argv: tuple[str, ...]) -> bytes:
 
 
 def facts(number: int, probe: bytes) -> Answer:
-    """This computer's, under the machine's own name and address."""
+    """Return this computer's facts with the simulated machine's name and address."""
     own = {
         b"hostname": f"m-{number}",
         b"machine_id": f"{number:032x}",
@@ -120,7 +120,7 @@ def facts(number: int, probe: bytes) -> Answer:
 
 
 class Session(paramiko.ServerInterface):
-    """One connection to one machine; every answer is late."""
+    """One connection to one machine. Every response is delayed."""
 
     def __init__(self, number: int, late: float) -> None:
         self._number = number
@@ -139,7 +139,7 @@ class Session(paramiko.ServerInterface):
     def check_channel_direct_tcpip_request(
         self, chanid: int, origin: tuple[str, int], destination: tuple[str, int]
     ) -> int:
-        """Nothing listens on a machine that is no node yet."""
+        """Refuse the forwarding, because nothing listens on a machine that is not a node yet."""
         return int(paramiko.common.OPEN_FAILED_CONNECT_FAILED)
 
     def check_channel_exec_request(self, channel: paramiko.Channel, command: bytes) -> bool:
@@ -154,7 +154,7 @@ class Session(paramiko.ServerInterface):
             (self._stand if run.ROOT_SHELL in shlex.split(command) else self._one)(channel, command)
 
     def _one(self, channel: paramiko.Channel, command: str) -> None:
-        given = channel.makefile("rb").read()  # to its end: by then the request itself has been answered
+        given = channel.makefile("rb").read()  # until EOF, which comes after the exec request's reply
         time.sleep(self._late)
         found = answered(self._number, command, given)
         channel.sendall(found.out)
@@ -162,7 +162,7 @@ class Session(paramiko.ServerInterface):
         channel.close()
 
     def _stand(self, channel: paramiko.Channel, _: str) -> None:
-        """A root shell that stays: commands with their sizes, each with its input in it, after the mark."""
+        """Simulate a persistent root shell: read the marker, then sized commands with inline input."""
         lines = channel.makefile("rb")
         mark = lines.readline().decode().strip()
         while size := lines.readline():
@@ -174,14 +174,14 @@ class Session(paramiko.ServerInterface):
 
 
 def _begun(line: str) -> str:
-    """What a login shell is told to run, without what tells of its beginning."""
+    """Return the command that a login shell is given, without the part that prints the start marker."""
     text = re.sub(r"\\0([0-7]{3})", lambda found: chr(int(found[1], 8)), shlex.split(line)[-1])
     words = shlex.split(text)
     return shlex.join(words[words.index("env") :])
 
 
 def _told(line: str) -> tuple[str, bytes]:
-    """The command of a standing shell's line, and its input."""
+    """Return the command and its input from a line that was sent to the persistent shell."""
     words = line.removeprefix("printf %s ")
     if words == line:
         return line.removeprefix("exec "), b""
@@ -191,9 +191,9 @@ def _told(line: str) -> tuple[str, bytes]:
 
 @dataclasses.dataclass(frozen=True)
 class Count:
-    """How many connections are open now, and were at most, over all processes.
+    """The current and the peak number of open connections, over all processes.
 
-    What a client has closed does not count, whether or not its server has come to notice.
+    A connection that the client has closed does not count, even if its server has not noticed yet.
     """
 
     now: Any = dataclasses.field(default_factory=lambda: _SPAWN.Value(c_int, 0))
@@ -219,7 +219,7 @@ class Count:
 
 
 def _is_established(sock: socket.socket) -> bool:
-    """By the kernel's state of it; once the other side has closed it is another."""
+    """Return whether the kernel's TCP state is ESTABLISHED, which ends when the peer closes."""
     try:
         return sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == b"\1"
     except OSError:
@@ -227,7 +227,7 @@ def _is_established(sock: socket.socket) -> bool:
 
 
 def _serve(port: int, folder: Path, latest: float, count: Count, ready: Event) -> None:
-    """One process: all addresses on a port. A machine is as late as its number says, `latest` at most."""
+    """Serve all addresses on one port. A machine's number determines its delay, which is at most `latest`."""
     keys = _read_keys(folder)
     with socket.create_server((ALL, port), backlog=1024) as server:
         ready.set()
@@ -260,7 +260,7 @@ def _read_keys(folder: Path) -> list[paramiko.PKey]:
 
 @dataclasses.dataclass(frozen=True)
 class Swarm:
-    """Servers that run; `dead` is a port on which nobody ever answers."""
+    """The running servers. `dead` is a port on which connections are never accepted."""
 
     folder: Path
     ports: tuple[int, ...]
@@ -268,7 +268,7 @@ class Swarm:
     count: Count
 
     def cluster(self, size: int, dead: frozenset[int] = frozenset(), more: str = "") -> Path:
-        """A Cluster file of so many machines, three of them control planes, and their known hosts."""
+        """Write known_hosts and a cluster file with `size` machines, of which three are control planes."""
         keys = _read_keys(self.folder)
         known = [
             f"[{address(n)}]:{self.port(n)} {keys[n % KEYS].get_name()} {keys[n % KEYS].get_base64()}\n"
@@ -281,7 +281,7 @@ class Swarm:
         return path
 
     def port(self, number: int) -> int:
-        """Where a machine that lives listens."""
+        """Return the port of a reachable machine."""
         return self.ports[number % len(self.ports)]
 
     def _host(self, number: int, dead: frozenset[int]) -> str:
@@ -295,7 +295,7 @@ class Swarm:
 
 @contextlib.contextmanager
 def running(folder: Path, latest: float = 0.0, processes: int = 2) -> Iterator[Swarm]:
-    """Servers in so many processes, whose machines answer up to `latest` seconds late."""
+    """Run servers in `processes` processes. Their machines respond with a delay of up to `latest` seconds."""
     _make_keys(folder)
     with contextlib.ExitStack() as stack:
         count, ports = Count(), tuple(stack.enter_context(free.kept(ALL)) for _ in range(processes))
@@ -312,7 +312,7 @@ def running(folder: Path, latest: float = 0.0, processes: int = 2) -> Iterator[S
 
 @contextlib.contextmanager
 def silent() -> Iterator[int]:
-    """A port whose queue is full, as behind a firewall that drops: a connection does not come about."""
+    """Yield a port with a full backlog: connections hang, as behind a firewall that drops packets."""
     with socket.socket() as server, contextlib.ExitStack() as stack:
         server.bind((ALL, 0))
         server.listen(0)

@@ -1,6 +1,7 @@
-"""An in-memory systemd: just enough to know what a unit's process was started with.
+"""An in-memory systemd, with just enough detail to know what a unit's process was started with.
 
-As the real one, it goes on using what it has loaded until `reload` (which `enable` and `disable` imply).
+Like the real systemd, it keeps using the loaded unit files until `reload`, which `enable` and `disable`
+imply.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ ROOTS = ("/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"
 
 
 def full_name(name: str) -> str:
-    """`kubelet` as systemctl reads it: `kubelet.service`."""
+    """Complete a unit name as systemctl does: `kubelet` becomes `kubelet.service`."""
     return name if "." in name else f"{name}.service"
 
 
 @dataclasses.dataclass
 class FakeSystemd:
-    """Units by name. `files` gives the present files; `broken` names units whose start fails."""
+    """Units by name. `files` returns the current files; `broken` names the units that fail to start."""
 
     files: Callable[[], Mapping[str, File]]
     units: dict[str, Unit] = dataclasses.field(default_factory=dict)
@@ -32,10 +33,10 @@ class FakeSystemd:
     loaded: dict[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     next_pid: int = 1000
     may_read: Callable[[str], bool] = lambda path: True
-    """Whether SELinux lets it read an EnvironmentFile; it says nothing of one that it may not."""
+    """Whether SELinux lets systemd read an EnvironmentFile. An unreadable file is silently ignored."""
 
     def show(self, name: str) -> Unit:
-        """As `systemctl show`: an unknown unit is not loaded."""
+        """Return the unit's state, as `systemctl show` does. An unknown unit is not loaded."""
         name = full_name(name)
         known = self.units.get(name, Unit(name, never_ran=True))
         lines = self._on_disk(name)
@@ -43,11 +44,11 @@ class FakeSystemd:
         return dataclasses.replace(known, loaded=known.loaded or lines is not None, stale=stale)
 
     def reload(self) -> None:
-        """What is loaded is read anew; what is gone is forgotten."""
+        """Read the loaded units from disk again, and forget the units whose files were removed."""
         self.loaded = {n: lines for n in self.loaded if (lines := self._on_disk(n)) is not None}
 
     def start(self, name: str, again: bool = False) -> Unit:
-        """Start, or restart when `again`; a running unit keeps its process otherwise."""
+        """Start the unit. A running unit keeps its process unless `again` requests a restart."""
         unit = self.show(name)
         if unit.active == "active" and not again:
             return unit
@@ -73,7 +74,7 @@ class FakeSystemd:
         self.units[unit.name] = _ended(unit)
 
     def enable(self, name: str, enabled: bool = True, *, reload: bool = True) -> None:
-        """Enable or disable; with `reload` it reads all units from disk again."""
+        """Enable or disable the unit. With `reload`, read all units from disk again."""
         if reload:
             self.reload()
         unit = self.show(name)

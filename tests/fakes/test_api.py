@@ -1,4 +1,4 @@
-"""The API in memory keeps the promises that tests build on, and an API that is found late is still one."""
+"""FakeApi has the behaviour that other tests rely on, and LazyApi works once its API is available."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_an_object_keeps_its_uid_and_changes_its_version() -> None:
     assert first["metadata"]["resourceVersion"] != second["metadata"]["resourceVersion"]
 
 
-def test_what_is_read_is_a_copy() -> None:
+def test_get_returns_a_copy() -> None:
     api = FakeApi(pod("x"))
     found: Any = api.get("v1", "Pod", "x", "here")
     found["spec"]["a"]["b"] = 2
@@ -39,7 +39,7 @@ def test_a_dry_run_changes_nothing() -> None:
     assert api.snapshot() == before and api.changes == []
 
 
-def test_lists_are_of_a_namespace_or_of_all() -> None:
+def test_list_filters_by_namespace_and_labels() -> None:
     api = FakeApi(pod("a", app="web"), pod("b", "there"))
     assert [p["metadata"]["name"] for p in api.list("v1", "Pod")] == ["a", "b"]
     assert [p["metadata"]["name"] for p in api.list("v1", "Pod", "there")] == ["b"]
@@ -62,7 +62,7 @@ def test_selectors(selector: str | None, fits: int) -> None:
     assert matches(pod("x", a="1"), selector) is bool(fits)
 
 
-def test_what_is_there_cannot_be_created_and_what_is_not_cannot_be_patched() -> None:
+def test_creating_an_existing_object_and_patching_a_missing_one_fail() -> None:
     api = FakeApi(pod("x"))
     with pytest.raises(ApiError) as caught:
         api.create(pod("x"))
@@ -72,7 +72,7 @@ def test_what_is_there_cannot_be_created_and_what_is_not_cannot_be_patched() -> 
     assert caught.value.status == 404
 
 
-def test_it_fails_on_request_and_before_it_writes() -> None:
+def test_an_injected_failure_prevents_the_write() -> None:
     api = FakeApi()
     api.fail_at(2)
     api.apply(pod("x"))
@@ -101,7 +101,7 @@ OBJECTS = st.dictionaries(st.sampled_from("ab"), VALUES, max_size=2)
 
 
 @given(OBJECTS, OBJECTS)
-def test_merging_twice_is_merging_once(live: dict[str, Any], obj: dict[str, Any]) -> None:
+def test_merge_is_idempotent(live: dict[str, Any], obj: dict[str, Any]) -> None:
     once = merge(live, obj)
     assert merge(once, obj) == once
     assert merge(obj, once) == once
@@ -119,7 +119,7 @@ CALLS = [
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_an_api_without_credentials_is_found_when_they_are_there(call: Any) -> None:
+def test_a_lazy_api_is_unavailable_until_its_credentials_exist(call: Any) -> None:
     found: list[Api] = []
     asked: list[int] = []
 

@@ -1,4 +1,4 @@
-"""FakeHost behaves as a machine does where steps depend on it."""
+"""FakeHost behaves like a real machine wherever steps depend on that."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_links_are_followed_by_reads_and_replaced_by_writes(host: FakeHost) -> N
     assert not host.symlinks
 
 
-def test_a_unit_keeps_what_its_process_was_started_with(host: FakeHost) -> None:
+def test_a_unit_keeps_its_environment_until_it_is_reloaded_and_restarted(host: FakeHost) -> None:
     host.write("/etc/systemd/system/kubelet.service", UNIT)
     host.start("kubelet")
     first = host.unit("kubelet.service")
@@ -60,13 +60,13 @@ def test_a_unit_keeps_what_its_process_was_started_with(host: FakeHost) -> None:
     assert host.unit("kubelet").pid != first.pid
 
 
-def test_a_unit_that_is_not_there_does_not_start(host: FakeHost) -> None:
+def test_a_missing_unit_does_not_start(host: FakeHost) -> None:
     assert not host.unit("kubelet").loaded
     with pytest.raises(CommandFailed, match="not found"):
         host.start("kubelet")
 
 
-def test_a_snapshot_shows_each_kind_of_change_and_forgets_undone_ones(host: FakeHost) -> None:
+def test_a_snapshot_differs_until_a_file_and_its_directories_are_removed_again(host: FakeHost) -> None:
     before = host.snapshot()
     host.write("/etc/kubernetes/manifests/etcd.yaml", b"x")
     assert host.snapshot() != before
@@ -93,14 +93,14 @@ def test_a_tree_is_not_removed_across_a_mount(host: FakeHost) -> None:
     assert host.read("/var/lib/kubelet/pods/1/vol/data") == b""
 
 
-def test_a_wrong_sum_leaves_nothing(host: FakeHost) -> None:
+def test_a_put_with_a_wrong_checksum_changes_nothing(host: FakeHost) -> None:
     before = host.snapshot()
     with pytest.raises(CommandFailed, match="sha256"):
         host.put("/usr/local/bin/kubelet", [b"a", b"b"], hashlib.sha256(b"other").hexdigest())
     assert host.snapshot() == before
 
 
-def test_faults_come_at_the_nth_write_before_or_after_it(host: FakeHost) -> None:
+def test_a_fault_is_raised_before_or_after_the_nth_write(host: FakeHost) -> None:
     host.fail_at(2)
     host.fail_at(3, KeyboardInterrupt(), after=True)
     host.write("/etc/1", b"")
@@ -114,20 +114,20 @@ def test_faults_come_at_the_nth_write_before_or_after_it(host: FakeHost) -> None
     assert host.read("/etc/3") == b""
 
 
-def test_an_unreachable_machine_answers_nothing(host: FakeHost) -> None:
+def test_reading_from_an_unreachable_machine_fails(host: FakeHost) -> None:
     host.unreachable = True
     with pytest.raises(errors.Unreachable):
         host.read("/etc/hostname")
 
 
-def test_one_lock_one_holder(host: FakeHost) -> None:
+def test_a_lock_has_only_one_holder_at_a_time(host: FakeHost) -> None:
     with host.lock("/run/kubeboot.lock", "alice"), pytest.raises(errors.Occupied, match="alice"):
         host.lock("/run/kubeboot.lock", "bob").__enter__()
     with host.lock("/run/kubeboot.lock", "bob"):
         pass
 
 
-def test_what_a_killed_write_left_is_known_however_deep() -> None:
+def test_nested_temporary_names_of_an_interrupted_write_are_recognized() -> None:
     assert interrupted_write(temporary_name("config.toml", "0" * 8)) == "config.toml"
     assert interrupted_write(temporary_name(temporary_name("config.toml", "0" * 8), "1" * 8)) == "config.toml"
     assert interrupted_write("config.toml") is None

@@ -1,4 +1,4 @@
-"""The stand-ins' ports: nobody else's, and free for the server that names them."""
+"""A reserved port is available only to a server that binds it explicitly with SO_REUSEADDR."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from tests.fakes import ports
 
 
-def test_a_kept_port_is_taken_by_who_names_it_and_by_nobody_else() -> None:
+def test_a_reserved_port_can_be_bound_only_with_so_reuseaddr() -> None:
     with ports.kept() as port:
         for _ in range(2):  # a server that is started again
             address = ("127.0.0.1", port)

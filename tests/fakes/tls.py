@@ -1,4 +1,4 @@
-"""A TLS server on loopback that answers as a test scripts it, and remembers what it was asked."""
+"""A TLS server on loopback that sends scripted responses and records the requests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kubeboot.pki import build, pem, profiles
 
 @dataclasses.dataclass(frozen=True)
 class Request:
-    """What came in. `connection` tells requests of one connection from those of another."""
+    """A received request. `connection` identifies the connection on which it arrived."""
 
     method: str
     path: str
@@ -31,7 +31,7 @@ class Request:
 
 @dataclasses.dataclass(frozen=True)
 class Reply:
-    """What goes out; `hang_up` instead of an answer closes the connection, `close` does so after it."""
+    """A response. `hang_up` closes the connection instead of sending it; `close` closes it afterwards."""
 
     status: int = 200
     body: bytes = b"{}"
@@ -44,25 +44,25 @@ Answer = Callable[[Request], Reply]
 
 
 def reply(data: object, status: int = 200, **headers: str) -> Reply:
-    """JSON."""
+    """Return a JSON response."""
     return Reply(status, json.dumps(data).encode(), headers)
 
 
 def failure(status: int, message: str) -> Reply:
-    """As the API says no."""
+    """Return an error response in the format of the Kubernetes API."""
     return reply({"kind": "Status", "apiVersion": "v1", "message": message, "code": status}, status)
 
 
 @functools.cache
 def authority(name: str = "kubernetes") -> build.KeyPair:
-    """An authority; the same name is the same one all over the tests."""
+    """Return a CA. The same name gives the same CA in all tests."""
     key = build.new_key()
     return build.KeyPair(build.authority(name, key, days=1, at=build.utc_now()), pem.encode_key(key))
 
 
 @functools.cache
 def intermediate(name: str, issuer: build.KeyPair) -> build.KeyPair:
-    """An authority that another one has signed."""
+    """Return an intermediate CA that `issuer` has signed."""
     own = authority(name)
     return build.KeyPair(build.cross_signed(own.certificate, issuer, at=build.utc_now()), own.key)
 
@@ -71,7 +71,7 @@ def intermediate(name: str, issuer: build.KeyPair) -> build.KeyPair:
 def issued(
     signer: build.KeyPair, common_name: str, *names: str, at: datetime.datetime | None = None
 ) -> build.KeyPair:
-    """A certificate for a server of these names, or for a client of none."""
+    """Return a server certificate for these names, or a client certificate if there are none."""
     key = build.new_key()
     profile = profiles.Profile(common_name, usages=profiles.SERVER_AND_CLIENT, names=names)
     made = build.certificate(profile, key.public_key(), signer, days=1, at=at or build.utc_now())
@@ -81,11 +81,11 @@ def issued(
 class _Http(http.server.ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 128
-    """Python's 5 drops whoever connects as a sixth, who asks again after a second."""
+    """Python's default backlog of 5 drops the sixth connection, which is retried only after a second."""
 
 
 class Server:
-    """The running server: change `answer` at any time, look at `requests`."""
+    """A running server. A test can change `answer` at any time and inspect `requests`."""
 
     def __init__(self, answer: Answer, certificate: build.KeyPair, clients: bytes | None = None) -> None:
         self.answer = answer
@@ -129,7 +129,7 @@ def serving(
     clients: bytes | None = None,
     at: datetime.datetime | None = None,
 ) -> Iterator[Server]:
-    """A server with a certificate for these names, by default for `kubernetes` and its address, made `at`."""
+    """Run a server with a certificate issued at `at` for `names` (default: `kubernetes` and 127.0.0.1)."""
     known = names or ("kubernetes", "127.0.0.1")
     certificate = issued(signer or authority(), "kube-apiserver", *known, at=at)
     with Server(answer, certificate, clients).running() as server:
@@ -143,7 +143,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     timeout = 5
 
     def handle(self) -> None:
-        """A client that does not like the certificate, or goes away, is none of the server's business."""
+        """Ignore the errors caused by a client that rejects the certificate or disconnects."""
         with contextlib.suppress(OSError):
             super().handle()
 
@@ -177,11 +177,11 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(answer.body)
 
     def log_message(self, *args: Any) -> None:
-        """Tests are quiet."""
+        """Suppress the request log."""
 
 
 def context(certificate: build.KeyPair, clients: bytes | None = None) -> ssl.SSLContext:
-    """A server's side of TLS; `clients` is the authority that client certificates must be of."""
+    """Return a server TLS context. `clients` is the CA that must have signed client certificates."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "server.pem"

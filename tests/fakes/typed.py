@@ -1,4 +1,4 @@
-"""`kubeboot init` and `kubeboot join` as people type them, on a machine in memory."""
+"""`kubeboot init` and `kubeboot join` as a user runs them, on an in-memory machine."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ TOKEN = Secret("abcdef.0123456789abcdef")
 
 
 def read(text: str, wanted: Purpose = layers.CREATE) -> loader.LoadedConfig:
-    """A description as a command reads it from a file: what is not said is not set."""
+    """Load a configuration as a command loads it from a file. Omitted settings stay unset."""
     whole = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{text}"
     return loader.load(loader.Sources(files=["-"], stdin=io.BytesIO(whole.encode())), wanted)
 
@@ -52,7 +52,7 @@ def type_init(
     checked: bool = False,
     **more: Any,
 ) -> InitResult:
-    """`kubeboot init --config FILE` with these lines in the file. `checked`: preflight runs."""
+    """Run `kubeboot init --config FILE` with `text` in the file. With `checked`, preflight runs too."""
     members = etcd or FakeEtcd(member(1))
     with _here(world, checked), mock.patch.object(etcd_local, "connect", lambda *given: members):
         loaded = read(text)
@@ -70,7 +70,7 @@ def type_join(
     checked: bool = False,
     **more: Any,
 ) -> JoinResult:
-    """`kubeboot join` to the cluster that the world's API serves."""
+    """Run `kubeboot join` against the cluster that `world.api` serves."""
     who = authority or (world.signer.certificate if world.signer else _authority(world))
     with _here(world, checked), mock.patch.object(discovery, "discover", lambda search: (world.api, who)):
         options = JoinOptions(
@@ -82,7 +82,7 @@ def type_join(
 def type_etcd(
     world: World, text: str = "", invited: EtcdInvitation | None = None, checked: bool = False, **more: Any
 ) -> EtcdMachineResult:
-    """`kubeboot etcd init`, or with an invitation `etcd join`."""
+    """Run `kubeboot etcd init`, or `kubeboot etcd join` if an invitation is given."""
     members = FakeEtcd(member(1))
     with _here(world, checked), mock.patch.object(etcd_member, "connect", lambda *given: members):
         options = EtcdMachineOptions(
@@ -98,7 +98,7 @@ def _authority(world: World) -> bytes:
 
 @contextlib.contextmanager
 def _here(world: World, checked: bool = False) -> Iterator[None]:
-    """The commands work on this machine, and reach its cluster."""
+    """Patch the commands to act on this in-memory machine and its cluster."""
 
     def view(timeout_scale: float = 1.0) -> World:
         return world.host  # type: ignore[return-value]

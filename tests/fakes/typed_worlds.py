@@ -1,4 +1,4 @@
-"""Machines on which `kubeboot init` was typed, by what was said then, and what has become of them since."""
+"""Machines on which `kubeboot init` has run with given settings, and later events that change them."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from tests.fakes.typed import type_init
 from tests.fakes.world import State, World
 
 Said = Mapping[str, Any]
-"""A description as plain data, in the words of the file."""
+"""A configuration as plain data, with the field names of the cluster file."""
 
 
 def text(said: Said) -> str:
-    """As lines of a file: JSON is YAML."""
+    """Return the settings as lines of a cluster file. The values are JSON, which is valid YAML."""
     return "".join(f"{name}: {json.dumps(value)}\n" for name, value in said.items())
 
 
 def together(first: Said, second: Said) -> dict[str, Any]:
-    """Both said at once: mappings are merged, of all else the second counts."""
+    """Combine two configurations: mappings are merged, and for other values the second wins."""
     merged = copy.deepcopy(dict(first))
     for name, value in second.items():
         there = merged.get(name)
@@ -46,7 +46,7 @@ def _made(lines: str) -> State:
 
 
 def made_with(said: Said) -> World:
-    """A control plane that was made with these settings."""
+    """Return a control plane that was created with these settings."""
     world = World("cp-1")
     world.restore(_made(text(said)))
     return world
@@ -70,12 +70,12 @@ def _places(lines: str) -> tuple[Place, ...]:
 
 
 def places(said: Said) -> tuple[Place, ...]:
-    """Where an init with these settings can be killed."""
+    """Return the failpoints at which an `init` with these settings can be killed."""
     return _places(text(said))
 
 
 def killed_at(said: Said, place: Place) -> World:
-    """What an init leaves that is killed there."""
+    """Return the machine after an `init` that was killed at this failpoint."""
     world, stop = World("cp-1"), threading.Event()
     with contextlib.suppress(Killed), _watched(Killer(place, stop), stop):
         type_init(world, text(said))
@@ -83,21 +83,21 @@ def killed_at(said: Said, place: Place) -> World:
 
 
 def sound(world: World) -> None:
-    """Nothing has happened since."""
+    """Leave the machine unchanged."""
 
 
 def silent(world: World) -> None:
-    """Its API server does not answer: etcd's manifest was taken away."""
+    """Make the API server unavailable by removing etcd's manifest."""
     del world.host.files["/etc/kubernetes/manifests/etcd.yaml"]
     world.turn()
 
 
 def stopped(world: World) -> None:
-    """Its kubelet is down, and with it all that it runs."""
+    """Stop the kubelet, and with it everything that it runs."""
     world.host.stop("kubelet.service")
     world.api.unavailable = "connection refused"
 
 
 def renamed(world: World) -> None:
-    """Somebody has given the machine another name."""
+    """Change the machine's hostname."""
     world.host.known_facts = dataclasses.replace(world.host.facts(), hostname="new-name")

@@ -1,4 +1,4 @@
-"""FakeView: a machine in memory, as far as it can be looked at."""
+"""FakeView: the read-only side of an in-memory machine."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from tests.fakes.systemd import FakeSystemd, full_name
 
 
 class FakeView:
-    """An in-memory HostView. State is public: a test arranges it and looks at it."""
+    """An in-memory HostView. Its state is public, so that a test can set it up and inspect it."""
 
     def __init__(self, name: str = "cp-1", facts: Facts | None = None) -> None:
         self._name = name
@@ -86,15 +86,15 @@ class FakeView:
         self.sync: float | None = 0.001
         self.dialers: dict[tuple[str, int], Callable[[], socket.socket]] = {}
         self.later_changes: set[tuple[int, str]] = set()
-        """A process, and a file that has changed since it started."""
+        """Pairs of a PID and a file that has changed since that process started."""
         self.unreachable = False
         self.wrong_labels: set[str] = set()
-        """Paths whose SELinux label is not the policy's."""
+        """Paths whose SELinux label differs from the policy."""
 
     def snapshot(
         self, *, ignore: tuple[str, ...] = ("/var/lib/kubeboot", "/var/log/kubeboot")
     ) -> dict[str, Any]:
-        """Everything that a run may change, as plain data: equal snapshots, equal machines."""
+        """Return everything that a run may change, as plain data. Equal snapshots mean equal machines."""
 
         def kept(table: dict[str, Any]) -> dict[str, Any]:
             return {key: table[key] for key in sorted(table) if not below(key, ignore)}
@@ -117,7 +117,7 @@ class FakeView:
             raise errors.Unreachable(f"{self._name} does not answer", host=self._name)
 
     def _real(self, path: str, last: bool = True) -> str:
-        """The path with links followed (`last`: of its last part too)."""
+        """Return the path with symlinks resolved. With `last`, resolve its last component too."""
         done = ""
         parts = [part for part in posixpath.normpath(path).split("/") if part]
         for _ in range(400):
@@ -180,7 +180,7 @@ class FakeView:
     def listdir(self, path: str) -> tuple[str, ...]:
         self._reach()
         start = re.escape(self._real(path).rstrip("/") + "/")
-        names = (*self.files, *self.dirs, *self.symlinks)  # at once: other threads add to them meanwhile
+        names = (*self.files, *self.dirs, *self.symlinks)  # copied at once: other threads add entries
         inside = re.findall(f"\0{start}([^/\0]+)(?=\0)", "\0".join(("", *names, "")))
         return tuple(sorted(set(inside)))
 

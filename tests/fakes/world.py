@@ -1,7 +1,7 @@
-"""A machine and a cluster in memory that live: what a started unit, or a new object, sets off.
+"""An in-memory machine and cluster that simulate the effects of starting a unit or creating an object.
 
-The kubelet starts what is in its manifests, controllers make what they make, pods leave behind what they do
-on real machines, and what lies in containerd's directory is gone when that directory is.
+The kubelet starts the static pods, controllers create their objects, and pods leave behind the same state as
+on real machines. containerd's images and containers disappear when its directory is removed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ DNS = "10.96.0.10"
 CONTAINERD, KUBELET = "/var/lib/containerd", "/var/lib/kubelet"
 CGROUPS = "/sys/fs/cgroup/kubepods.slice"
 HAPROXY_PIDS = (3000, 3001)
-"""The master in its pod, and the worker."""
+"""The PIDs of haproxy's master process in its pod and of its worker process."""
 
 
 _TABLES = (
@@ -53,7 +53,7 @@ _TABLES = (
 
 @dataclasses.dataclass(frozen=True)
 class State:
-    """A world at one moment."""
+    """A saved state of a World."""
 
     tables: dict[str, Any]
     systemd: dict[str, Any]
@@ -63,7 +63,7 @@ class State:
 
 
 class LivingHost(FakeHost):
-    """A FakeHost whose world goes on after every change."""
+    """A FakeHost that advances the simulation after every change."""
 
     def __init__(self, name: str, world: World, address: str) -> None:
         nics = (Nic("eth0", (f"{address}/24",)),)
@@ -76,12 +76,12 @@ class LivingHost(FakeHost):
     def _change(self, op: str, subject: str) -> Iterator[None]:
         with super()._change(op, subject):
             yield
-        if not subject.startswith(STATE_DIR):  # nobody reacts to the journal
+        if not subject.startswith(STATE_DIR):  # journal writes trigger nothing
             self.world.turn()
 
 
 class LivingApi(FakeApi):
-    """A FakeApi whose world goes on after every write."""
+    """A FakeApi that advances the simulation after every apply and create."""
 
     def __init__(self, world: World) -> None:
         super().__init__()
@@ -99,7 +99,10 @@ class LivingApi(FakeApi):
 
 
 class World:
-    """One machine and its cluster. `served` by another machine, or (None) by this one's static pods."""
+    """One machine and its cluster.
+
+    With a `signer`, another machine serves the API. Without one, this machine's static pods serve it.
+    """
 
     def __init__(self, name: str, signer: build.KeyPair | None = None, address: str = ADDRESS) -> None:
         self._lock = threading.RLock()
@@ -112,7 +115,7 @@ class World:
         self.furnish()
 
     def furnish(self) -> None:
-        """What somebody had on the machine before, and wants back."""
+        """Add the user's pre-existing files, which a reset must restore."""
         files = {
             "/etc/containerd/config.toml": File(b"# theirs\n", 0o640),
             "/usr/local/bin/runc": File(b"their runc", 0o755),
@@ -124,18 +127,18 @@ class World:
             self.host.dirs[path] = Dir(0o711)
 
     def target(self, on: str) -> Target:
-        """What a step acts with that is `on` the machine, or on @cluster."""
+        """Return the Target for a step that runs `on` the machine or on @cluster."""
         return Target(self.host, self.api)
 
     def sound(self) -> None:
-        """What must hold at every moment, whoever died."""
+        """Assert the invariants that must hold at all times, even after a run was killed."""
 
     def cluster(self) -> dict[str, object]:
-        """What the cluster knows of its machines, where that is more than this one."""
+        """Return the cluster's membership state, if the cluster has more machines than this one."""
         return {}
 
     def turn(self) -> None:
-        """Everything that reacts, until nothing does."""
+        """Advance the simulation: let containerd, the kubelet, the controllers and the pods react."""
         with self._lock:
             self._containerd()
             self._kubelet()
@@ -144,14 +147,14 @@ class World:
                 self._pods()
 
     def save(self) -> State:
-        """The machine and the cluster as they are; what is kept in their tables never changes itself."""
+        """Return the machine and cluster state. Shallow copies suffice: entries are not mutated."""
         host, api = self.host, self.api
         tables = {name: copy.copy(getattr(host, name)) for name in _TABLES}
         systemd = {name: copy.copy(getattr(host.systemd, name)) for name in ("units", "loaded", "next_pid")}
         return State(tables, systemd, dict(api.objects), api.unavailable)
 
     def restore(self, state: State) -> None:
-        """Be as `state` says."""
+        """Restore a saved state."""
         for name, kept in state.tables.items():
             setattr(self.host, name, copy.copy(kept))
         for name, kept in state.systemd.items():
@@ -162,7 +165,7 @@ class World:
         return self.host.systemd.units.get(unit, Unit(unit)).active == "active"
 
     def has(self, pod: str) -> bool:
-        """A static pod runs: the kubelet does, and can read its manifest."""
+        """Return whether a static pod is running: the kubelet is active and can parse the manifest."""
         manifest = self.host.files.get(f"{MANIFEST_DIR}/{pod}.yaml")
         return self.runs("kubelet.service") and manifest is not None and _is_pod(manifest.data)
 
@@ -205,7 +208,7 @@ class World:
         self._mirror()
 
     def _mirror(self) -> None:
-        """The kubelet tells of its static pods."""
+        """Create the mirror pods of the static pods, as the kubelet does."""
         for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "haproxy"):
             if self.has(name):
                 inputs = _inputs(self.host.files[f"{MANIFEST_DIR}/{name}.yaml"].data)
@@ -226,7 +229,7 @@ class World:
                 )
 
     def _register(self) -> None:
-        """The kubelet tells of its Node; what others have written there stays."""
+        """Register or update the Node as the kubelet does, keeping what other clients have written."""
         with self.api.alone():
             self._tell()
 
@@ -269,7 +272,7 @@ class World:
             host.dialers[address, 53] = functools.partial(_name_server, f"{address.rpartition('.')[0]}.1")
 
     def _pod_range(self) -> str:
-        """As the controller manager of this machine has it."""
+        """Return the pod CIDR that this machine's kube-controller-manager is configured with."""
         manifest = self.host.files.get(f"{MANIFEST_DIR}/kube-controller-manager.yaml")
         found = re.search(rb"--cluster-cidr=([0-9./]+)", manifest.data) if manifest else None
         has_none = manifest is not None and found is None and _is_pod(manifest.data)
@@ -279,7 +282,7 @@ class World:
         return f"{self._pod_range().partition('/')[0]}/24"
 
     def _daemon(self, space: str, labels: dict[str, str]) -> None:
-        """A DaemonSet's pod on this machine, which is Ready."""
+        """Create a DaemonSet's Ready pod on this machine."""
         name = "-".join((*labels.values(), self.host.name))
         if not self._exists("v1", "Pod", name, space):
             meta = {"name": name, "namespace": space, "labels": labels}
@@ -288,7 +291,7 @@ class World:
             self.api.put({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec, "status": state})
 
     def _flannel(self) -> None:
-        """It writes what `network/first-pods` writes, whichever comes first."""
+        """Simulate flannel, which writes the same files as `network/first-pods` if they are missing."""
         config = self.api.get("v1", "ConfigMap", "kube-flannel-cfg", flannel.NAMESPACE)
         configured = re.search(r'"MTU": (\d+)', str(config))
         mtu = (int(configured[1]) if configured else flannel.FALLBACK_MTU) - flannel.VXLAN
@@ -333,7 +336,7 @@ class World:
         return (version, kind, space or "", name) in self.api.objects
 
     def _leave(self, *paths: str, data: bytes = b"state") -> None:
-        """Files of processes, with the directories above them."""
+        """Create missing files and their parent directories, as running processes would."""
         for path in paths:
             if path not in self.host.files:
                 self.host._parents(path)
@@ -354,7 +357,7 @@ def _inputs(manifest: bytes) -> str:
 
 
 class _Answered(socket.socket):
-    """Ours of a pair whose other end has said everything already, and listens as long as we do."""
+    """One end of a socket pair. The other end has sent its response, and stays open until this one closes."""
 
     other: socket.socket
 
@@ -364,7 +367,7 @@ class _Answered(socket.socket):
 
 
 def said_ready(status: int = 200) -> socket.socket:
-    """A connection on which /readyz has been answered."""
+    """Return a connection on which the response to /readyz is waiting."""
     first, second = socket.socketpair()
     ours = _Answered(fileno=first.detach())
     ours.other = second
@@ -373,7 +376,7 @@ def said_ready(status: int = 200) -> socket.socket:
 
 
 def _name_server(kubernetes: str) -> socket.socket:
-    """A connection on which it has been said where Service kubernetes is."""
+    """Return a connection on which a DNS response with the address of the `kubernetes` Service is waiting."""
     first, second = socket.socketpair()
     ours = _Answered(fileno=first.detach())
     ours.other = second

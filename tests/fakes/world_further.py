@@ -1,7 +1,8 @@
-"""A machine in memory that becomes a further control plane, and the cluster of cp-1 that it joins.
+"""An in-memory machine that joins the cluster of cp-1 as an additional control plane.
 
-Its etcd runs, under the kubelet or by itself to copy the data, once it is a member, has a manifest that names
-every member, and data of no other member; its API server serves the cluster's objects once that etcd votes.
+Its etcd runs as a static pod, or as a standalone container that copies the data. It runs only if it is a
+member, its manifest lists every member, and it has no data of another member. Its API server serves the
+cluster's objects once that etcd is a voting member.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from tests.fakes.world import State, World, said_ready
 NAME, ADDRESS = "cp-2", "192.0.2.12"
 MINE = MachineIdentity(NAME, addresses=(ADDRESS,))
 DATA = "/var/lib/etcd/member/wal/0000000000000000-0000000000000000.wal"
-"""It says whose data it is."""
+"""The write-ahead log, which identifies the member that the data belongs to."""
 MANIFEST = f"{MANIFEST_DIR}/etcd.yaml"
 
 
 class LivingEtcd(FakeEtcd):
-    """Members whose world goes on after every change. cp-1 always answers."""
+    """A FakeEtcd that advances the simulation after every change. cp-1 always responds."""
 
     def __init__(self, world: FurtherWorld) -> None:
         super().__init__(member(1))
@@ -46,7 +47,7 @@ class LivingEtcd(FakeEtcd):
 
 
 class OwnServer:
-    """The machine's own API server: the cluster's objects while it serves, else nobody."""
+    """The machine's own API server: the cluster's API while the server is running, otherwise unavailable."""
 
     def __init__(self, world: FurtherWorld) -> None:
         self._world = world
@@ -57,7 +58,7 @@ class OwnServer:
 
 
 class FurtherWorld(World):
-    """One machine beside a cluster that `first` has become."""
+    """A machine that is to join the cluster that was created on `first`."""
 
     def __init__(self, first: World) -> None:
         self.etcd = LivingEtcd(self)
@@ -71,31 +72,31 @@ class FurtherWorld(World):
         self.api.objects = dict(first.api.objects)
 
     def target(self, on: str) -> Target:
-        """@cluster is reached by cp-1's API server, the machine by its own."""
+        """Return a Target that uses cp-1's API server for @cluster, and the machine's own otherwise."""
         return Target(self.host, self.api if on == CLUSTER else cast(Api, self.own_server), self.etcd)
 
     def sound(self) -> None:
-        """etcd counts on nobody who does not answer, and two of it would want one port."""
+        """Assert that all voting members respond, and that two local etcds do not compete for one port."""
         assert not (self.has("etcd") and self.copies())
         voters = [one for one in self.etcd.found if not one.learner]
         assert [one.label for one in voters if self.etcd.health_problem(one)] == []
 
     def cluster(self) -> dict[str, object]:
-        """The members and the Nodes."""
+        """Return the etcd members and the Nodes."""
         members = [(one.name, one.peer_urls, one.learner) for one in self.etcd.found]
         return {"members": members, "nodes": [n["metadata"]["name"] for n in self.api.list("v1", "Node")]}
 
     def save(self) -> State:
-        """With the members."""
+        """Return the state, including the etcd members."""
         return dataclasses.replace(super().save(), members=self.etcd.members())
 
     def restore(self, state: State) -> None:
-        """With the members."""
+        """Restore a saved state, including the etcd members."""
         super().restore(state)
         self.etcd.found = list(state.members)
 
     def copies(self) -> bool:
-        """etcd runs in a container of no pod."""
+        """Return whether etcd runs in the standalone container that copies the data."""
         return prefill.CONTAINER_ID in self.host.container_table
 
     def etcd_runs(self) -> bool:
@@ -120,7 +121,7 @@ class FurtherWorld(World):
             self.host.dialers.pop(("127.0.0.1", METRICS_PORT), None)
 
     def _start(self, mine: Member) -> None:
-        """As etcd does: with no data it must know every member by its manifest."""
+        """Start etcd. Like the real etcd, a member without data needs every member in its manifest."""
         manifest = self.host.files[MANIFEST].data
         known = all(url.encode() in manifest for one in self.etcd.found for url in one.peer_urls)
         if known and DATA not in self.host.files:
@@ -131,7 +132,7 @@ class FurtherWorld(World):
             self.etcd.found = [started if one.id == mine.id else one for one in self.etcd.found]
 
     def _register(self) -> None:
-        """The kubelet goes to the API server beside it."""
+        """Register the Node only if the local API server is running, because the kubelet connects to it."""
         if self.serves():
             self._mirror()
             super()._register()
