@@ -1,4 +1,4 @@
-"""ELF files that have nothing but the names of what they load."""
+"""Builds minimal ELF files that contain only the names of their loader and libraries."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _SEGMENT = struct.Struct("<IIQQQQQQ")
 
 
 def program(loader: str, *libraries: str) -> bytes:
-    """A file with three segments: the whole file, the dynamic section, and the loader's path."""
+    """Return an ELF file with three segments: the whole file, the dynamic section and the loader's path."""
     strings = b"".join(f"{each}\0".encode() for each in (loader, *libraries))
     at_strings = 64 + 3 * _SEGMENT.size
     needed = [(1, strings.index(f"\0{each}\0".encode()) + 1) for each in libraries]

@@ -1,4 +1,4 @@
-"""A lab as data, for tests that start none."""
+"""Lab descriptions for tests that start no machines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ TOP = Path(__file__).parents[2]
 
 
 def lab(name: str = "lab", control_planes: int = 1, workers: int = 1, **changes: str) -> Lab:
-    """A lab with these machines, as it would be remembered."""
+    """Return the description of a lab with these machines, as it would be saved."""
     made = Lab(name, "docker", str(TOP), "192.168.56.0/24")
     machines_ = machine_state.layout(made.subnet, control_planes, workers)
     return dataclasses.replace(made, machines=machines_, **changes)

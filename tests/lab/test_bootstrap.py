@@ -1,4 +1,4 @@
-"""The lab's way into its virtual environment: looked for once, not again by all that it starts."""
+"""The lab looks up its virtual environment once, and child processes reuse the result."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HERE, THERE = Path("/src/here"), Path("/src/there")
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
-    """Whose `.ci/venv` was run; each answers with the environment of this Python."""
+    """Record each `.ci/venv` that is run. Each one prints the environment of the current Python."""
     runs: list[Path] = []
 
     def run(argv: list[Path], **_: object) -> subprocess.CompletedProcess[bytes]:
@@ -27,19 +27,19 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     return runs
 
 
-def test_it_is_looked_for_once_in_a_checkout(asked: list[Path]) -> None:
+def test_the_venv_is_looked_up_once_per_checkout(asked: list[Path]) -> None:
     bootstrap.enter(HERE)
     bootstrap.enter(HERE)
     assert asked == [HERE / ".ci/venv"]
 
 
-def test_another_checkout_has_its_own(asked: list[Path]) -> None:
+def test_each_checkout_has_its_own_venv(asked: list[Path]) -> None:
     bootstrap.enter(HERE)
     bootstrap.enter(THERE)
     assert asked == [HERE / ".ci/venv", THERE / ".ci/venv"]
 
 
-def test_another_python_goes_on_as_the_environments(
+def test_a_python_outside_the_venv_re_executes_with_the_venv_python(
     asked: list[Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     started: list[str] = []

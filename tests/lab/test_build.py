@@ -1,4 +1,4 @@
-"""What the lab's cache and lock promise: nothing is built twice, and nothing old passes for new."""
+"""The lab's cache and lock file: nothing is built twice, and stale results are never reused."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ def test_a_second_call_builds_nothing() -> None:
     assert (first / "file").read_text() == "made"
 
 
-def test_another_key_is_another_entry() -> None:
+def test_different_keys_have_different_entries() -> None:
     assert cache.cached("thing", "k1", fill) != cache.cached("thing", "k2", fill)
 
 
-def test_an_interrupted_build_is_not_taken_for_a_finished_one() -> None:
+def test_an_interrupted_build_is_not_treated_as_finished() -> None:
     def interrupted(target: Path) -> None:
         (target / "half").write_text("half")
         raise KeyboardInterrupt
@@ -86,7 +86,7 @@ def test_parallel_builds_of_one_entry_build_once(
     assert capsys.readouterr().err == "waiting for another build of thing-k1\n"
 
 
-def test_pruning_takes_only_other_keys_of_the_same_name() -> None:
+def test_pruning_removes_only_other_keys_of_the_same_name() -> None:
     keys = [cache.key_of(each) for each in range(3)]
     for name, key in (("etcd", keys[0]), ("etcd", keys[1]), ("etcd-x", keys[2])):
         cache.cached(name, key, fill)
@@ -94,7 +94,7 @@ def test_pruning_takes_only_other_keys_of_the_same_name() -> None:
     assert cache.entry("etcd", keys[0]).exists() and cache.entry("etcd-x", keys[2]).exists()
 
 
-def test_the_cache_is_found_by_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variables_determine_the_cache_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUBEBOOT_LAB_CACHE")
     monkeypatch.setenv("XDG_CACHE_HOME", "/x")
     assert cache.root() == Path("/x/kubeboot-lab")
@@ -102,21 +102,21 @@ def test_the_cache_is_found_by_the_environment(monkeypatch: pytest.MonkeyPatch) 
     assert cache.root() == Path.home() / ".cache/kubeboot-lab"
 
 
-def test_a_file_counts_by_its_content_alone(tmp_path: Path) -> None:
+def test_the_key_of_a_file_depends_only_on_its_content(tmp_path: Path) -> None:
     for name, text in (("a", "same"), ("b", "same"), ("c", "other")):
         (tmp_path / name).write_text(text)
     a, b, c = (cache.key_of("x", tmp_path / name) for name in "abc")
     assert a == b != c
 
 
-def test_what_has_no_stable_form_cannot_be_in_a_key() -> None:
+def test_a_value_without_a_stable_serialization_cannot_be_in_a_key() -> None:
     with pytest.raises(TypeError):
         cache.key_of(object())
 
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A copy of the lock and the components, to change."""
+    """Return a copy of the lock file, components and image records that a test can modify."""
     home = tmp_path / "vagrant"
     home.mkdir()
     shutil.copytree(lock.COMPONENTS, home / "components")
@@ -159,7 +159,7 @@ def test_a_changed_component_rebuilds_only_itself(checkout: Path, path: str, reb
         ("httpd:2.4-alpine", "httpd:2-alpine", set()),
     ],
 )
-def test_a_changed_lock_rebuilds_what_it_changes(
+def test_a_changed_lock_file_rebuilds_only_the_affected_executables(
     checkout: Path, old: str, new: str, rebuilt: set[str]
 ) -> None:
     path = checkout / "lab.lock.yaml"
@@ -176,7 +176,7 @@ def test_a_comment_rebuilds_nothing(checkout: Path) -> None:
     assert build.bundle_key((lock.load(path),)) == before
 
 
-def test_another_architecture_shares_nothing(checkout: Path) -> None:
+def test_architectures_share_no_cache_keys(checkout: Path) -> None:
     amd, arm = keys(checkout, "amd64"), keys(checkout, "arm64")
     assert changed(amd, arm) == set(amd)
 
@@ -200,7 +200,7 @@ def test_a_changed_record_changes_only_the_bundles_that_use_it(
 
 
 @pytest.mark.parametrize("arch", ["amd64", "arm64"])
-def test_a_kernel_of_its_own_rebuilds_only_the_network_policies(arch: str) -> None:
+def test_the_vm_variant_rebuilds_only_the_network_policy_controller(arch: str) -> None:
     shared, own = lock.load(arch=arch), lock.load(arch=arch, own_kernel=True)
     assert {name for name, each in own.executables.items() if each.key != shared.executables[name].key} == {
         "netpol"
@@ -222,7 +222,7 @@ def test_the_previous_release_differs_in_two_images() -> None:
 
 
 @pytest.mark.parametrize("path", ["go.sum", "patches/github.com/google/nftables.patch", "coredns/main.go"])
-def test_what_has_one_go_mod_is_built_again_together(checkout: Path, path: str) -> None:
+def test_executables_that_share_a_go_mod_are_rebuilt_together(checkout: Path, path: str) -> None:
     before = keys(checkout)
     with (checkout / "components/cluster" / path).open("a") as file:
         file.write("// changed\n")
@@ -230,7 +230,7 @@ def test_what_has_one_go_mod_is_built_again_together(checkout: Path, path: str) 
 
 
 @pytest.mark.parametrize("minor", lock.earlier_minors())
-def test_an_earlier_minor_shares_what_has_the_same_version(minor: str) -> None:
+def test_an_earlier_minor_reuses_executables_with_the_same_version(minor: str) -> None:
     now, before = lock.load(), lock.load(minor=minor)
     other = {name for name, each in now.executables.items() if before.executables[name] != each}
     assert {"kubelet", "etcd"} <= other and not other & {"containerd", "coredns", "flanneld", "netpol"}
@@ -239,7 +239,7 @@ def test_an_earlier_minor_shares_what_has_the_same_version(minor: str) -> None:
 @pytest.mark.parametrize(
     ("minor", "etcd"), [*((minor, "") for minor in lock.earlier_minors()), ("1.33", "v3.5.24")]
 )
-def test_an_earlier_version_is_built_from_a_go_mod_that_has_it(minor: str, etcd: str) -> None:
+def test_an_earlier_version_is_built_from_a_go_mod_that_requires_that_version(minor: str, etcd: str) -> None:
     made = lock.load(minor=minor, etcd=etcd).executables
     assert etcd in ("", made["etcd"].version)
     for name, module in (("kubelet", "k8s.io/kubernetes"), ("etcd", "go.etcd.io/etcd/server/v3")):
@@ -249,18 +249,18 @@ def test_an_earlier_version_is_built_from_a_go_mod_that_has_it(minor: str, etcd:
 
 
 @pytest.mark.parametrize("name", sorted(lock.load(addons=True).data["modules"]))
-def test_the_locks_versions_are_those_of_go_mod(name: str) -> None:
+def test_the_versions_in_the_lock_file_match_go_mod(name: str) -> None:
     fields = lock.load(addons=True).data["modules"][name]
     directory = lock.COMPONENTS / fields.get("directory", name)
     required = dict(re.findall(r"^\s*(?:require )?(\S+) (v\S+)", (directory / "go.mod").read_text(), re.M))
     for package in fields["packages"].values():
-        is_own = package.startswith("kubeboot.io/lab/")  # of the same version as what it is made with
+        is_own = package.startswith("kubeboot.io/lab/")  # has the version of a module that it requires
         modules = required if is_own else [max((m for m in required if package.startswith(m)), key=len)]
         assert fields["version"] in {required[module] for module in modules}
 
 
-def test_metrics_server_keeps_the_libraries_whose_types_it_names() -> None:
-    """With others it ends at its start: it finds no definition of NodeMetrics."""
+def test_metrics_server_pins_the_libraries_that_match_its_openapi_types() -> None:
+    """With other versions, metrics-server exits at startup because it finds no definition of NodeMetrics."""
     required = (lock.COMPONENTS / "metrics-server/go.mod").read_text()
     assert "k8s.io/apiserver v0.33." in required and "k8s.io/kube-openapi v0.0.0-20250318190949" in required
 
@@ -287,7 +287,7 @@ def test_the_lab_has_the_images_that_addons_use() -> None:
     assert set(locked.executables) - locked.in_bundle == {"kubeadm"}, "what is never used"
 
 
-def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
+def test_the_go_command_sets_everything_that_affects_its_output(tmp_path: Path) -> None:
     locked = lock.load(arch="arm64")
     recipe = locked.executables["runc"].recipe
     assert isinstance(recipe, lock.GoRecipe)
@@ -301,7 +301,7 @@ def test_go_is_told_everything_that_decides_its_output(tmp_path: Path) -> None:
     assert env["GOTOOLCHAIN"] == locked.data["toolchain"]
 
 
-def test_pause_is_built_and_knows_its_version(tmp_path: Path) -> None:
+def test_pause_is_built_and_prints_its_version(tmp_path: Path) -> None:
     if not shutil.which("gcc"):
         pytest.skip("no C compiler here")
     build_source.build([lock.load().executables["pause"]], lock.own_arch(), tmp_path)
@@ -321,7 +321,7 @@ esac
 """
 
 
-def test_what_shares_a_go_mod_is_built_by_one_command_and_says_how_far_it_is(
+def test_a_go_build_patches_copies_of_modules_and_reports_progress(
     checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shutil.rmtree(checkout / "components/cluster/patches")
@@ -364,10 +364,10 @@ def test_what_shares_a_go_mod_is_built_by_one_command_and_says_how_far_it_is(
 def test_a_failed_program_shows_its_last_lines() -> None:
     with pytest.raises(errors.KubebootError) as caught:
         tools.run(["sh", "-c", "seq 40; echo why >&2; exit 3"])
-    assert "ended with 3" in caught.value.message and "why" in caught.value.message
+    assert "exited with status 3" in caught.value.message and "why" in caught.value.message
 
 
-def test_an_interrupted_build_goes_on_where_it_was(
+def test_an_interrupted_build_resumes(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     locked, made = lock.load(), list[str]()
@@ -391,7 +391,9 @@ def test_an_interrupted_build_goes_on_where_it_was(
     assert set(found) == locked.in_bundle
 
 
-def test_what_has_a_release_within_reach_is_not_built(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_executables_with_a_reachable_release_are_not_built_from_source(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     built = list[str]()
 
     def fetch(self: object, upstream: object, names: Sequence[str], arch: str, target: Path) -> bool:

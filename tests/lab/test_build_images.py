@@ -1,4 +1,4 @@
-"""Layers, files out of Debian packages, and upstream releases."""
+"""Image layers, files from Debian packages, and upstream releases."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ LIBRARIES = "/usr/lib/aarch64-linux-gnu"
 
 @pytest.fixture
 def root(tmp_path: Path) -> build_files.Root:
-    """A merged root. /usr/bin/tool loads libone, which loads libtwo; /etc/alternative is an absolute link."""
+    """Return a root with a merged /usr.
+
+    /usr/bin/tool loads libone, which loads libtwo. /etc/alternative is an absolute link.
+    """
     home = tmp_path / "root"
     files = {
         "usr/bin/tool": elf.program(LOADER, "libone.so.1"),
@@ -71,7 +74,7 @@ def test_the_libraries_of_another_architecture_are_found(root: build_files.Root)
     }  # fmt: skip
 
 
-def test_the_needs_of_a_real_program_are_read() -> None:
+def test_the_loader_and_libraries_of_a_real_program_are_read() -> None:
     needs = build_elf.needs(Path("/bin/sh"))
     assert Path(needs.loader).is_file() and "libc.so.6" in needs.libraries
 
@@ -108,7 +111,7 @@ def app(tmp_path: Path) -> Path:
     return path
 
 
-def test_a_layer_has_what_it_lists(root: build_files.Root, app: Path, tmp_path: Path) -> None:
+def test_a_layer_contains_what_its_record_lists(root: build_files.Root, app: Path, tmp_path: Path) -> None:
     build_layers.write(tmp_path / "l", build_layers.nodes(RECORD, root, {"app": app}, {}))
     found = read(tmp_path / "l")
     assert {f"/{name}" for name, each in found.items() if not each.isdir()} == {
@@ -128,13 +131,15 @@ def test_a_layer_has_what_it_lists(root: build_files.Root, app: Path, tmp_path: 
         assert found["bin/ash"].islnk() and tar.extractfile("bin/ash").read() == b"static"  # type: ignore[union-attr]
 
 
-def test_a_file_capability_has_the_kernels_form(root: build_files.Root, app: Path, tmp_path: Path) -> None:
+def test_a_file_capability_is_encoded_in_the_kernel_format(
+    root: build_files.Root, app: Path, tmp_path: Path
+) -> None:
     build_layers.write(tmp_path / "l", build_layers.nodes(RECORD, root, {"app": app}, {}))
     value = read(tmp_path / "l")["opt/bin/app"].pax_headers["SCHILY.xattr.security.capability"]
     assert value.encode() == bytes.fromhex("0100000200040000000000000000000000000000")
 
 
-def test_the_same_layer_is_the_same_bytes(root: build_files.Root, app: Path, tmp_path: Path) -> None:
+def test_a_layer_is_reproducible(root: build_files.Root, app: Path, tmp_path: Path) -> None:
     entries = build_layers.nodes(RECORD, root, {"app": app}, {})
     build_layers.write(tmp_path / "one", entries)
     app.touch()
@@ -157,7 +162,7 @@ def test_a_layer_builds_on_the_layers_below(root: build_files.Root, app: Path) -
     assert entries["/etc/passwd"].content == b"root:x:0:0::/:/bin/sh\napp:x:99:98::/:/bin/sh\n"
 
 
-def test_a_config_says_only_what_is_set() -> None:
+def test_an_image_config_omits_unset_fields() -> None:
     image = lock.Image("x", entrypoint=("/pause",), user="65535:65535")
     config = json.loads(build_layers.config(image, "arm64", ("sha256:aa", "sha256:bb")))
     assert (config["architecture"], config["os"]) == ("arm64", "linux")
@@ -165,7 +170,7 @@ def test_a_config_says_only_what_is_set() -> None:
     assert config["config"].keys() == {"Env", "Entrypoint", "User", "WorkingDir"}
 
 
-def test_a_debian_version_loses_epoch_and_revision(tmp_path: Path) -> None:
+def test_epoch_and_revision_are_stripped_from_a_debian_version(tmp_path: Path) -> None:
     (tmp_path / "versions").write_text("haproxy\t2.6.12-1+deb12u4\nconntrack\t1:1.4.7-1+b2\n")
     assert build_debian.version(tmp_path, "haproxy") == "2.6.12"
     assert build_debian.version(tmp_path, "conntrack") == "1.4.7"
@@ -177,24 +182,24 @@ def test_a_debian_version_loses_epoch_and_revision(tmp_path: Path) -> None:
     "text",
     ["aa\n", "aa  tool.tgz\n", "bb  other.tgz\naa *tool.tgz\n", "bb  x-tool.tgz\naa  ./dist/tool.tgz\n"],
 )
-def test_a_published_sum_is_found_in_every_form(text: str) -> None:
+def test_a_published_checksum_is_found_in_every_format(text: str) -> None:
     assert build_upstream.published_sum(text, "tool.tgz") == "aa"
 
 
 @pytest.mark.parametrize("text", ["", "bb  other.tgz\n", "<html>not found</html> x y\n"])
-def test_no_published_sum_is_an_error(text: str) -> None:
+def test_a_missing_checksum_is_an_error(text: str) -> None:
     with pytest.raises(errors.ConfigInvalid):
         build_upstream.published_sum(text, "tool.tgz")
 
 
 class _Quiet(http.server.SimpleHTTPRequestHandler):
     def log_message(self, format: str, *args: object) -> None:
-        """Say nothing."""
+        """Suppress the request log."""
 
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[tuple[Path, str]]:
-    """A release site: the directory that it serves, and its address."""
+    """Serve a release site, and yield its directory and URL."""
     (tmp_path / "site").mkdir()
     handler = functools.partial(_Quiet, directory=str(tmp_path / "site"))
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
@@ -218,7 +223,7 @@ def test_a_release_file_is_fetched(site: tuple[Path, str], tmp_path: Path) -> No
     assert (tmp_path / "kubelet").read_bytes() == b"kubelet"
 
 
-def test_a_release_archives_member_is_taken(site: tuple[Path, str], tmp_path: Path) -> None:
+def test_a_member_is_extracted_from_a_release_archive(site: tuple[Path, str], tmp_path: Path) -> None:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz") as tar:
         info = tarfile.TarInfo("./bridge")
@@ -232,7 +237,7 @@ def test_a_release_archives_member_is_taken(site: tuple[Path, str], tmp_path: Pa
         build_upstream.Releases().fetch(upstream, ["cni-portmap"], "amd64", tmp_path)
 
 
-def test_a_release_with_a_wrong_sum_is_fatal(site: tuple[Path, str], tmp_path: Path) -> None:
+def test_a_release_with_a_wrong_checksum_is_fatal(site: tuple[Path, str], tmp_path: Path) -> None:
     publish(site[0], "runc", b"bad", sum_of=b"good")
     upstream = lock.Upstream(site[1] + "/runc", "{url}.sha256")
     with pytest.raises(errors.ConfigInvalid, match="published checksum"):
@@ -240,7 +245,7 @@ def test_a_release_with_a_wrong_sum_is_fatal(site: tuple[Path, str], tmp_path: P
     assert not (tmp_path / "runc").exists()
 
 
-def test_a_site_that_does_not_answer_is_asked_once(site: tuple[Path, str], tmp_path: Path) -> None:
+def test_a_site_that_failed_is_not_retried_in_the_same_run(site: tuple[Path, str], tmp_path: Path) -> None:
     releases, upstream = build_upstream.Releases(), lock.Upstream(site[1] + "/runc", "{url}.sha256")
     assert not releases.fetch(upstream, ["runc"], "amd64", tmp_path)
     publish(site[0], "runc", b"now it is there")
@@ -248,7 +253,7 @@ def test_a_site_that_does_not_answer_is_asked_once(site: tuple[Path, str], tmp_p
     assert build_upstream.Releases().fetch(upstream, ["runc"], "amd64", tmp_path)
 
 
-def test_digests_name_blobs() -> None:
+def test_a_blob_is_named_after_its_digest() -> None:
     assert oci.blob_name(oci.digest(b"")) == (
         "blobs/sha256/e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
     )

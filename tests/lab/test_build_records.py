@@ -1,4 +1,4 @@
-"""The lab's images hold what the records of upstream's images list, and no other program."""
+"""The lab's images contain the programs that the records of the upstream images list, and no others."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ IMAGES = {
 }
 LOADER = "/lib64/ld-linux-x86-64.so.2"
 LIBRARY = re.compile(r"/usr/lib/x86_64-linux-gnu/.*\.so(\.\d+)?|/lib64/ld-linux.*")
-"""The one thing that an image may have although upstream's lacks it."""
+"""Shared libraries are the only files that an image may contain although the upstream image does not."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,7 +43,7 @@ class Built:
         return build_files.resolve(path, links.get)
 
     def find(self, program: str) -> str:
-        """The path that a command runs, or an empty string."""
+        """Return the path that a command resolves to, or an empty string."""
         environment = self.config["Env"]
         assert isinstance(environment, list)
         paths = (posixpath.join(each, program) for each in environment[0].removeprefix("PATH=").split(":"))
@@ -63,7 +63,7 @@ def unpack(image: bundle_writer.Image) -> Built:
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, Built]:
-    """All images, from a root that has the programs of every record, and more."""
+    """Build all images from a root that contains the programs of every record and some unlisted ones."""
     home, layers = tmp_path_factory.mktemp("root"), tmp_path_factory.mktemp("layers")
     listed = {path for record in LOCK.records.values() for paths in record.debian.values() for path in paths}
     libraries = ("/usr/lib/{triplet}/libc.so.6", "/usr/lib/{triplet}/libgcc_s.so.1", LOADER)
@@ -131,14 +131,14 @@ def test_an_image_has_its_user_and_its_entry_point(built: Mapping[str, Built], c
         ("addon-gateway-envoy", "envoy", "sh"),
     ],
 )
-def test_an_image_has_upstreams_tools(
+def test_an_image_has_the_same_tools_as_upstream(
     built: Mapping[str, Built], component: str, present: str, absent: str
 ) -> None:
     found = [each for each in (*present.split(), *absent.split()) if built[component].find(each)]
     assert found == present.split()
 
 
-def test_file_capabilities_and_users_are_upstreams(built: Mapping[str, Built]) -> None:
+def test_file_capabilities_and_users_match_upstream(built: Mapping[str, Built]) -> None:
     capable = {
         Path(path).name for each in built.values() for path, file in each.files.items() if file.pax_headers
     }

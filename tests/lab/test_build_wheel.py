@@ -1,4 +1,4 @@
-"""An executable out of a Python package."""
+"""Extracting an executable from a Python package."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lablib import build_wheel, lock, tools
 WHEEL = lock.Wheel("1.2.3", "tool-server", "tool/bin/tool", {"amd64": "a" * 64, "arm64": "b" * 64})
 
 
-def test_pip_is_told_the_sum_and_the_one_file_is_taken(
+def test_pip_receives_the_checksum_and_the_executable_is_extracted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     wanted = list[str]()

@@ -61,13 +61,13 @@ def invoke(*arguments: str) -> testing.Result:
     return testing.CliRunner().invoke(main.lab, arguments, catch_exceptions=True)
 
 
-def test_every_command_is_where_the_table_says() -> None:
+def test_every_command_is_in_the_module_that_the_table_lists() -> None:
     context = click.Context(main.lab)
     assert [main.lab.get_command(context, name).name for name in main.COMMANDS] == [*main.COMMANDS]  # type: ignore[union-attr]
     assert main.lab.get_command(context, "none") is None
 
 
-def test_the_inventory_needs_nothing_that_takes_long_to_import() -> None:
+def test_the_inventory_command_imports_no_slow_modules() -> None:
     code = "import sys; from lablib import main, machine_notes; print({*sys.modules} & {'paramiko', 'yaml'})"
     environment = {"PYTHONPATH": os.pathsep.join(map(str, (TOP, TOP / "vagrant")))}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, check=True)
@@ -84,12 +84,12 @@ def test_hosts_prints_names_addresses_and_roles() -> None:
     ]
 
 
-def test_a_lab_or_a_machine_that_is_not_there_is_a_mistake_in_the_command() -> None:
+def test_an_unknown_lab_or_machine_is_a_usage_error() -> None:
     assert isinstance(invoke("hosts", "--name", "none").exception, errors.UsageProblem)
     machine_state.save(lab())
     missing = invoke("ssh", "cp-9", "--", "true").exception
     assert isinstance(missing, errors.UsageProblem)
-    assert missing.hint == "it has cp-1, worker-1"
+    assert missing.hint == "its machines are cp-1, worker-1"
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def test_a_lab_or_a_machine_that_is_not_there_is_a_mistake_in_the_command() -> N
         (["cp-1", "--", "--help", "x"], ("--help", "x")),
     ],
 )
-def test_a_command_reaches_the_machine_as_it_was_given(
+def test_ssh_passes_the_command_to_the_machine_unchanged(
     arguments: list[str], argv: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Host:

@@ -1,4 +1,4 @@
-"""The demo against a lab that answers from a table: every check can fail, and says what it found."""
+"""Runs the demo against a fake lab with scripted responses: every check can fail and reports its result."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DEMO = Path(__file__).parents[2] / "vagrant" / "demo"
 HASH = "sha256:" + "ab" * 32
 TOKEN = "abcdef.0123456789abcdef"
 JOIN = f"sudo kubeboot join 192.168.56.11:8443 --token {TOKEN} --discovery-token-ca-cert-hash {HASH}"
-TABLE: Mapping[str, str] = {  # the first pattern (of sh's case) that a command matches: what is run for it
+TABLE: Mapping[str, str] = {  # shell `case` pattern: response; the first matching pattern is used
     "*' kubeboot init'": "echo ready",
     "*'--print-join-command'": f"echo '{JOIN}'",
     "*worker-1*' kubeboot join '*": "true",
@@ -66,11 +66,11 @@ HA: Mapping[str, str] = {
     "*'node remove cp-1 --force'": 'touch "$state/gone"',
     "*'get configmap writes'*": "seq 31",
 }
-"""What is asked besides with --ha."""
+"""The additional responses for --ha."""
 
 
 def play(tmp_path: Path, changes: Mapping[str, str], *arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run the demo with the table's answers, some of them changed."""
+    """Run the demo with the responses in the table, overridden by `changes`."""
     table = {**HA, **{p: a for p, a in TABLE.items() if p not in HA}} if "--ha" in arguments else TABLE
     assert set(changes) <= set(table), "a change of an answer that is never given proves nothing"
     for name in ("demo", "demo.yaml"):
@@ -78,7 +78,7 @@ def play(tmp_path: Path, changes: Mapping[str, str], *arguments: str) -> subproc
     cases = "\n".join(f"{pattern}) {answer} ;;" for pattern, answer in {**table, **changes}.items())
     (tmp_path / "lab").write_text(LAB.format(state=tmp_path, cases=cases))
     (tmp_path / "lab").chmod(0o755)
-    # time does not pass by itself here: each sleep of a second is over at once, but has been
+    # fake clock: `sleep` returns immediately and advances $SECONDS
     env = {**os.environ, "BASH_ENV": str(tmp_path / "clock"), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
     (tmp_path / "docker").write_text("#!/bin/sh\nexit 1\n")
     (tmp_path / "docker").chmod(0o755)
@@ -87,7 +87,7 @@ def play(tmp_path: Path, changes: Mapping[str, str], *arguments: str) -> subproc
     return subprocess.run([demo, *arguments], env=env, capture_output=True, text=True, check=False)
 
 
-def test_it_shows_what_it_did_and_how_to_go_on(tmp_path: Path) -> None:
+def test_the_demo_prints_its_results_and_the_next_steps(tmp_path: Path) -> None:
     done = play(tmp_path, {})
     assert done.returncode == 0, done.stdout + done.stderr
     for expected in (
@@ -117,11 +117,11 @@ ON_WORKER = "*'spec.nodeName=worker-1'*"
     ("pattern", "answer", "says"),
     [
         ("up*", "exit 1", "artifacts and machines: the last command failed"),
-        ("*' kubeboot init'", "exit 3", "kubeboot init ended with status 3"),
-        ("*'--print-join-command'", "exit 5", "no join command"),
+        ("*' kubeboot init'", "exit 3", "kubeboot init exited with status 3"),
+        ("*'--print-join-command'", "exit 5", "cannot create a join command"),
         ("*'--print-join-command'", "echo kubeboot join", "this is not a valid join command"),
-        ("*worker-1*' kubeboot join '*", "exit 6", "kubeboot join on worker-1 ended with status 6"),
-        ("*worker-2*' kubeboot join '*", "exit 6", "kubeboot join on worker-2 ended with status 6"),
+        ("*worker-1*' kubeboot join '*", "exit 6", "kubeboot join on worker-1 exited with status 6"),
+        ("*worker-2*' kubeboot join '*", "exit 6", "kubeboot join on worker-2 exited with status 6"),
         ("*'wait --for=condition=Ready nodes'*", "exit 1", "not every node is Ready"),
         (NODES, "printf 'cp-1 Ready\\nworker-1 NotReady\\n'", "Ready nodes: expected `3`, found `1`"),
         ("*'wait --for=condition=Ready pods'*", "exit 1", "a pod of kube-system is not Ready"),
@@ -141,16 +141,14 @@ ON_WORKER = "*'spec.nodeName=worker-1'*"
         ("*'exec web-'*http://test-web*", "echo '404'", "test-web answers web-b"),
         ("*'exec web-'*http://test-web*", "exit 1", "test-web answers web-b"),
         ("*'exec test-web '*http://web.*", "echo web-a", "answers from web-b: timed out; last output"),
-        (ON_WORKER, "true", "nothing runs on worker-1"),
+        (ON_WORKER, "true", "no pods are running on worker-1"),
         (ON_WORKER, 'echo "$RANDOM$RANDOM"', "was restarted or replaced"),
-        ("*worker-1*' systemctl restart kubelet'", "exit 1", "the kubelet does not restart"),
+        ("*worker-1*' systemctl restart kubelet'", "exit 1", "cannot restart the kubelet"),
         (LEASE, "echo 2025-12-31T23:59:59Z", "reports to the API: timed out"),
         ("*'wait --for=condition=Ready node/worker-1'*", "exit 1", "worker-1 is not Ready"),
     ],
 )
-def test_whatever_is_not_as_it_should_be_ends_it(
-    pattern: str, answer: str, says: str, tmp_path: Path
-) -> None:
+def test_any_failed_check_stops_the_demo(pattern: str, answer: str, says: str, tmp_path: Path) -> None:
     done = play(tmp_path, {pattern: answer})
     assert done.returncode == 1
     assert "it works." not in done.stdout
@@ -158,7 +156,7 @@ def test_whatever_is_not_as_it_should_be_ends_it(
     assert done.stderr.count("error:") == 1
 
 
-def test_the_first_machine_dies_and_writes_go_on(tmp_path: Path) -> None:
+def test_writes_continue_after_the_first_control_plane_is_powered_off(tmp_path: Path) -> None:
     done = play(tmp_path, {}, "--ha")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "the longest it waited was 1.0 s" in done.stdout and "were lost" in done.stdout
@@ -176,17 +174,17 @@ WRITES = "*worker-1*' sh -s 15'"
 @pytest.mark.parametrize(
     ("pattern", "answer", "says"),
     [
-        ("*cp-[23]*' kubeboot join '*", "exit 6", "kubeboot join on cp-2 ended with status 6"),
-        (WRITES, "exit 7", "the writer ended with status 7"),
+        ("*cp-[23]*' kubeboot join '*", "exit 6", "kubeboot join on cp-2 exited with status 6"),
+        (WRITES, "exit 7", "the writer exited with status 7"),
         (WRITES, 'for n in $(seq 30); do echo "$n $n"; done; echo "37 end"', "writes stalled for 7.0 s"),
         (WRITES, 'for n in $(seq 30); do echo "$n $n"; done', "writes stalled for 99.0 s"),
         (WRITES, "echo 1 1; echo 2 end", "writes stalled for 99.0 s"),
-        ("*'node remove cp-1 --force'", "exit 1", "cp-1 cannot be removed"),
+        ("*'node remove cp-1 --force'", "exit 1", "cannot remove cp-1"),
         ("*'get configmap writes'*", "seq 28", "acknowledged writes that were lost: expected `0`, found `2`"),
         ("*'get configmap writes'*", "true", "acknowledged writes that were lost: expected `0`, found `30`"),
     ],
 )
-def test_a_first_machine_that_is_missed_ends_it(pattern: str, answer: str, says: str, tmp_path: Path) -> None:
+def test_any_failed_ha_check_stops_the_demo(pattern: str, answer: str, says: str, tmp_path: Path) -> None:
     done = play(tmp_path, {pattern: answer}, "--ha")
     assert (done.returncode, says in done.stderr) == (1, True), done.stderr
 
@@ -197,7 +195,7 @@ def test_down_removes_its_lab_and_nothing_else(tmp_path: Path) -> None:
     assert (tmp_path / "calls").read_text() == "down --name demo --docker\n"
 
 
-def test_an_argument_that_it_does_not_know_does_nothing(tmp_path: Path) -> None:
+def test_an_unknown_argument_is_rejected_before_anything_runs(tmp_path: Path) -> None:
     done = play(tmp_path, {}, "--dwon")
     assert done.returncode == 2
     assert not (tmp_path / "calls").exists()

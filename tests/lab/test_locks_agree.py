@@ -1,4 +1,4 @@
-"""The lab runs the versions that kubeboot ships, except where this file says why it cannot."""
+"""The lab runs the versions that kubeboot ships, apart from the exceptions explained in this file."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ EXCEPTIONS: Mapping[tuple[str, str, str], str] = {
     ("pause", "3.10", "3.10.1"): "the lab's pause is its own C program",
     ("headlamp", "v0.46.0", ""): "it is not in the Go module registry, so no test runs it",
 }
-"""By name, shipped version and the lab's version."""
+"""The reason for each difference, keyed by name, shipped version and the lab's version."""
 _NAMES = {"vlagent": "victoria-logs"}
 
 
 def differences(minor: str) -> Iterator[tuple[str, str, str]]:
-    """Binaries by their versions, and images by their tags and by the programs in them."""
+    """Yield version differences. Images are compared by their tags and by the programs in them."""
     lab = lock.load(minor=minor if minor in lock.earlier_minors() else "", addons=True)
     shipped = pinned_release(versions.normalize(minor), lab.arch)
     pairs = [(each.name, each.version, lab.executables[each.name].version) for each in shipped.executables]
@@ -61,14 +61,14 @@ def test_the_locks_differ_only_where_a_reason_is_given() -> None:
     assert found == set(EXCEPTIONS)
 
 
-def test_each_minor_means_the_patch_that_is_pinned() -> None:
+def test_each_minor_maps_to_the_pinned_patch_version() -> None:
     text = resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text()
     assert re.findall(r"^    kubernetes: (\S+)", text, re.MULTILINE) == [
         release.version for release in reversed(versions.RELEASES.values())
     ]
 
 
-def test_each_pin_notes_its_evidence() -> None:
+def test_each_pinned_version_has_a_comment_with_its_evidence() -> None:
     package = resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text()
     pins = re.findall(r"^    [a-z-]+: .*", package.partition("\nreleases:")[2].partition("\nknown:")[0], re.M)
     for addon in sorted((lock.HERE.parent / "templates/addons").glob("*/addon.yaml")):

@@ -1,4 +1,4 @@
-"""The lab's machines as data: names, addresses, and subnets that nobody else uses."""
+"""The names and addresses of the lab's machines, and the choice of an unused subnet."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ def test_every_machine_has_its_own_name_and_its_own_address_in_the_subnet(
     assert gateway not in {m.address for m in made}
 
 
-def test_a_lab_that_grows_keeps_the_machines_that_it_has() -> None:
+def test_a_lab_that_grows_keeps_its_existing_machines() -> None:
     small = machine_state.layout("192.168.56.0/24", 1, 2)
     large = machine_state.layout("192.168.56.0/24", 3, 4)
     assert set(small) < set(large)
     assert small[0] == Machine("cp-1", "control_plane", "192.168.56.11")
 
 
-def test_asking_for_fewer_machines_removes_none() -> None:
+def test_requesting_fewer_machines_removes_none() -> None:
     three = lab(workers=2)
     assert machine_labs._described(three, 1, 0, 0) == three
     more = machine_labs._described(three, 3, 1, 0)
@@ -60,20 +60,20 @@ def test_asking_for_fewer_machines_removes_none() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "-a", "a-", "A", "a_b", "a/b", "..", "a" * 33, "lab\n"])
-def test_a_name_that_some_program_would_choke_on_is_refused(name: str) -> None:
+def test_an_invalid_lab_name_is_rejected(name: str) -> None:
     with pytest.raises(errors.UsageProblem):
         machine_state.check_name(name)
 
 
 @pytest.mark.parametrize("name", ["a", "lab", "test-4711", "a" * 32])
-def test_usual_names_are_names(name: str) -> None:
+def test_a_valid_lab_name_is_accepted(name: str) -> None:
     assert machine_state.check_name(name) == name
 
 
 @pytest.mark.parametrize(
     ("subnet", "ipv6"), [("192.168.56.0/24", "fd00:56::11"), ("10.156.7.0/24", "fd00:156:7::11")]
 )
-def test_a_machine_has_the_same_number_in_both_networks(subnet: str, ipv6: str) -> None:
+def test_a_machine_has_the_same_host_number_in_ipv4_and_ipv6(subnet: str, ipv6: str) -> None:
     (machine,) = machine_state.layout(subnet, 1, 0, ipv6=True)
     assert machine.ipv6 == ipv6
     assert ipaddress.ip_address(ipv6) in ipaddress.ip_network(machine_state.ipv6_subnet(subnet))
@@ -91,22 +91,22 @@ def test_a_subnet_that_is_taken_is_never_chosen(taken: list[str]) -> None:
 
 
 @pytest.mark.parametrize("taken", ["192.168.0.0/16", "192.168.56.0/23", "192.168.56.77", "192.168.56.128/25"])
-def test_overlapping_is_enough_to_be_taken(taken: str) -> None:
+def test_a_subnet_that_overlaps_a_taken_one_is_not_free(taken: str) -> None:
     assert "192.168.56.0/24" not in list(machine_state.free_subnets([taken]))
 
 
-def test_machines_and_a_clusters_usual_networks_do_not_overlap() -> None:
+def test_the_subnet_pool_does_not_overlap_common_cluster_networks() -> None:
     for usual in ("10.244.0.0/16", "10.96.0.0/12", "10.0.2.0/24"):
         assert not any(ipaddress.ip_network(usual).overlaps(block) for block in machine_state.POOL)
 
 
-def test_every_route_but_the_default_takes_its_network() -> None:
+def test_every_route_except_the_default_marks_its_network_as_taken() -> None:
     found = machine_state.routed(ROUTES)
     assert found == ["10.1.0.0/16", "172.17.0.0/16", "192.168.56.1", "192.168.57.255"]
     assert next(machine_state.free_subnets(found)) == "192.168.58.0/24"
 
 
-def test_what_docker_and_other_labs_use_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_subnets_of_docker_and_other_labs_are_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     machine_state.save(lab(subnet="192.168.60.0/24"))
     networks = [
         {"IPAM": {"Config": [{"Subnet": "172.18.0.0/16"}, {"Subnet": "fd00::/64"}]}},
@@ -123,7 +123,7 @@ def test_what_docker_and_other_labs_use_is_taken(monkeypatch: pytest.MonkeyPatch
     assert not any(":" in each for each in taken)
 
 
-def test_a_network_that_docker_refuses_is_not_the_last_word(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_next_subnet_is_tried_if_docker_rejects_one(monkeypatch: pytest.MonkeyPatch) -> None:
     def run(argv: list[str]) -> str:
         if "192.168.56.0/24" in argv:
             raise errors.KubebootError("no", output="Pool overlaps with other one on this address space")

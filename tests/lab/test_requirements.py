@@ -1,4 +1,4 @@
-"""What the lab needs on a computer is there, or is told, before anything that takes long."""
+"""Missing host requirements are installed or reported before any slow step starts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kubeboot import errors
 
 @pytest.fixture
 def computer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A directory with all programs of a computer where nothing has been built."""
+    """Return the only directory on the PATH of a fake host with an empty build cache."""
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("KUBEBOOT_LAB_CACHE", str(tmp_path / "cache"))
     monkeypatch.setenv("KUBEBOOT_LAB_STATE", str(tmp_path / "state"))
@@ -32,13 +32,13 @@ def program(computer: Path, name: str, script: str = "exit 1") -> Path:
 
 
 def missing(provider: str, *, builds: bool) -> str:
-    """What a user who may not install anything is told to install."""
+    """Return the hint that a user without root privileges gets, without the apt-get command."""
     with pytest.raises(errors.KubebootError) as caught:
         requirements.ensure(provider, builds=builds)
     return (caught.value.hint or "").removeprefix("sudo apt-get install -y --no-install-recommends ")
 
 
-def test_all_that_is_missing_is_told_at_once(computer: Path) -> None:
+def test_all_missing_packages_are_reported_at_once(computer: Path) -> None:
     told = missing("docker", builds=True).split()
     assert {"docker.io", "vagrant", "mmdebstrap", "iproute2", "openssh-client", "gcc", "pkg-config"} <= {
         *told
@@ -46,24 +46,26 @@ def test_all_that_is_missing_is_told_at_once(computer: Path) -> None:
     assert len(told) == len({*told})
 
 
-def test_dockers_client_alone_is_no_docker(computer: Path) -> None:
+def test_the_docker_client_without_a_daemon_is_not_enough(computer: Path) -> None:
     for name in ("docker", "vagrant", "mmdebstrap", "ip", "ssh"):
         program(computer, name)
     assert missing("docker", builds=False) == "docker.io"
 
 
-def test_a_daemon_elsewhere_is_not_replaced(computer: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unreachable_docker_host_is_not_replaced_by_a_local_daemon(
+    computer: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     program(computer, "docker")
     monkeypatch.setenv("DOCKER_HOST", "tcp://192.0.2.1:2375")
     assert missing("docker", builds=False) == "unset DOCKER_HOST"
 
 
-def test_a_daemon_that_this_user_may_not_use_is_not_installed_again(computer: Path) -> None:
+def test_a_docker_permission_error_suggests_the_docker_group(computer: Path) -> None:
     program(computer, "docker", "echo 'permission denied while trying to connect' >&2; exit 1")
     assert missing("docker", builds=False).startswith("sudo usermod -aG docker $USER")
 
 
-def test_where_docker_answers_and_the_bundle_is_there_nothing_is_needed(computer: Path) -> None:
+def test_no_build_tools_or_dockerd_are_needed_if_docker_runs_and_the_bundle_exists(computer: Path) -> None:
     for name in ("docker", "vagrant", "mmdebstrap", "ip", "ssh"):
         program(computer, name, "exit 0")
     bundle = build.bundle_path()
@@ -72,7 +74,9 @@ def test_where_docker_answers_and_the_bundle_is_there_nothing_is_needed(computer
     requirements.ensure("docker", builds=True)
 
 
-def test_a_dockerd_that_ends_tells_why_at_once(computer: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dockerd_that_exits_is_reported_immediately_with_its_log(
+    computer: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     program(computer, "docker")
     daemon = program(computer, "dockerd", "echo 'failed to mount overlay: operation not permitted'")
     monkeypatch.setattr(machine_host, "as_root", lambda *argv: [str(daemon)])
@@ -85,7 +89,7 @@ def test_a_dockerd_that_ends_tells_why_at_once(computer: Path, monkeypatch: pyte
 @pytest.mark.parametrize(
     ("version", "taken"), [("go1.26.8", True), ("go1.21", True), ("go1.20.14", False), ("go1.9", False)]
 )
-def test_a_go_that_cannot_fetch_toolchains_is_passed_over(
+def test_a_go_that_cannot_fetch_toolchains_is_skipped(
     computer: Path, monkeypatch: pytest.MonkeyPatch, version: str, taken: bool
 ) -> None:
     go = program(computer, "go", f"echo go version {version} linux/amd64")
@@ -94,7 +98,7 @@ def test_a_go_that_cannot_fetch_toolchains_is_passed_over(
     assert build_go.command() == (str(go) if taken else "/unpacked/go")
 
 
-def test_a_toolchain_that_cannot_be_fetched_ends_it_before_the_build(
+def test_an_unavailable_toolchain_is_an_error_before_the_build(
     computer: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program(computer, "go", '[ "$GOTOOLCHAIN" = local ] && echo go1.23.5 || { echo no route >&2; exit 1; }')

@@ -1,4 +1,4 @@
-"""What the lab's machines are made of, and kubeboot's code on them."""
+"""The lab's machine image, and the share that provides kubeboot's code to the machines."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from tests.lab.support import TOP
 pytestmark = pytest.mark.usefixtures("lab_state")
 PYTHONS = (machine_share.Python("3.11", "image"),)
 
-# ---- what machines are made of
+# ---- the machine image
 
 
-def test_scripts_are_scripts_and_all_of_them_count_for_the_images_name() -> None:
+def test_the_image_scripts_parse_and_the_dockerfile_copies_every_file() -> None:
     for script in ("entrypoint", "prepare", "box", "customise"):
         text = (machine_image.FILES / script).read_text()
         assert text.startswith("#!/bin/sh\n")
@@ -31,7 +31,7 @@ def test_scripts_are_scripts_and_all_of_them_count_for_the_images_name() -> None
     }
 
 
-def test_the_machines_see_kubeboot_where_the_lab_puts_it() -> None:
+def test_the_vagrantfile_and_the_image_use_the_same_share_path() -> None:
     vagrantfile = (TOP / "vagrant" / "Vagrantfile").read_text()
     prepare = (machine_image.FILES / "prepare").read_text()
     assert f'SHARE = "{machine_state.SHARE}"' in vagrantfile
@@ -39,7 +39,7 @@ def test_the_machines_see_kubeboot_where_the_lab_puts_it() -> None:
     assert "bundle: $share/bundle.tar" in prepare
 
 
-def test_the_log_collector_is_a_script_that_asks_for_no_key(tmp_path: Path) -> None:
+def test_the_log_collection_script_parses_and_collects_no_secrets(tmp_path: Path) -> None:
     script = machine_logs.script()
     subprocess.run(["sh", "-n"], input=script.encode(), check=True)
     for secret in ("/pki", "admin.conf", "super-admin", "secrets"):
@@ -51,7 +51,7 @@ def test_the_log_collector_is_a_script_that_asks_for_no_key(tmp_path: Path) -> N
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A checkout whose wheel and packages are made by hand instead of by pip."""
+    """Return a checkout whose wheel and packages are faked instead of being built with pip."""
     top = tmp_path / "checkout"
     for name, text in {"pyproject.toml": "", "README.md": "", "kubeboot/a.py": "one"}.items():
         (top / name).parent.mkdir(parents=True, exist_ok=True)
@@ -69,11 +69,11 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def paths_of(share: Path) -> list[str]:
-    """The directories that the script names: the code, then the packages."""
+    """Return the directories that the launcher script refers to: the code, then the packages."""
     return sorted(re.findall(rf"'{machine_state.SHARE}/([^']+)'", (share / "bin/kubeboot").read_text()))
 
 
-def test_the_script_names_the_newest_code_before_the_packages(checkout: Path, tmp_path: Path) -> None:
+def test_the_launcher_script_refers_to_the_current_code_and_packages(checkout: Path, tmp_path: Path) -> None:
     share = tmp_path / "share"
     machine_share.refresh(share, checkout, PYTHONS, None)
     code, packages = paths_of(share)
@@ -91,7 +91,7 @@ def test_a_refresh_changes_nothing_if_nothing_changed(checkout: Path, tmp_path: 
     assert before == {p: (p.stat().st_ino, p.stat().st_mtime_ns) for p in share.rglob("*")}
 
 
-def test_new_code_leaves_the_code_before_it_to_those_who_run_it(checkout: Path, tmp_path: Path) -> None:
+def test_a_refresh_keeps_the_previous_code_for_running_processes(checkout: Path, tmp_path: Path) -> None:
     share, seen = tmp_path / "share", []
     for text in ("one", "two", "three"):
         (checkout / "kubeboot/a.py").write_text(text)
@@ -102,7 +102,7 @@ def test_new_code_leaves_the_code_before_it_to_those_who_run_it(checkout: Path, 
     assert (share / seen[1]).exists()
 
 
-def test_a_changed_bundle_replaces_the_one_before(checkout: Path, tmp_path: Path) -> None:
+def test_a_changed_bundle_replaces_the_previous_one(checkout: Path, tmp_path: Path) -> None:
     share = tmp_path / "share"
     for text in ("first", "second"):
         bundle = tmp_path / text
@@ -116,7 +116,7 @@ def test_a_changed_bundle_replaces_the_one_before(checkout: Path, tmp_path: Path
 
 
 @pytest.mark.skipif(shutil.which("ruby") is None, reason="needs ruby, which comes with Vagrant")
-def test_the_vagrantfile_is_ruby() -> None:
+def test_the_vagrantfile_is_valid_ruby() -> None:
     done = subprocess.run(
         ["ruby", "-c", str(TOP / "vagrant" / "Vagrantfile")], capture_output=True, check=False
     )
@@ -124,7 +124,7 @@ def test_the_vagrantfile_is_ruby() -> None:
 
 
 @pytest.mark.parametrize("script", ["vagrant/demo", "inventories/lab"])
-def test_shell_programs_can_be_run_and_parsed(script: str) -> None:
+def test_shell_scripts_are_executable_and_parse(script: str) -> None:
     path = TOP / script
     assert os.access(path, os.X_OK)
     subprocess.run([path.read_text().split("\n")[0].split("/")[-1].split()[-1], "-n", str(path)], check=True)

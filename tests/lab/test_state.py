@@ -1,4 +1,4 @@
-"""What a lab remembers: itself, whose it is, and which Docker daemon it started."""
+"""The lab's saved state: its description, the checkout that owns it, and the Docker daemon it started."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.usefixtures("lab_state")
 # ---- state
 
 
-def test_a_lab_is_remembered_as_it_was() -> None:
+def test_a_saved_lab_is_loaded_unchanged() -> None:
     machine_state.save(lab("one"))
     machine_state.save(lab("two", workers=3))
     assert machine_state.load("two") == lab("two", workers=3)
@@ -67,7 +67,7 @@ while :; do sleep 0.05; done
 
 @pytest.fixture
 def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A docker command and its daemon, neither of them Docker's."""
+    """Put a fake docker command and a fake dockerd on the PATH, and return their directory."""
     bin_ = tmp_path / "bin"
     bin_.mkdir()
     for name, text in {"docker": DOCKER, "dockerd": DOCKERD, "docker.running": ""}.items():
@@ -79,7 +79,7 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return bin_
 
 
-def test_a_daemon_that_the_lab_started_is_the_one_that_it_ends(docker: Path, lab_state: Path) -> None:
+def test_a_daemon_that_the_lab_started_is_stopped_once_it_is_unused(docker: Path, lab_state: Path) -> None:
     machine_host.ensure_docker()
     pid = int((lab_state / "dockerd.pid").read_text().split()[0])
     machine_host.ensure_docker()
@@ -101,14 +101,14 @@ def test_a_daemon_that_the_lab_started_is_the_one_that_it_ends(docker: Path, lab
     machine_host.stop_docker()
 
 
-def test_a_daemon_that_was_there_is_never_ended(docker: Path, lab_state: Path) -> None:
+def test_a_daemon_that_was_already_running_is_never_stopped(docker: Path, lab_state: Path) -> None:
     (docker / "docker.answers").touch()
     machine_host.ensure_docker()
     machine_host.stop_docker()
     assert not (lab_state / "dockerd.pid").exists()
 
 
-def test_another_process_with_the_daemons_number_is_left_alone(docker: Path, lab_state: Path) -> None:
+def test_another_process_that_reuses_the_dockerd_pid_is_not_killed(docker: Path, lab_state: Path) -> None:
     lab_state.mkdir()
     (lab_state / "dockerd.pid").write_text(f"{os.getpid()} 1\n")
     machine_host.stop_docker()

@@ -1,4 +1,4 @@
-"""`vagrant up` on a computer where other containers come and go."""
+"""`vagrant up` on a host where other containers are being created and removed."""
 
 from __future__ import annotations
 
@@ -26,14 +26,16 @@ def write_vagrant(directory: Path, script: str) -> None:
     (directory / "vagrant").chmod(0o755)
 
 
-def test_a_container_that_ended_while_vagrant_looked_does_not_matter(lab: Lab, tmp_path: Path) -> None:
+def test_vagrant_up_is_retried_if_another_container_disappears(lab: Lab, tmp_path: Path) -> None:
     write_vagrant(tmp_path, f"cd {tmp_path}; test -e again && exit; touch again; echo '{VANISHED}'; exit 1")
     machine_vagrant.up(lab)
     assert (tmp_path / "vagrant.log").read_text() == f"{VANISHED}\n"
 
 
 @pytest.mark.parametrize(("message", "times"), [("no space left", 1), (VANISHED, 5)])
-def test_any_other_failure_is_shown_at_once(lab: Lab, tmp_path: Path, message: str, times: int) -> None:
+def test_other_failures_are_not_retried_and_retries_are_limited(
+    lab: Lab, tmp_path: Path, message: str, times: int
+) -> None:
     write_vagrant(tmp_path, f"echo '{message}'; exit 1")
     with pytest.raises(errors.KubebootError, match=message):
         machine_vagrant.up(lab)

@@ -1,4 +1,4 @@
-"""The Vagrantfile, by Vagrant's own judgement, for every provider that it has a description for."""
+"""Checks the Vagrantfile with `vagrant validate`, for every provider that it configures."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def judged(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, tuple[int, str]]:
-    """Status and words of `vagrant validate`: PROVIDER with a lab, PROVIDER-misspelt, and without a lab.
+    """Return the exit status and stderr of `vagrant validate` for each case.
 
-    There are a VirtualBox and a Docker of which only the version can be asked.
+    The cases are PROVIDER (with a lab), PROVIDER-misspelt and "without a lab". VirtualBox and Docker are
+    stubs that only report a version.
     """
     home = tmp_path_factory.mktemp("vagrant")
     (home / "bin").mkdir()
@@ -50,7 +51,7 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, tuple[int, 
         "VAGRANT_HOME": str(home / "home"),
         "VAGRANT_DOTFILE_PATH": str(home / "dot"),
         "VAGRANT_CHECKPOINT_DISABLE": "1",
-        "VAGRANT_DISABLE_PLUGIN_INIT": "1",  # no look at what each installed plugin depends on
+        "VAGRANT_DISABLE_PLUGIN_INIT": "1",  # skip resolving the dependencies of installed plugins
     }
     environment.pop("KUBEBOOT_LAB_FILE", None)
     ruby = ["ruby", str(Path(__file__).with_name("validate.rb"))]
@@ -64,7 +65,7 @@ def asked(provider: str, directory: Path, **more: str) -> dict[str, str]:
 
 
 def lab(home: Path, provider: str) -> Path:
-    """The description of one with five machines."""
+    """Write the description of a lab with five machines, and return its path."""
     machines = machine_state.layout("192.168.57.0/24", 3, 2)
     made = Lab("many", provider, "/checkout", "192.168.57.0/24", machines)
     folder = home / provider
@@ -74,7 +75,7 @@ def lab(home: Path, provider: str) -> Path:
 
 
 def misspelt(home: Path, provider: str) -> Path:
-    """The directory of a Vagrantfile with a wrong word in this provider's part."""
+    """Return the directory of a Vagrantfile with a misspelled setting in this provider's section."""
     good, bad = MISSPELT[provider]
     text = VAGRANTFILE.read_text()
     assert good in text
@@ -97,13 +98,13 @@ def test_vagrant_accepts_a_labs_description(provider: str, judged: Mapping[str, 
     assert status == 0, words
 
 
-def test_vagrant_accepts_it_without_a_lab(judged: Mapping[str, tuple[int, str]]) -> None:
+def test_vagrant_accepts_the_vagrantfile_without_a_lab(judged: Mapping[str, tuple[int, str]]) -> None:
     status, words = usable("docker", judged["without a lab"])
     assert status == 0, words
 
 
 @pytest.mark.parametrize("provider", PROVIDERS)
-def test_vagrants_judgement_reaches_the_providers_part(
+def test_vagrant_rejects_a_misspelled_provider_setting(
     provider: str, judged: Mapping[str, tuple[int, str]]
 ) -> None:
     status, words = usable(provider, judged[f"{provider}-misspelt"])

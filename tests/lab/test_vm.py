@@ -1,4 +1,4 @@
-"""The lab's virtual machine as data, and the processes that are its own."""
+"""The configuration of the lab's virtual machine, and the tracking of its QEMU process."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
 
 @pytest.fixture
 def qemu(lab: Lab) -> Iterator[subprocess.Popen[bytes]]:
-    """A process that is taken for the lab's QEMU."""
+    """Start a process that stands in for the lab's QEMU."""
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         began = machine_host.started(process.pid)
         (lab.directory / "qemu.pid").write_text(f"{process.pid} {began}\n")
@@ -55,7 +55,7 @@ def qemu(lab: Lab) -> Iterator[subprocess.Popen[bytes]]:
         process.kill()
 
 
-def test_the_machine_has_two_disks_two_nics_and_no_port_that_another_could_want(lab: Lab) -> None:
+def test_the_vm_has_two_disks_two_nics_and_no_fixed_host_port(lab: Lab) -> None:
     argv = machine_vm.command(lab, CP, Image(Path("/image")), "tcg")
     line = " ".join(argv)
     assert line.count("-device nvme,") == line.count("-device virtio-blk-pci,") == 1
@@ -83,14 +83,14 @@ def test_each_architecture_has_its_board_and_console(lab: Lab, arch: str, start:
 
 
 @pytest.mark.parametrize("arch", machine_vm_arch.ARCHITECTURES)
-def test_what_an_architecture_needs_has_a_package_and_only_a_foreign_one_is_emulated(arch: str) -> None:
+def test_each_architecture_has_known_packages_and_only_a_foreign_one_is_emulated(arch: str) -> None:
     assert set(machine_vm_arch.programs(arch)) <= tools.PACKAGES.keys()
     prefix = machine_vm_arch.emulating(arch)
     assert bool(prefix) == bool(arch)
     assert not prefix or os.access(prefix[0], os.X_OK)
 
 
-def test_only_the_process_that_was_started_is_ended(lab: Lab, qemu: subprocess.Popen[bytes]) -> None:
+def test_stop_terminates_the_qemu_process_that_was_started(lab: Lab, qemu: subprocess.Popen[bytes]) -> None:
     assert machine_vm.running(lab)
     machine_vm.stop(lab)
     assert qemu.poll() is not None or qemu.wait(5) is not None
@@ -98,19 +98,19 @@ def test_only_the_process_that_was_started_is_ended(lab: Lab, qemu: subprocess.P
     machine_vm.stop(lab)
 
 
-def test_another_process_with_its_number_is_left_alone(lab: Lab) -> None:
+def test_another_process_that_reuses_the_qemu_pid_is_not_killed(lab: Lab) -> None:
     (lab.directory / "qemu.pid").write_text(f"{os.getpid()} 1\n")
     assert not machine_vm.running(lab)
     machine_vm.stop(lab)
 
 
-def test_a_qemu_that_was_killed_while_it_was_set_up_is_not_taken_for_one(lab: Lab) -> None:
+def test_a_qemu_that_was_killed_during_startup_is_not_reported_as_running(lab: Lab) -> None:
     assert not machine_vm.running(lab)
     (lab.directory / "qemu.pid").write_text("")
     assert not machine_vm.running(lab)
 
 
-def test_without_a_device_for_it_there_is_no_kvm(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kvm_is_not_used_without_access_to_dev_kvm(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine_vm.os, "access", lambda path, mode: False)
     assert machine_vm.accelerator(Image(Path("/image"))) == "tcg"
 
@@ -118,7 +118,7 @@ def test_without_a_device_for_it_there_is_no_kvm(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize(
     ("said", "kind"), [("VFS: Unable to mount root fs on unknown-block", "kvm"), ("", "tcg")]
 )
-def test_kvm_counts_where_a_kernel_boots_with_it(
+def test_kvm_is_used_only_if_a_kernel_boots_with_it(
     said: str, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     qemu = tmp_path / "qemu-system-x86_64"
@@ -129,12 +129,12 @@ def test_kvm_counts_where_a_kernel_boots_with_it(
     assert machine_vm.accelerator(Image(Path("/image"))) == kind
 
 
-def test_one_machine_is_all_that_it_can_be(lab: Lab) -> None:
+def test_a_qemu_lab_is_limited_to_one_machine(lab: Lab) -> None:
     with pytest.raises(errors.UsageProblem, match="one machine"):
         machine_labs.up("other", 1, 1, "qemu", None)
 
 
-def test_the_disk_is_made_by_scripts_and_all_of_them_count_for_its_key() -> None:
+def test_every_script_that_builds_the_disk_is_part_of_its_cache_key() -> None:
     assert {path.name for path in machine_vm_image.FILES.iterdir()} == {"disk", "emulating"}
     text = (machine_vm_image.FILES / "disk").read_text()
     subprocess.run(["sh", "-n"], input=text.encode(), check=True)
@@ -151,16 +151,18 @@ def test_the_disk_is_made_by_scripts_and_all_of_them_count_for_its_key() -> None
         ("trixie", ""),
     ],
 )
-def test_debian_is_had_where_this_computer_has_it(suite: str, uri: str) -> None:
+def test_the_debian_mirror_is_taken_from_the_apt_configuration(suite: str, uri: str) -> None:
     assert debian_mirror.chosen(APT, suite) == uri
 
 
-def test_before_apts_first_update_the_address_tells() -> None:
+def test_before_the_first_apt_update_the_mirror_is_recognized_by_its_url() -> None:
     rows = [row.rpartition(" ")[0] for row in APT]
     assert debian_mirror.chosen(rows, "bookworm") == "http://mirror.example/debian/"
 
 
-def test_a_mirror_that_is_named_is_all_that_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_mirror_override_is_used_for_the_archive_and_security_updates(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv(debian_mirror.OVERRIDE, "http://mine.example/debian/")
     assert debian_mirror.archive("bookworm") == "http://mine.example/debian"
     assert debian_mirror.security("bookworm-security") == "http://mine.example/debian-security"

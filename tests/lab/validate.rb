@@ -1,5 +1,5 @@
-# `vagrant validate` for each environment that standard input has by a name; JSON with its status and words.
-# Most of a run is Vagrant's start, so it starts once, and each case is a child of it.
+# Run `vagrant validate` for each named environment on stdin, and print each exit status and stderr as JSON.
+# Loading Vagrant takes most of the time, so it is loaded once and each case runs in a forked child.
 require "json"
 
 vagrant = Gem.activate_bin_path("vagrant", "vagrant", ">= 0.a")

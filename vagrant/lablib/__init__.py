@@ -1,1 +1,1 @@
-"""The lab: machines to try kubeboot on, and the artifacts that they need."""
+"""The lab: test machines for kubeboot, and the artifacts that they need."""

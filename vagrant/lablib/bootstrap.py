@@ -1,6 +1,6 @@
-"""Python itself: the lab runs in the project's one virtual environment, which `.ci/venv` makes on first use.
+"""Runs the lab in the project's virtual environment, which `.ci/venv` creates on first use.
 
-Standard library only: nothing else is there yet.
+This module uses only the standard library, because nothing else is installed yet.
 """
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ import sys
 from pathlib import Path
 
 ENTERED = "KUBEBOOT_VENV"
-"""What is started from here does not look for the environment again: the checkout, and the environment."""
+"""A variable with the value `CHECKOUT=VENV`, so that child processes need not look up the environment."""
 
 
 def enter(checkout: Path) -> None:
-    """Go on as the environment's Python; returns only when it is that already."""
+    """Re-execute the script with the virtual environment's Python, unless it already runs with it."""
     where, _, known = os.environ.get(ENTERED, "").partition("=")
     home = Path(known) if where == str(checkout) else _made(checkout)
     os.environ[ENTERED] = f"{checkout}={home}"
     if Path(sys.prefix).resolve() == home.resolve():
         return
     python = str(home / "bin/python")
-    os.execv(python, [python, *sys.argv])  # noqa: S606 - our own script again
+    os.execv(python, [python, *sys.argv])  # noqa: S606 - re-executes this script
 
 
 def _made(checkout: Path) -> Path:

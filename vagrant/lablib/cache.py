@@ -1,7 +1,7 @@
-"""What was built once is never built again: a directory per name and key, outside the checkout.
+"""The build cache: one directory per name and key, outside the checkout.
 
-A build writes into a temporary directory that is renamed into place when it is complete, so an interrupted
-build leaves nothing half-done under a final name. Parallel checkouts share a cache: each entry has a lock.
+A build writes to a temporary directory that is renamed into place when it is complete, so an interrupted
+build leaves no partial result under a final name. Checkouts share the cache, so each entry has a lock.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Build = Callable[[Path], None]
 
 
 def root() -> Path:
-    """The cache: $KUBEBOOT_LAB_CACHE, else kubeboot-lab in the user's cache directory."""
+    """Return the cache directory: $KUBEBOOT_LAB_CACHE, or kubeboot-lab in the user's cache directory."""
     override = os.environ.get("KUBEBOOT_LAB_CACHE")
     if override:
         return Path(override).absolute()
@@ -30,20 +30,23 @@ def root() -> Path:
 
 
 def key_of(*parts: object) -> str:
-    """A key from JSON values and files: a Path counts by its bytes, so moving a checkout rebuilds nothing."""
+    """Return a key for JSON values and files.
+
+    A Path is hashed by its content, so moving a checkout rebuilds nothing.
+    """
     text = json.dumps(parts, sort_keys=True, default=_content)
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 def entry(name: str, key: str) -> Path:
-    """Where the result of `name` with this key is, or will be."""
+    """Return the path of the entry with this name and key, which may not exist yet."""
     return root() / f"{name}-{key}"
 
 
 def cached(name: str, key: str, build: Build) -> Path:
-    """The directory that `build` fills; built now if this name and key never were.
+    """Return the entry for this name and key, calling `build` to fill it if it does not exist.
 
-    `build` gets an empty directory. What it raises goes through, and the next call starts it again.
+    `build` receives an empty directory. Its exceptions propagate, and the next call starts the build again.
     """
     done = entry(name, key)
     if done.is_dir():
@@ -56,7 +59,7 @@ def cached(name: str, key: str, build: Build) -> Path:
 
 @contextlib.contextmanager
 def exclusive(what: str) -> Iterator[None]:
-    """While this is held, no other process or thread builds the same."""
+    """Hold a lock that keeps other processes and threads from building the same thing."""
     locks = root() / ".locks"
     locks.mkdir(parents=True, exist_ok=True)
     with (locks / what).open("w") as handle:
@@ -70,14 +73,14 @@ def exclusive(what: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def workplace() -> Iterator[Path]:
-    """A directory from which a build can move its results into entries; it is removed at the end."""
+    """Yield a temporary directory from which a build can move its results into cache entries."""
     root().mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".made-", dir=root()) as directory:
         yield Path(directory)
 
 
 def prune(name: str, *keys: str) -> list[Path]:
-    """Remove the entries of `name` that have none of these keys; those that went."""
+    """Remove the entries of `name` that have none of these keys, and return their paths."""
     keep = {entry(name, key) for key in keys}
     pattern = f"{name}-{'[0-9a-f]' * len(keys[0])}"
     gone = [each for each in sorted(root().glob(pattern)) if each not in keep]
@@ -92,7 +95,7 @@ def _fill(done: Path, build: Build) -> None:
         shutil.rmtree(partial)
     partial.mkdir(parents=True)
     build(partial)
-    os.sync()  # a power cut must not leave a complete name with incomplete files
+    os.sync()  # a power failure must not leave incomplete files under the final name
     partial.rename(done)
 
 

@@ -1,4 +1,4 @@
-"""Where Debian's packages come from: as this computer's own, so that the lab works behind any mirror."""
+"""Chooses the Debian mirror. The host's own mirror is used, so that the lab works behind any mirror."""
 
 from __future__ import annotations
 
@@ -23,30 +23,30 @@ _ASK = [
 
 
 def archive(suite: str) -> str:
-    """The archive's URL: $KUBEBOOT_LAB_DEBIAN_MIRROR, else apt's own, else mmdebstrap's default."""
+    """Return the archive's URL: $KUBEBOOT_LAB_DEBIAN_MIRROR, apt's mirror, or mmdebstrap's default."""
     found = os.environ.get(OVERRIDE) or _configured(suite) or _configured(_own_suite()) or _default()
     if not found:
         raise errors.KubebootError(
-            f"this computer names no mirror of Debian {suite}", hint=f"{OVERRIDE}=URL names one"
+            f"no mirror for Debian {suite} is configured on this host", hint=f"set {OVERRIDE}=URL"
         )
     return found.rstrip("/")
 
 
 def security(suite: str) -> str:
-    """The URL of security updates: apt's own, else beside the archive, where Debian's own mirror has it."""
+    """Return the URL of security updates: apt's, or the archive's plus `-security` as on Debian's mirror."""
     own = "" if os.environ.get(OVERRIDE) else _configured(suite)
     return own.rstrip("/") or f"{archive(suite.removesuffix('-security'))}-security"
 
 
 def _own_suite() -> str:
-    """This computer's release, whose mirror has the other releases, too."""
+    """Return the host's Debian release, whose mirror also serves the other releases."""
     with contextlib.suppress(OSError):
         return platform.freedesktop_os_release().get("VERSION_CODENAME", "")
     return ""
 
 
 def _configured(suite: str) -> str:
-    """What apt is configured with; empty where there is no apt, or no Debian."""
+    """Return the mirror that apt uses for a suite, or an empty string without apt or Debian."""
     try:
         rows = subprocess.run(_ASK, capture_output=True, text=True, check=False).stdout.splitlines()
     except FileNotFoundError:
@@ -55,9 +55,9 @@ def _configured(suite: str) -> str:
 
 
 def chosen(rows: list[str], suite: str) -> str:
-    """The URI of Debian's suite, not of another's that is called alike.
+    """Return the URI of Debian's suite, ignoring third-party repositories with the same suite name.
 
-    Rows have release, component, URI and, once apt has fetched the lists, origin.
+    Each row has the release, component, URI and, once apt has fetched the lists, the origin.
     """
     found = [row.split() for row in rows if row.startswith(f"{suite} main ")]
     ours = [row for row in found if row[3:4] == ["Debian"]] or [row for row in found if "debian" in row[2]]
@@ -65,7 +65,7 @@ def chosen(rows: list[str], suite: str) -> str:
 
 
 def _default() -> str:
-    """What mmdebstrap itself would ask."""
+    """Return mmdebstrap's default mirror."""
     text = _SCRIPT.read_text() if _SCRIPT.exists() else ""
     found = re.search(r"^ *my \$mirror += '([^']+)'", text, re.MULTILINE)
     return found[1] if found else ""

@@ -1,4 +1,4 @@
-"""The lab's lock (lab.lock.yaml) and its records of images (images/) as typed values."""
+"""The lab's lock file (lab.lock.yaml) and image records (images/) as typed values."""
 
 from __future__ import annotations
 
@@ -16,8 +16,11 @@ from lablib import cache
 HERE = Path(__file__).parent.parent
 COMPONENTS = HERE / "components"
 PATCHES = "patches"
-"""In a directory of components/, under a module's path: its `.patch`, or its `.removed` with files that the
-build goes without, because they are for tests and drag much else in."""
+"""A subdirectory of each directory in components/, with one file per patched module path.
+
+A `.patch` file is applied to the module. A `.removed` file lists files that the build omits, because they are
+only for tests and pull in many dependencies.
+"""
 TRIPLETS = {"amd64": "x86_64-linux-gnu", "arm64": "aarch64-linux-gnu"}
 """The architectures that the lab builds for, and their names in Debian's paths and compilers."""
 
@@ -27,7 +30,7 @@ _VERSION = re.compile(r"v?\d+\.\d+\.\d+(-\d+)?")
 
 @dataclasses.dataclass(frozen=True)
 class Upstream:
-    """A release: the file's URL, the URL of its published sums, the member if the file is an archive."""
+    """An upstream release: the file's URL, the URL of its checksums, and the member if it is an archive."""
 
     url: str
     sums: str
@@ -36,9 +39,10 @@ class Upstream:
 
 @dataclasses.dataclass(frozen=True)
 class Module:
-    """Executables of one Go module: package by name. `static_c`: with C code, linked statically.
+    """The executables of one Go module. `packages` maps each executable's name to its package.
 
-    `directory`: of components/, where its go.mod is; the module's own name unless it shares one.
+    `static_c` means that the module has C code and is linked statically. `directory` is the directory in
+    components/ that contains its go.mod: the module's own name, unless it shares a go.mod.
     """
 
     version: str
@@ -60,7 +64,7 @@ class Source:
 
 @dataclasses.dataclass(frozen=True)
 class Wheel:
-    """An executable that a Python package has in this file; `sums`: the package's sha256 by architecture."""
+    """An executable at the path `file` in a Python package. `sums` has its SHA-256 by architecture."""
 
     version: str
     package: str
@@ -70,7 +74,7 @@ class Wheel:
 
 @dataclasses.dataclass(frozen=True)
 class Executable:
-    """One executable and how it is made; `key` changes with anything that it is made from."""
+    """An executable and its build recipe. `key` changes when any of its inputs changes."""
 
     name: str
     version: str
@@ -82,8 +86,8 @@ class Executable:
 class GoRecipe:
     """One package of a Go module, built in the directory of its go.mod with exactly this toolchain.
 
-    Tags and variables are those of all packages there, which are built by one command.
-    `without`: the patches of that directory which are not applied.
+    The tags and variables are those of all packages in that directory, because one command builds them all.
+    `without` lists the patches of that directory that are not applied.
     """
 
     directory: Path
@@ -98,7 +102,7 @@ class GoRecipe:
 
 @dataclasses.dataclass(frozen=True)
 class Debian:
-    """Packages to unpack, and of which suites."""
+    """The Debian packages to unpack, and the suites that they come from."""
 
     suites: tuple[str, ...]
     security: str
@@ -107,7 +111,7 @@ class Debian:
 
 @dataclasses.dataclass(frozen=True)
 class Origin:
-    """Where the facts of a record were read."""
+    """The upstream file on which a record is based."""
 
     repository: str
     file: str
@@ -116,7 +120,7 @@ class Origin:
 
 @dataclasses.dataclass(frozen=True)
 class Record:
-    """What an upstream image adds to its base image; images/bases.yaml says what each field means."""
+    """What an upstream image adds to its base image. images/bases.yaml documents the fields."""
 
     source: Origin | None = None
     base: str = ""
@@ -156,7 +160,7 @@ class Image:
 
 @dataclasses.dataclass(frozen=True)
 class Lock:
-    """Everything that the bundle is made of. `data` is the files' content, for cache keys."""
+    """All inputs of a bundle. `data` is the content of the files, used for cache keys."""
 
     kubernetes: str
     arch: str
@@ -175,11 +179,11 @@ class Lock:
 
     @property
     def in_bundle(self) -> frozenset[str]:
-        """The executables that machines and images get; the others are built when somebody asks for them."""
+        """The executables that are installed on machines or in images. The others are built on demand."""
         return frozenset(self.binaries) | self.inside(self.images.values())
 
     def inside(self, images: Iterable[Image]) -> frozenset[str]:
-        """The executables in these images."""
+        """Return the names of the executables in these images."""
         layers = (layer for image in images for layer in image.layers)
         return frozenset(name for layer in layers for name in self.records[layer].binaries)
 
@@ -188,12 +192,12 @@ LOCK = HERE / "lab.lock.yaml"
 
 
 def own_arch() -> str:
-    """This computer's architecture, in Go's words."""
+    """Return the host's architecture by its Go name."""
     return _ARCHES.get(platform.machine(), platform.machine())
 
 
 def earlier_minors() -> tuple[str, ...]:
-    """The minors from which clusters can be upgraded, the oldest first: `1.36`."""
+    """Return the minor versions from which clusters can be upgraded, such as `1.36`, oldest first."""
     return tuple(_read(LOCK)["earlier"])
 
 
@@ -207,11 +211,11 @@ def load(
     previous: bool = False,
     own_kernel: bool = False,
 ) -> Lock:
-    """Read a lock for an architecture in Go's words (default: this machine's).
+    """Read a lock file for an architecture, given by its Go name (default: the host's).
 
-    `minor`: with an earlier minor of Kubernetes. `etcd`: and with this version of etcd, which has a directory
-    of its own in components/. `addons`: with the images of addons. `previous`: with the images of kubeboot's
-    previous release. `own_kernel`: for a virtual machine, without the patches that only containers need.
+    `minor` selects an earlier Kubernetes minor version. With it, `etcd` selects an etcd version that has its
+    own directory in components/. `addons` adds the addon images. `previous` selects the images of kubeboot's
+    previous release. `own_kernel` omits the patches that only containers need, for a virtual machine.
     """
     arch = arch or own_arch()
     data = _read(path)
@@ -267,7 +271,7 @@ def _chain(name: str, records: Mapping[str, Record]) -> tuple[str, ...]:
 
 
 def _with_versions(value: Any, versions: Mapping[str, str]) -> Any:  # noqa: ANN401 - YAML's
-    """The same data with other versions wherever one is named."""
+    """Return a copy of the data with every version replaced according to `versions`."""
     if isinstance(value, dict):
         return {key: _with_versions(inner, versions) for key, inner in value.items()}
     if isinstance(value, list):
@@ -280,7 +284,10 @@ def _with_versions(value: Any, versions: Mapping[str, str]) -> Any:  # noqa: ANN
 
 
 def _directory(name: str, module: Module) -> Path:
-    """Where a module's go.mod is: that of an earlier version has the version, or its minor, in its name."""
+    """Return the directory of a module's go.mod.
+
+    The directory for an earlier version has that version, or its minor version, in its name.
+    """
     number = module.version.removeprefix("v")
     earlier = (COMPONENTS / f"{name}-{each}" for each in (number, number.rpartition(".")[0]))
     return next(filter(Path.is_dir, earlier), COMPONENTS / (module.directory or name))
@@ -327,7 +334,7 @@ def _wheels(data: Mapping[str, Any], arch: str) -> list[Executable]:
 
 
 def _made(kind: type[Any], fields: Mapping[str, Any]) -> Any:  # noqa: ANN401 - callers know the kind
-    """A dataclass from YAML: lists become tuples; a field that it does not know is a TypeError."""
+    """Create a dataclass from YAML. Lists become tuples, and an unknown field raises TypeError."""
     values = {key: tuple(value) if isinstance(value, list) else value for key, value in fields.items()}
     if "upstream" in fields:
         values["upstream"] = Upstream(**fields["upstream"])

@@ -1,4 +1,4 @@
-"""What a lab owns in Docker: one network, and all that carries its label."""
+"""A lab's Docker resources: one network, and everything that has the lab's label."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _FREEZER = Path("/sys/fs/cgroup/freezer/docker")
 
 
 def taken_subnets() -> list[str]:
-    """Every IPv4 network that this computer reaches, or that another lab has chosen."""
+    """Return every IPv4 network that the host has a route to, or that Docker or another lab uses."""
     labs = [lab.subnet for name in machine_state.names() if (lab := machine_state.load(name))]
     routes = tools.run(["ip", "-4", "route", "show", "table", "all"])
     return [*labs, *machine_state.routed(routes), *_docker_subnets()]
@@ -29,7 +29,7 @@ def _docker_subnets() -> list[str]:
 
 
 def create_network(name: str, lab: str, subnets: Iterable[str], *, ipv6: bool = False) -> str:
-    """Make the lab's network in the first of the subnets that Docker accepts; that subnet."""
+    """Create the lab's network in the first subnet that Docker accepts, and return that subnet."""
     for subnet in subnets:
         try:
             argv = ["--driver", "bridge", "--label", f"{LABEL}={lab}", "--subnet", subnet]
@@ -40,17 +40,19 @@ def create_network(name: str, lab: str, subnets: Iterable[str], *, ipv6: bool = 
                 continue
             raise
         return subnet
-    raise errors.KubebootError("no free subnet for a lab", hint="see `vagrant/lab list`, and remove one")
+    raise errors.KubebootError(
+        "no free subnet for a lab", hint="remove one of the labs that `vagrant/lab list` shows"
+    )
 
 
 def running(lab: str) -> dict[str, str]:
-    """The lab's running containers: id by name."""
+    """Return the IDs of the lab's running containers, by name."""
     out = tools.run(["docker", "ps", "--filter", f"label={LABEL}={lab}", "--format", "{{.Names}} {{.ID}}"])
     return dict(line.split() for line in out.splitlines())
 
 
 def labels() -> set[str]:
-    """The names of all labs that Docker knows something of."""
+    """Return the names of all labs that have a container or a network in Docker."""
     found: set[str] = set()
     for argv in (["ps", "--all"], ["network", "ls"]):
         form = f'{{{{.Label "{LABEL}"}}}}'
@@ -59,9 +61,9 @@ def labels() -> set[str]:
 
 
 def end(command: list[str], containers: list[str]) -> None:
-    """Run a command that kills these containers, and again if a process could not be killed.
+    """Run a command that kills these containers. If a process survives, thaw them and retry.
 
-    runc freezes a pod while it changes the pod's rights, and a frozen process does not die.
+    runc freezes a pod while it updates the pod's permissions, and a frozen process cannot be killed.
     """
     try:
         tools.run([*command, *containers])
@@ -75,7 +77,10 @@ def end(command: list[str], containers: list[str]) -> None:
 
 
 def remove(lab: str, keep: frozenset[str] = frozenset()) -> None:
-    """Remove the lab's containers with their volumes (but those to keep, by name), and then its network."""
+    """Remove the lab's containers and their volumes, except those in `keep`.
+
+    The network is removed too, unless a container is kept.
+    """
     match = ["--filter", f"label={LABEL}={lab}"]
     containers = tools.run(["docker", "ps", "--all", *match, "--format", "{{.Names}}"]).split()
     if doomed := [name for name in containers if name not in keep]:

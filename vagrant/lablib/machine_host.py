@@ -1,4 +1,4 @@
-"""The computer that the lab runs on: its Docker daemon, and the kernel that machines share."""
+"""The lab's host: its Docker daemon, and the kernel that the machines share."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kubeboot import errors
 from lablib import machine_state, tools
 from lablib.progress import say
 
-SYSCTLS = {  # one kernel counts for all machines; the default of 128 instances feeds only two kubelets
+SYSCTLS = {  # shared by all machines; the default of 128 instances is enough for only two kubelets
     "fs.inotify.max_user_instances": 8192,
     "fs.inotify.max_user_watches": 524288,
 }
@@ -24,17 +24,17 @@ MODULES = ("br_netfilter", "overlay", "nf_tables", "nf_conntrack", "vxlan")
 
 
 def succeeds(argv: Sequence[str]) -> bool:
-    """Whether the command ends with status 0."""
+    """Return whether the command exits with status 0."""
     return subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode == 0
 
 
 def as_root(*argv: str) -> list[str]:
-    """The command, with sudo where the user is not root."""
+    """Return the command, prefixed with sudo if the user is not root."""
     return list(argv) if os.geteuid() == 0 else ["sudo", *argv]
 
 
 def prepare_kernel() -> None:
-    """Modules and limits that belong to the one kernel that all docker machines share."""
+    """Load modules and raise limits in the host's kernel, which all Docker machines share."""
     for module in MODULES:
         if shutil.which("modprobe") and Path("/lib/modules", os.uname().release).is_dir():
             succeeds(as_root("modprobe", module))
@@ -45,41 +45,41 @@ def prepare_kernel() -> None:
 
 
 def ensure_docker() -> None:
-    """A Docker daemon that answers; one that had to be started here is remembered for stop_docker()."""
+    """Ensure that a Docker daemon is running. A dockerd started directly is recorded for stop_docker()."""
     with machine_state.locked(machine_state.DOCKER, wait=True):
         if docker_answers():
             return
         if SYSTEMD.is_dir():
             say("starting docker.service")
             tools.run(as_root("systemctl", "start", "docker"))
-            until(docker_answers, "Docker to answer", 60, "journalctl -u docker")
+            until(docker_answers, "Docker to start", 60, "journalctl -u docker")
         else:
             _start_dockerd()
 
 
 def docker_answers() -> bool:
-    """Whether there is a Docker daemon that we may use."""
+    """Return whether a Docker daemon is running and this user can access it."""
     return shutil.which("docker") is not None and succeeds(["docker", "version"])
 
 
 def refuse_foreign_docker() -> None:
-    """Where no daemon answers, and one of this computer's own would not help."""
+    """Raise an error if Docker is unreachable for a reason that starting a local daemon would not fix."""
     if endpoint := os.environ.get("DOCKER_HOST"):
         raise errors.KubebootError(
-            f"no Docker daemon answers at {endpoint}, which DOCKER_HOST names", hint="unset DOCKER_HOST"
+            f"cannot reach a Docker daemon at {endpoint} (set by DOCKER_HOST)", hint="unset DOCKER_HOST"
         )
     if not shutil.which("docker"):
         return
     done = subprocess.run(["docker", "version"], capture_output=True, text=True, check=False)
     if "permission denied" in done.stderr:
         raise errors.KubebootError(
-            "this user may not use the Docker daemon",
+            "this user has no permission to access the Docker daemon",
             hint="sudo usermod -aG docker $USER, then log in again; or run this as root",
         )
 
 
 def docker_in_use() -> AbstractContextManager[None]:
-    """While this is held, stop_docker() leaves the daemon alone."""
+    """Return a lock that keeps stop_docker() from stopping the daemon while it is held."""
     return machine_state.locked(machine_state.DOCKER_USE, wait=True, shared=True)
 
 
@@ -90,24 +90,24 @@ def _start_dockerd() -> None:
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
     argv = as_root("env", f"PATH={path}", "dockerd", "--storage-driver=overlay2")
     with (root / "dockerd.log").open("ab") as log:
-        # it outlives us, so it must not hold what our caller holds open: a lock would never be free again
+        # dockerd outlives this process: if it inherited a locked file, the lock would never be released
         daemon = subprocess.Popen(
             argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, close_fds=True
         )
     pid = daemon.pid
     (root / "dockerd.pid").write_text(f"{pid} {started(pid)}\n")
-    until(lambda: docker_answers() or daemon.poll() is not None, "Docker to answer", 60, f"see {log.name}")
+    until(lambda: docker_answers() or daemon.poll() is not None, "Docker to start", 60, f"see {log.name}")
     if daemon.poll() is not None:
         tail = "\n  ".join(Path(log.name).read_text(errors="replace").splitlines()[-5:])
         raise errors.KubebootError(
-            f"dockerd does not run on this computer:\n  {tail}",
-            hint="it needs root's whole rights: a machine of its own, or a privileged container",
+            f"dockerd failed to start:\n  {tail}",
+            hint="dockerd needs full root privileges: use a physical host, a VM or a privileged container",
         )
-    daemon.returncode = 0  # nobody waits for it; without this Python warns about that
+    daemon.returncode = 0  # prevents Python's warning about a child process that is never waited for
 
 
 def stop_docker() -> None:
-    """End the daemon that ensure_docker() started, if it is still there and nobody uses it."""
+    """Stop the daemon that ensure_docker() started, if it is still running and not in use."""
     remembered = machine_state.root() / "dockerd.pid"
     if not remembered.exists():
         return
@@ -118,12 +118,15 @@ def stop_docker() -> None:
                 return
             say("stopping dockerd")
             tools.run(as_root("kill", "-TERM", pid))
-            until(lambda: started(int(pid)) != began, "dockerd to end", 30)
+            until(lambda: started(int(pid)) != began, "dockerd to exit", 30)
         remembered.unlink()
 
 
 def started(pid: int) -> str:
-    """When a process started, in clock ticks: with the pid, its identity. Empty if it is gone or a zombie."""
+    """Return a process's start time in clock ticks, or an empty string if it has exited or is a zombie.
+
+    Together with the PID, the start time identifies the process.
+    """
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
@@ -132,7 +135,7 @@ def started(pid: int) -> str:
 
 
 def until(condition: Callable[[], bool], what: str, seconds: float, hint: str = "") -> None:
-    """Look until it is so; TimedOut after so many seconds."""
+    """Poll until the condition is true. Raise TimedOut after `seconds`."""
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:

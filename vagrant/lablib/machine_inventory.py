@@ -1,4 +1,4 @@
-"""A lab as an Ansible inventory, in the groups that kubespray has made usual."""
+"""A lab as an Ansible inventory, with Kubespray's group names."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ GROUPS: dict[str, tuple[Role, ...]] = {
 
 
 def inventory(lab: Lab, ssh_config: str) -> dict[str, Any]:
-    """What a dynamic inventory prints for --list. `ip` and `ip6` are the addresses on the cluster's network.
+    """Return the dynamic inventory for --list. `ip` and `ip6` are the addresses on the cluster's network.
 
-    With the bundle, `kubeboot up` needs nothing else.
+    The inventory includes the bundle, so `kubeboot up` needs no other configuration.
     """
     known = _options(ssh_config)
     variables = {
@@ -43,7 +43,10 @@ def _bundle(lab: Lab) -> dict[str, Any]:
 
 
 def _options(ssh_config: str) -> dict[str, dict[str, str]]:
-    """By machine, as Vagrant writes it. paramiko could read more, and is most of the time that this takes."""
+    """Parse Vagrant's ssh-config into options by machine.
+
+    paramiko has a more complete parser, but importing it would take most of this command's time.
+    """
     found: dict[str, dict[str, str]] = {}
     for line in ssh_config.splitlines():
         name, _, value = line.strip().partition(" ")

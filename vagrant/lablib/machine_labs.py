@@ -1,4 +1,4 @@
-"""Machines up and down: what `vagrant/lab` does around `vagrant up` and `vagrant destroy`."""
+"""Creates and removes labs: the work that `vagrant/lab` does around `vagrant up` and `vagrant destroy`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from lablib.machine_vagrant import CHECKOUT, vagrant
 from lablib.progress import say
 
 _PYTHON_OF_THE_BOX = "3.11"
-"""Machines of libvirt and VirtualBox boot a box of Debian 12."""
+"""libvirt and VirtualBox machines boot a Debian 12 box."""
 _SUITE_OF_PROVIDER = {"docker": machine_image.DEFAULT_SUITE, "qemu": machine_vm_image.SUITE}
 
 
@@ -47,26 +47,27 @@ def up(
     suites: Sequence[str] = (),
     arch: str = "",
 ) -> Lab:
-    """A lab with at least these machines, all running; what this call made is removed if it fails.
+    """Start a lab with at least these machines. On failure, remove whatever this call created.
 
-    New machines get the Debian releases in `suites` in turn.
+    New machines are assigned the Debian releases in `suites` in round-robin order.
     """
     started = time.monotonic()
     machine_state.check_name(name)
     if provider == "qemu" and (control_planes, workers) != (1, 0):
         raise errors.UsageProblem(
-            "a lab of QEMU is one machine", hint="--control-planes 1 --workers 0, or another --provider"
+            "a QEMU lab has exactly one machine",
+            hint="use --control-planes 1 --workers 0, or another --provider",
         )
     if ipv6 and provider != "docker":
-        raise errors.UsageProblem("only containers get IPv6 addresses", hint="--provider docker")
+        raise errors.UsageProblem("--ipv6 is supported only for containers", hint="use --provider docker")
     if suites and provider != "docker":
-        raise errors.UsageProblem("only containers can run a chosen Debian release", hint="--provider docker")
+        raise errors.UsageProblem("--debian is supported only for containers", hint="use --provider docker")
     if arch and provider != "qemu":
-        raise errors.UsageProblem("only QEMU emulates another architecture", hint="--provider qemu")
+        raise errors.UsageProblem("--arch is supported only for QEMU", hint="use --provider qemu")
     with machine_host.docker_in_use(), machine_state.locked(name):
         lab = _load_own(name)
         if lab and ipv6 and not lab.ipv6:
-            hint = f"vagrant/lab down --name {name}"
+            hint = f"remove it first: vagrant/lab down --name {name}"
             raise errors.UsageProblem(f"the lab `{name}` exists and has no IPv6 addresses", hint=hint)
         requirements.ensure(provider, builds=False, arch=arch)
         if provider == "docker":
@@ -79,12 +80,12 @@ def up(
             _refresh(lab, bundle)
             _boot(lab)
     new = len(lab.machines) - len(known)
-    say(f"lab `{name}`: {len(lab.machines)} machines, {new} of them new, {time.monotonic() - started:.1f} s")
+    say(f"lab `{name}`: {len(lab.machines)} machines ({new} new) up in {time.monotonic() - started:.1f} s")
     return lab
 
 
 def fetch(suites: Sequence[str] = ()) -> None:
-    """What machines are made of, and kubeboot's packages for them."""
+    """Prepare the machine images, and kubeboot's Python dependencies for them."""
     with machine_host.docker_in_use():
         for suite in suites or (machine_image.DEFAULT_SUITE,):
             python = machine_share.Python(machine_image.python_version(suite), machine_image.ensure(suite))
@@ -92,7 +93,7 @@ def fetch(suites: Sequence[str] = ()) -> None:
 
 
 def down(name: str, *, anybodys: bool = False) -> bool:
-    """Remove a lab with everything that it has; False if there was nothing."""
+    """Remove a lab and all of its resources. Return False if there was nothing to remove."""
     machine_state.check_name(name)
     with machine_state.locked(name, wait=True):
         lab = machine_state.load(name) if anybodys else _load_own(name)
@@ -101,7 +102,7 @@ def down(name: str, *, anybodys: bool = False) -> bool:
         if lab is None and name not in traces and not machine_state.directory(name).exists():
             return False
         _remove(name, lab, docker)
-    say(f"lab `{name}` is gone")
+    say(f"removed lab `{name}`")
     return True
 
 
@@ -109,7 +110,7 @@ def _remove(name: str, lab: Lab | None, docker: bool) -> None:
     if lab is not None and lab.provider == "qemu":
         machine_vm.stop(lab)
     elif lab is not None and shutil.which("vagrant"):
-        with contextlib.suppress(errors.KubebootError):  # what Vagrant cannot remove, Docker will
+        with contextlib.suppress(errors.KubebootError):  # Docker removes any leftovers below
             vagrant(lab, "destroy", "--force")
     if docker:
         machine_docker.remove(name)
@@ -117,13 +118,13 @@ def _remove(name: str, lab: Lab | None, docker: bool) -> None:
 
 
 def all_names() -> list[str]:
-    """Every lab of which there is a trace, remembered or only in Docker."""
+    """Return the names of all labs that have saved state or Docker resources."""
     traces = machine_docker.labels() if machine_host.docker_answers() else set()
     return sorted(traces | set(machine_state.names()))
 
 
 def sync(name: str, bundle: Path | None) -> None:
-    """Give running machines the checkout's newest kubeboot, and the bundle."""
+    """Update kubeboot and the bundle on running machines from this checkout."""
     with machine_state.locked(name, wait=True):
         _refresh(machine_state.require(name), bundle)
 
@@ -145,7 +146,7 @@ def _python(lab: Lab, machine: Machine) -> machine_share.Python:
 
 
 def _load_own(name: str) -> Lab | None:
-    """The lab, unless it is another checkout's: that would lose it, or get this one's code."""
+    """Load a lab. Refuse one of another checkout, which would be removed or get this checkout's code."""
     lab = machine_state.load(name)
     if lab is not None and lab.checkout != str(CHECKOUT) and Path(lab.checkout).is_dir():
         raise errors.Occupied(
@@ -158,7 +159,7 @@ def _load_own(name: str) -> Lab | None:
 def _create(name: str, provider: str, *, ipv6: bool, arch: str) -> Lab:
     lab = Lab(name, provider, str(CHECKOUT), subnet="", ipv6=ipv6, arch=arch)
     if provider == "docker":
-        machine_docker.remove(name)  # what an ended run may have left
+        machine_docker.remove(name)  # leftovers of an earlier run
         with machine_state.locked(machine_state.SUBNETS, wait=True):
             subnets = machine_state.free_subnets(machine_docker.taken_subnets())
             subnet = machine_docker.create_network(lab.prefix, name, subnets, ipv6=ipv6)
@@ -175,7 +176,7 @@ def _create(name: str, provider: str, *, ipv6: bool, arch: str) -> Lab:
 def _described(
     lab: Lab, control_planes: int, workers: int, balancers: int, etcd: int = 0, suites: Sequence[str] = ()
 ) -> Lab:
-    """The lab with the machines that are asked for, and those that it has."""
+    """Add the requested machines to the lab's existing ones, and save and return the lab."""
     wanted = machine_state.layout(lab.subnet, control_planes, workers, balancers, etcd, ipv6=lab.ipv6)
     in_turn = itertools.cycle(suites or (_SUITE_OF_PROVIDER.get(lab.provider, "bookworm"),))
     new = [dataclasses.replace(m, suite=next(in_turn)) for m in wanted if lab.machine(m.name) is None]
@@ -186,7 +187,7 @@ def _described(
 
 
 def _with_images(lab: Lab) -> Lab:
-    """The lab with a Docker image for each new container."""
+    """Assign a Docker image to each new container, and save and return the lab."""
     if lab.provider != "docker":
         return lab
     images = {suite: machine_image.ensure(suite) for suite in {m.suite for m in lab.machines if not m.image}}
@@ -197,7 +198,7 @@ def _with_images(lab: Lab) -> Lab:
 
 
 def _boot(lab: Lab) -> None:
-    """Start what does not run, in parallel, and note how to reach everything."""
+    """Start the machines that are not running, in parallel, and save their SSH configuration."""
     if lab.provider == "qemu":
         machine_vm.boot(lab)
         return
@@ -218,7 +219,7 @@ def _undone_on_failure(name: str, known: tuple[Machine, ...]) -> Iterator[None]:
     try:
         yield
     except BaseException:
-        say("that failed: removing what was made")
+        say("startup failed; removing the newly created resources")
         _undo(name, known)
         raise
     finally:

@@ -1,4 +1,4 @@
-"""Everything that a machine can say of what happened on it, collected into a directory."""
+"""Collects the logs and the state of a lab's machines into a directory."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ TREES = (
     "/etc/containerd/config.toml",
     "/etc/cni/net.d",
 )
-"""No keys and no kubeconfigs: logs are handed around."""
+"""Keys and kubeconfigs are excluded, because logs get shared."""
 
 
 def script() -> str:
-    """One shell script that writes a tar archive with all reports and trees to its standard output."""
+    """Return a shell script that writes a tar archive of all REPORTS and TREES to stdout."""
     lines = ["set -u", "work=$(mktemp -d)", "trap 'rm -rf \"$work\"' EXIT", "exec 3>&1"]
     lines += [f'{{ {command}; }} >"$work/{name}" 2>&1' for name, command in REPORTS.items()]
     lines += [
@@ -49,7 +49,10 @@ def script() -> str:
 
 
 def collect(lab: Lab, directory: Path) -> Path:
-    """Ask all machines at once; a directory for each. One that does not answer does not spoil the rest."""
+    """Collect from all machines in parallel, into one directory each.
+
+    An unreachable machine is reported and does not affect the others.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     with futures.ThreadPoolExecutor() as pool:
         asked = {m.name: pool.submit(_collect_one, lab, m.name, directory / m.name) for m in lab.machines}
@@ -69,7 +72,7 @@ def _collect_one(lab: Lab, name: str, into: Path) -> None:
         host.run(("sudo", "sh", "-c", script()), None, archive, complaints)
         archive.seek(0)
         with tarfile.open(fileobj=archive) as tar:
-            tar.extraction_filter = getattr(tarfile, "data_filter", None)  # none in Debian 12's Python
+            tar.extraction_filter = getattr(tarfile, "data_filter", None)  # not in Debian 12's Python
             tar.extractall(into)  # noqa: S202
     finally:
         host.close()

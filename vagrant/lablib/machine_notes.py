@@ -1,4 +1,4 @@
-"""The lab's commands that tell what was noted when its machines were booted."""
+"""The lab commands that print the information recorded when the machines were booted."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import click
 
 from lablib import machine_inventory, machine_state
 
-NAME = click.option("--name", default="lab", show_default=True, help="Which lab.", metavar="LAB")
+NAME = click.option("--name", default="lab", show_default=True, help="The name of the lab.", metavar="LAB")
 
 
 _SHOWN = ("name", "role", "address", "ipv6")
@@ -18,7 +18,7 @@ _SHOWN = ("name", "role", "address", "ipv6")
 @click.command()
 @NAME
 def hosts(name: str) -> None:
-    """Print name, addresses and role of the machines as JSON."""
+    """Print the name, addresses and role of each machine as JSON."""
     lab = machine_state.require(name)
     machines = (dataclasses.asdict(machine) for machine in lab.machines)
     told = [{key: value for key, value in machine.items() if value and key in _SHOWN} for machine in machines]
@@ -27,10 +27,10 @@ def hosts(name: str) -> None:
 
 @click.command()
 @NAME
-@click.option("--list", "_all", is_flag=True, help="As Ansible asks; it is the default.")
-@click.option("--host", help="As Ansible asks for one machine's variables.", metavar="MACHINE")
+@click.option("--list", "_all", is_flag=True, help="Print the whole inventory (the default).")
+@click.option("--host", help="Print the variables of one machine.", metavar="MACHINE")
 def inventory(name: str, _all: bool, host: str | None) -> None:
-    """Print the lab as an Ansible inventory: what inventories/lab runs."""
+    """Print the lab as an Ansible inventory. inventories/lab runs this command."""
     lab = machine_state.require(name)
     found = machine_inventory.inventory(lab, lab.ssh_config.read_text())
     click.echo(json.dumps(found["_meta"]["hostvars"].get(host, {}) if host else found, indent=2))

@@ -1,8 +1,8 @@
-"""What a lab's machines see read-only: kubeboot itself with its locked packages, and the bundle.
+"""The read-only share of a lab's machines: kubeboot, its locked dependencies and the bundle.
 
-A directory per lab, mounted into its machines. `refresh` changes it in place, so that running machines have
-the checkout's newest code at their next `kubeboot`: code lies in a directory per content, and the script that
-names the directories is renamed into place last.
+Each lab has one directory, which is mounted into its machines. `refresh` updates it in place, so the next
+`kubeboot` command on a running machine uses the checkout's latest code. Each version of the code has its own
+directory, and the launcher script that points to the directories is renamed into place last.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ if __name__ == "__main__":
 
 @dataclasses.dataclass(frozen=True)
 class Python:
-    """The Python of some machines. `image`: their Docker image, if they are containers."""
+    """The Python version of some machines. `image` is their Docker image, if they are containers."""
 
     version: str
     image: str = ""
 
 
 def refresh(share: Path, checkout: Path, pythons: Sequence[Python], bundle: Path | None) -> None:
-    """Bring the share up to date with the checkout; does nothing where nothing has changed."""
+    """Update the share from the checkout. Do nothing if nothing has changed."""
     (share / "bin").mkdir(parents=True, exist_ok=True)
     installed = {python.version: packages(checkout, python) for python in pythons}
     code = share / f"kubeboot-{cache.key_of(sorted(installed), *_sources(checkout))}"
@@ -59,11 +59,11 @@ def refresh(share: Path, checkout: Path, pythons: Sequence[Python], bundle: Path
 
 
 def packages(checkout: Path, python: Python) -> Path:
-    """The packages that kubeboot needs, from its lock, for the machines' Python."""
+    """Return a directory with kubeboot's locked dependencies, installed for the machines' Python."""
     lock = checkout / "requirements.lock"
 
     def build(into: Path) -> None:
-        say("fetching kubeboot's packages")
+        say("fetching kubeboot's Python dependencies")
         argv = ["--python-version", python.version, "--only-binary", ":all:", "--require-hashes"]
         _install(["--target", str(into), *argv, "-r", str(lock)])
         shutil.rmtree(into / "bin", ignore_errors=True)
@@ -74,7 +74,7 @@ def packages(checkout: Path, python: Python) -> Path:
 
 
 def _install(argv: Sequence[str]) -> None:
-    """By uv, which needs seconds, or by pip where uv does not reach the index as pip does."""
+    """Install packages with uv, which is faster. Fall back to pip if uv cannot reach the index."""
     try:
         tools.run(
             [f"{sys.prefix}/bin/uv", "--config-file", f"{sys.prefix}/uv.toml", "pip", "install", "-q", *argv]
@@ -84,7 +84,10 @@ def _install(argv: Sequence[str]) -> None:
 
 
 def _unpack_wheel(target: Path, checkout: Path, pythons: Sequence[Python]) -> None:
-    """kubeboot's own wheel. Not in the cache: a developer makes many, and a lab needs only its last two."""
+    """Build and unpack kubeboot's wheel.
+
+    The wheel is not cached, because a developer builds many and a lab needs only the last two.
+    """
     say("building kubeboot's wheel")
     partial = target.with_name(f".partial-{target.name}")
     shutil.rmtree(partial, ignore_errors=True)
@@ -105,9 +108,9 @@ def _sources(checkout: Path) -> list[object]:
 
 
 def _compile(tree: Path, python: Python) -> None:
-    """Compile with the machines' own Python: they see the share read-only and would do it on every start.
+    """Byte-compile with the machines' Python. The share is read-only, so they would recompile every time.
 
-    Without an image the machines are VMs: this computer's Python compiles for them, where it is the same.
+    Machines without an image are VMs. For them, the host's Python is used if it has the same version.
     """
     if not python.image:
         if same := shutil.which(f"python{python.version}"):
@@ -129,7 +132,7 @@ def _write_script(path: Path, code: str, packages_by_python: Mapping[str, str]) 
 
 
 def _drop_old(share: Path, wanted: set[str]) -> None:
-    """Keep the code before this one: a kubeboot that runs may still import from it."""
+    """Remove old directories, but keep the previous code: a running kubeboot may still import from it."""
     code = sorted(share.glob("kubeboot-*"), key=lambda p: p.stat().st_ctime)
     old = [p for p in code if p.name not in wanted][:-1]
     for directory in [*old, *(p for p in share.glob("packages-*") if p.name not in wanted)]:
@@ -153,7 +156,7 @@ def link_file(source: Path, target: Path) -> None:
 
 
 def _link_or_copy(source: str, target: str) -> None:
-    """The cache and the labs may lie on different file systems."""
+    """Hard-link a file, or copy it if the cache and the labs are on different file systems."""
     try:
         os.link(source, target)
     except OSError:

@@ -1,4 +1,4 @@
-"""What a lab is: names, addresses and where its state lies. Nothing here touches a machine."""
+"""The data model of a lab: names, addresses and saved state. This module never accesses a machine."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ T = TypeVar("T")
 
 PREFIX: dict[Role, str] = {"control_plane": "cp", "worker": "worker", "load_balancer": "lb", "etcd": "etcd"}
 FIRST_HOST: dict[Role, int] = {"control_plane": 11, "worker": 21, "load_balancer": 31, "etcd": 41}
-# VirtualBox lets users have host-only networks in the first range only; it comes first for all providers.
+# VirtualBox allows host-only networks only in the first range, so all providers try that range first.
 POOL = (Network("192.168.56.0/21"), Network("10.156.0.0/18"))
 SHARE = "/var/lib/kubeboot-lab"
-"""Where machines see what the lab gives them."""
+"""The path at which the share is mounted on the machines."""
 BUNDLE = "bundle.tar"
 SUBNETS, DOCKER, DOCKER_USE = "@subnets", "@docker", "@docker-use"
-"""What is locked besides labs, whose names cannot be these."""
+"""The names of the locks that do not belong to a lab. They are not valid lab names."""
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """One machine of a lab. The addresses are those on the cluster's network; `ipv6` may be empty.
+    """One machine of a lab. The addresses are on the cluster's network, and `ipv6` may be empty.
 
     `suite` is its Debian release. `image` is the Docker image of that release; a virtual machine has none.
     """
@@ -56,13 +56,13 @@ class Lab:
     subnet: str
     machines: tuple[Machine, ...] = ()
     ipv6: bool = False
-    """Its machines have IPv6 addresses, too."""
+    """Whether the machines also have IPv6 addresses."""
     arch: str = ""
-    """The architecture of its machines in Debian's words, where it is not this computer's."""
+    """The Debian name of the machines' architecture, if it differs from the host's."""
 
     @property
     def prefix(self) -> str:
-        """What the names of all its Docker objects start with."""
+        """The name prefix of all of the lab's Docker objects."""
         return f"kubeboot-{self.name}"
 
     @property
@@ -71,16 +71,16 @@ class Lab:
 
     @property
     def ssh_config(self) -> Path:
-        """How to reach its machines, in ssh's words; there once they were up."""
+        """The path of the SSH configuration for the machines. The file exists once they have booted."""
         return self.directory / "ssh-config"
 
     def machine(self, name: str) -> Machine | None:
-        """The machine of that name; None if there is none."""
+        """Return the machine with this name, or None."""
         return next((m for m in self.machines if m.name == name), None)
 
 
 def root() -> Path:
-    """Where labs are remembered: $KUBEBOOT_LAB_STATE, else kubeboot-lab in the user's state directory."""
+    """Return the state directory: $KUBEBOOT_LAB_STATE, or kubeboot-lab in the user's state directory."""
     override = os.environ.get("KUBEBOOT_LAB_STATE")
     if override:
         return Path(override).absolute()
@@ -88,19 +88,21 @@ def root() -> Path:
 
 
 def directory(name: str) -> Path:
-    """One lab's directory."""
+    """Return the state directory of one lab."""
     return root() / "labs" / name
 
 
 def check_name(name: str) -> str:
-    """The name, if Docker, DNS and file systems can all live with it."""
+    """Check that a lab name is valid for Docker, DNS and file systems, and return it."""
     if not _NAME.fullmatch(name):
-        raise errors.UsageProblem(f"{name!r} is no name for a lab", hint="use up to 32 of a-z, 0-9 and -")
+        raise errors.UsageProblem(
+            f"{name!r} is not a valid lab name", hint="use up to 32 characters from a-z, 0-9 and -"
+        )
     return name
 
 
 def ipv6_subnet(subnet: str) -> str:
-    """The IPv6 network beside an IPv4 one of the pool: fd00:56::/64 beside 192.168.56.0/24."""
+    """Return the IPv6 network paired with an IPv4 one of the pool: fd00:56::/64 for 192.168.56.0/24."""
     _, second, third, _ = subnet.split(".")
     return f"fd00:{third}::/64" if second == "168" else f"fd00:{second}:{third}::/64"
 
@@ -108,7 +110,7 @@ def ipv6_subnet(subnet: str) -> str:
 def layout(
     subnet: str, control_planes: int, workers: int, balancers: int = 0, etcd: int = 0, *, ipv6: bool = False
 ) -> tuple[Machine, ...]:
-    """Names and addresses of a lab's machines: fixed by role and number, so that a lab can grow."""
+    """Return a lab's machines. Names and addresses depend only on role and number, so a lab can grow."""
     counts: dict[Role, int] = {
         "control_plane": control_planes,
         "worker": workers,
@@ -130,7 +132,7 @@ def layout(
 
 
 def free_subnets(taken: Iterable[str]) -> Iterator[str]:
-    """The /24 networks of the pool that overlap with none of the taken ones, in a fixed order."""
+    """Yield the /24 networks of the pool that overlap no taken network, in a fixed order."""
     used = [Network(t, strict=False) for t in taken]
     for block in POOL:
         for subnet in block.subnets(new_prefix=24):
@@ -139,7 +141,7 @@ def free_subnets(taken: Iterable[str]) -> Iterator[str]:
 
 
 def routed(route_table: str) -> list[str]:
-    """The destinations in the output of `ip -4 route show table all`, but for default routes."""
+    """Return the destinations in the output of `ip -4 route show table all`, except default routes."""
     found = re.findall(
         r"^(?:(?:unicast|local|broadcast|blackhole|unreachable) )?(\d+\.\d+\.\d+\.\d+(?:/\d+)?)",
         route_table,
@@ -157,7 +159,7 @@ def save(lab: Lab) -> None:
 
 
 def load(name: str) -> Lab | None:
-    """The lab of that name; None if there is none."""
+    """Return the lab with this name, or None."""
     try:
         data = json.loads((directory(name) / "lab.json").read_text())
     except FileNotFoundError:
@@ -166,27 +168,27 @@ def load(name: str) -> Lab | None:
 
 
 def _made(kind: type[T], data: Mapping[str, Any]) -> T:
-    """A newer checkout's lab may have fields that this one does not know."""
+    """Create a dataclass, ignoring unknown fields, which a newer checkout may have written."""
     known = {field.name for field in dataclasses.fields(kind)}
     return kind(**{name: value for name, value in data.items() if name in known})
 
 
 def require(name: str) -> Lab:
-    """The lab of that name."""
+    """Return the lab with this name, or raise an error if it does not exist."""
     lab = load(check_name(name))
     if lab is None:
-        raise errors.UsageProblem(f"there is no lab `{name}`", hint="vagrant/lab up")
+        raise errors.UsageProblem(f"there is no lab `{name}`", hint="create it with `vagrant/lab up`")
     return lab
 
 
 def names() -> list[str]:
-    """All labs that are remembered."""
+    """Return the names of all labs that have saved state."""
     return sorted(p.parent.name for p in root().glob("labs/*/lab.json"))
 
 
 @contextlib.contextmanager
 def locked(what: str, *, wait: bool = False, shared: bool = False) -> Iterator[None]:
-    """One command at a time changes a lab; its end, however it ends, frees the lab."""
+    """Lock a lab so that only one command changes it at a time. Any exit releases the lock."""
     locks = root() / "locks"
     locks.mkdir(parents=True, exist_ok=True)
     how = fcntl.LOCK_SH if shared else fcntl.LOCK_EX
@@ -194,5 +196,5 @@ def locked(what: str, *, wait: bool = False, shared: bool = False) -> Iterator[N
         try:
             fcntl.flock(handle, how | (0 if wait else fcntl.LOCK_NB))
         except BlockingIOError:
-            raise errors.Occupied(f"another command is at work on the lab `{what}`") from None
+            raise errors.Occupied(f"the lab `{what}` is locked by another command") from None
         yield

@@ -1,4 +1,4 @@
-"""Running Vagrant on a lab, and reaching its machines as Vagrant says."""
+"""Runs Vagrant for a lab, and connects to the machines with Vagrant's SSH configuration."""
 
 from __future__ import annotations
 
@@ -19,36 +19,36 @@ from lablib.progress import say
 
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
 PATIENT = Deadlines(connect=60, banner=120, auth=120, idle=120, answer=120)
-"""For machines that a program plays."""
+"""Longer timeouts for emulated machines."""
 _READY = re.compile(r"(\S+): Machine booted and ready")
 _VANISHED = "Error: No such object"
-"""Vagrant lists the containers of this computer, then inspects each, and fails if one has ended meanwhile."""
+"""Vagrant lists the host's containers, then inspects each, and fails if one has been removed in between."""
 _TRIES = 5
 
 
 def connect(lab: Lab, machine: str) -> SshHost:
-    """A machine through the project's own SSH host."""
+    """Connect to a machine with kubeboot's own SSH client."""
     if not lab.ssh_config.exists():
         hint = f"vagrant/lab up --name {lab.name}"
-        raise errors.Unreachable(f"the lab `{lab.name}` was never up", hint=hint)
+        raise errors.Unreachable(f"the lab `{lab.name}` has never been started", hint=hint)
     patience = PATIENT if lab.provider == "qemu" else None
     return SshHost.from_ssh_config(lab.ssh_config, machine, deadlines=patience)
 
 
 def vagrant(lab: Lab, *argv: str) -> str:
-    """What Vagrant prints."""
+    """Run Vagrant and return its output."""
     return tools.run(["vagrant", *argv], env=_environment(lab))
 
 
 def up(lab: Lab) -> None:
-    """`vagrant up`, shown as one line per machine; all that Vagrant says is in vagrant.log."""
+    """Run `vagrant up` and print one line per machine. Vagrant's full output is written to vagrant.log."""
     for tries_left in reversed(range(_TRIES)):
         code, lines = _up(lab)
         if not code:
             return
         if not tries_left or not any(_VANISHED in line for line in lines):
             tail = "\n  ".join(lines[-25:])
-            raise errors.KubebootError(f"`vagrant up` ended with {code}:\n  {tail}")
+            raise errors.KubebootError(f"`vagrant up` exited with status {code}:\n  {tail}")
 
 
 def _up(lab: Lab) -> tuple[int, list[str]]:
@@ -68,15 +68,15 @@ def _up(lab: Lab) -> tuple[int, list[str]]:
             lines.append(line.rstrip())
             log.write(line)
             if ready := _READY.search(line):
-                say(f"  {ready[1]} answers after {time.monotonic() - started:.1f} s")
+                say(f"  {ready[1]} is ready after {time.monotonic() - started:.1f} s")
     return child.returncode, lines
 
 
 def write_vagrantfile(lab: Lab) -> None:
-    """A Vagrantfile in the lab's directory that reads this checkout's.
+    """Write a Vagrantfile to the lab's directory that loads this checkout's Vagrantfile.
 
-    Vagrant takes machines of one name in one directory for the same machine, and locks it: labs that shared
-    the checkout's could not be started side by side.
+    Vagrant identifies and locks a machine by its name and directory, so labs that shared the checkout's
+    directory could not be started in parallel.
     """
     checkouts = json.dumps(str(CHECKOUT / "vagrant" / "Vagrantfile"))
     text = f'ENV["KUBEBOOT_LAB_FILE"] = File.join(__dir__, "lab.json")\nload {checkouts}\n'
@@ -84,7 +84,7 @@ def write_vagrantfile(lab: Lab) -> None:
 
 
 def note_ssh_config(lab: Lab) -> None:
-    """Keep what Vagrant says of how to reach the machines."""
+    """Save the output of `vagrant ssh-config`."""
     partial = lab.ssh_config.with_name(".ssh-config")
     partial.write_text(vagrant(lab, "ssh-config"))
     partial.rename(lab.ssh_config)
@@ -98,5 +98,5 @@ def _environment(lab: Lab) -> Mapping[str, str]:
     }
     if lab.provider != "docker":
         return found
-    # with a home of its own a lab leaves nothing in the user's, where other providers' boxes are
+    # a separate VAGRANT_HOME keeps the lab's files out of the user's, which has other providers' boxes
     return {**found, "VAGRANT_NO_PLUGINS": "1", "VAGRANT_HOME": str(lab.directory / "vagrant-home")}

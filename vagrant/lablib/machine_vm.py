@@ -1,9 +1,12 @@
-"""A lab of one virtual machine: a kernel, modules, swap and a clock of its own, which containers do not have.
+"""A lab with one virtual machine, which unlike a container has its own kernel, modules, swap and clock.
 
-QEMU runs it, with KVM where that boots a guest, else by translation (TCG), which takes ten times as long.
-It does not go through Vagrant: vagrant-libvirt adds a daemon, a network and a box of its own to the same
-QEMU, and Debian's cloud kernel, which boots without an initial RAM disk, can read an NVMe disk only.
-No root, no bridge: QEMU's own user network is both NICs, as on a VM of Vagrant's: NAT, then the cluster's.
+QEMU runs it, with KVM if KVM can boot a guest, and otherwise with emulation (TCG), which is ten times slower.
+
+Vagrant is not used: vagrant-libvirt would add a daemon, a network and a box to the same QEMU, and Debian's
+cloud kernel, which boots without an initial RAM disk, can read only an NVMe disk.
+
+Neither root nor a bridge is needed, because both NICs use QEMU's user networking. As on a Vagrant VM, the
+first is for NAT and the second for the cluster's network.
 """
 
 from __future__ import annotations
@@ -26,13 +29,13 @@ from lablib.progress import say
 MEMORY, CPUS = "4096", "2"
 SERIAL = "serial.log"
 ANSWERS = 600.0
-"""Seconds until SSH answers; 25 on an idle computer without KVM."""
+"""Seconds to wait for SSH. A boot takes 25 seconds on an idle host without KVM."""
 _PID, _MONITOR, _DISK, _SHARE = "qemu.pid", "monitor", "disk.qcow2", "share.raw"
 _KERNEL = "root=/dev/nvme0n1 rw net.ifnames=0 norandmaps"
 """With randomized addresses QEMU would translate a program again each time it starts."""
 _KVM = ("-accel", "kvm", "-cpu", "host")
 _TCG = ("-accel", "tcg,thread=multi,tb-size=2048")
-"""When the cache of translated code is full, QEMU drops all of it; a cluster filled 512 MiB every minute."""
+"""When its cache of translated code is full, QEMU drops all of it. A cluster filled 512 MiB every minute."""
 _SSH_CONFIG = """\
 Host {name}
   HostName 127.0.0.1
@@ -48,7 +51,7 @@ Host {name}
 
 
 def boot(lab: Lab) -> None:
-    """Start the machine, unless it runs, and wait until SSH answers. Its disk outlives a stop."""
+    """Start the machine if it is not running, and wait for SSH. Its disk persists across stops."""
     if running(lab):
         return
     started, image, [machine] = time.monotonic(), machine_vm_image.ensure(lab.arch), lab.machines
@@ -60,26 +63,26 @@ def boot(lab: Lab) -> None:
     config = _SSH_CONFIG.format(name=machine.name, port=_forwarded(lab), key=image.key)
     lab.ssh_config.write_text(config)
     _await_ssh(lab, machine.name)
-    say(f"  {machine.name} ({kind}) answers after {time.monotonic() - started:.1f} s")
+    say(f"  {machine.name} ({kind}) is ready after {time.monotonic() - started:.1f} s")
 
 
 def stop(lab: Lab) -> None:
-    """End the machine's QEMU, as if its power were cut; nothing where it does not run."""
+    """Terminate the machine's QEMU, like a power failure. Do nothing if it is not running."""
     if not running(lab):
         return
     pid, began = _process(lab)
     os.kill(pid, signal.SIGTERM)
-    machine_host.until(lambda: machine_host.started(pid) != began, "QEMU to end", 30)
+    machine_host.until(lambda: machine_host.started(pid) != began, "QEMU to exit", 30)
 
 
 def running(lab: Lab) -> bool:
-    """Whether the QEMU that was started for this lab is still there."""
+    """Return whether the QEMU process that was started for this lab is still running."""
     pid, began = _process(lab)
     return bool(began) and machine_host.started(pid) == began
 
 
 def _process(lab: Lab) -> tuple[int, str]:
-    """The id and start time of its QEMU; an empty time where it never was complete."""
+    """Return the PID and start time of the lab's QEMU. The time is empty if the startup never completed."""
     with contextlib.suppress(OSError, ValueError):
         pid, _, began = (lab.directory / _PID).read_text().strip().partition(" ")
         return int(pid), began
@@ -87,7 +90,7 @@ def _process(lab: Lab) -> tuple[int, str]:
 
 
 def accelerator(image: Image) -> str:
-    """ "kvm" where a kernel gets as far as to miss its root file system with it, else "tcg"."""
+    """Return "kvm" if a test kernel boots under KVM as far as mounting its root file system, else "tcg"."""
     if not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return "tcg"
     argv = [ARCHITECTURES[""].qemu, *_KVM, "-m", "512", "-display", "none", "-no-reboot", "-serial", "stdio"]
@@ -100,7 +103,7 @@ def accelerator(image: Image) -> str:
 
 
 def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
-    """QEMU's command line; it puts itself into the background once the machine has been set up."""
+    """Return QEMU's command line. QEMU daemonizes once the machine is set up."""
     home, arch = lab.directory, ARCHITECTURES[lab.arch]
     accelerated = _KVM if kind == "kvm" else (*_TCG, "-cpu", arch.cpu)
     return [
@@ -112,7 +115,7 @@ def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
         # only one NVMe disk: the kernel probes them in parallel, so that their names can be swapped
         *_disk("disk", "nvme", f"file={home}/{_DISK},format=qcow2,cache=unsafe"),
         *_disk("share", "virtio-blk-pci", f"file={home}/{_SHARE},format=raw,readonly=on"),
-        # QEMU takes a free port for 0, so that no two labs can choose the same
+        # with port 0, QEMU picks a free port, so two labs cannot conflict
         *_nic("nat", "hostfwd=tcp:127.0.0.1:0-:22"),
         *_nic("cluster", f"net={lab.subnet},dhcpstart={machine.address},restrict=on"),
     ]  # fmt: skip
@@ -123,13 +126,13 @@ def _disk(name: str, device: str, options: str) -> list[str]:
 
 
 def _nic(name: str, options: str) -> list[str]:
-    """Without a ROM for booting from the network, which is in a package of its own."""
+    """Return the options for a NIC without a network boot ROM, which is in a separate package."""
     device = f"virtio-net-pci,netdev={name},romfile="
     return ["-netdev", f"user,id={name},ipv6=off,{options}", "-device", device]
 
 
 def _make_disks(lab: Lab, image: Image) -> None:
-    """The machine's own disk, what it writes beside the image; and the share, anew each time."""
+    """Create the machine's copy-on-write disk if it is missing, and recreate the share's disk."""
     disk, share, home = lab.directory / _DISK, lab.directory / _SHARE, lab.directory / "share"
     if not disk.exists():
         backing = ("-b", str(image.disk), "-F", "raw")
@@ -143,7 +146,7 @@ def _make_disks(lab: Lab, image: Image) -> None:
 
 
 def _forwarded(lab: Lab) -> int:
-    """The port that leads to the machine's SSH."""
+    """Return the host port that is forwarded to the machine's SSH port."""
     with socket.socket(socket.AF_UNIX) as monitor:
         monitor.connect(str(lab.directory / _MONITOR))
         lines = monitor.makefile("rw")
@@ -162,7 +165,7 @@ def _await_ssh(lab: Lab, name: str) -> None:
     end, last = time.monotonic() + ANSWERS, "nothing"
     while time.monotonic() < end:
         if not running(lab):
-            raise errors.KubebootError(f"QEMU has ended\n{_last_words(lab)}")
+            raise errors.KubebootError(f"QEMU exited unexpectedly\n{_last_words(lab)}")
         try:
             with contextlib.closing(machine_vagrant.connect(lab, name)) as host:
                 host.stat("/")
@@ -174,6 +177,6 @@ def _await_ssh(lab: Lab, name: str) -> None:
 
 
 def _last_words(lab: Lab) -> str:
-    """Of its console: a lab that does not come up is removed, and the log with it."""
+    """Return the last lines of the console log, which is removed with a lab that fails to start."""
     lines = (lab.directory / SERIAL).read_text(errors="replace").splitlines()
     return "\n".join(f"  {line}" for line in lines[-25:])

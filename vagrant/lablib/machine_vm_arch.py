@@ -1,4 +1,4 @@
-"""The architectures of the virtual machine, and how this computer runs their programs."""
+"""The architectures of the virtual machine, and how the host runs their programs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _EMULATING = Path(__file__).parent.parent / "vm" / "emulating"
 
 @dataclasses.dataclass(frozen=True)
 class Architecture:
-    """QEMU's names for an architecture, its board and the CPU that it emulates; and kernel options."""
+    """QEMU's names for an architecture, its board and its emulated CPU, and the kernel options."""
 
     name: str
     board: str
@@ -32,15 +32,15 @@ ARCHITECTURES: Mapping[str, Architecture] = {
         "aarch64", "virt,gic-version=3", "neoverse-n1", "console=ttyAMA0 kpti=0 mitigations=off"
     ),
 }
-"""By `Lab.arch`, which is empty for this computer's own."""
+"""Keyed by `Lab.arch`, which is empty for the host's architecture."""
 
 
 def programs(arch: str) -> tuple[str, ...]:
-    """What this computer needs to make and run such a machine: programs, and files by their paths."""
+    """Return the programs and files (by path) that the host needs to build and run such a machine."""
     found = ARCHITECTURES[arch]
     return (found.qemu, *((f"/usr/lib/binfmt.d/qemu-{found.name}.conf",) if arch else ()))
 
 
 def emulating(arch: str) -> tuple[str, ...]:
-    """The prefix of a command that starts programs of this architecture, as `chroot` does."""
+    """Return the prefix for a command, such as `chroot`, that runs programs of this architecture."""
     return (str(_EMULATING), ARCHITECTURES[arch].name) if arch else ()

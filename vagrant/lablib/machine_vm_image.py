@@ -1,4 +1,4 @@
-"""The virtual machine's disk: the Debian that the containers are made of, with a kernel of its own."""
+"""The virtual machine's disk: the same Debian base system as the containers use, plus a kernel."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from lablib.progress import say
 FILES = Path(__file__).parent.parent / "vm"
 SCRIPTS = (FILES / "disk", machine_image.FILES / "box", machine_image.FILES / "prepare")
 MKFS = "/sbin/mkfs.ext4"
-"""Part of every Debian, and not on every user's PATH."""
+"""Installed on every Debian system, but not on every user's PATH."""
 SUITE = "trixie"
 SIZE = "24G"
-"""Of the file system; the file has holes, and takes 600 MB."""
+"""The size of the file system. The image file is sparse and uses 600 MB."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Image:
-    """What a machine boots from, and the private key that lets `vagrant` in."""
+    """The disk and kernel that a machine boots from, and the SSH private key of the user `vagrant`."""
 
     directory: Path
 
@@ -41,16 +41,16 @@ class Image:
 
 
 def ensure(arch: str = "") -> Image:
-    """The image in the lab's cache; made now if it is not there."""
+    """Return the image from the lab's cache, building it if it is missing."""
     if os.uname().machine != "x86_64":
-        raise errors.KubebootError("the lab's virtual machine is for x86_64 computers only")
+        raise errors.KubebootError("the lab's virtual machine requires an x86_64 host")
     base = machine_image.base_root(SUITE, arch)
     key = cache.key_of(base.parent.name, SIZE, *SCRIPTS)
     return Image(cache.cached("vm", key, lambda into: _make(base, arch, into)))
 
 
 def _make(base: Path, arch: str, into: Path) -> None:
-    say("making the virtual machine's disk")
+    say("building the virtual machine's disk image")
     tools.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(into / "key")])
     root = into / "root"
     try:

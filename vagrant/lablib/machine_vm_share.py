@@ -1,7 +1,7 @@
-"""What the virtual machine sees read-only: kubeboot.pyz as users get it, and the bundle.
+"""The read-only share of the virtual machine: kubeboot.pyz as it is released, and the bundle.
 
-The file has wheels for every architecture and keeps its compiled code on the machine's own disk, so this
-computer needs neither the machine's Python nor its CPU.
+kubeboot.pyz contains wheels for every architecture and stores its compiled code on the machine's own disk, so
+the host needs neither the machine's Python version nor its architecture.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ _NOT_PACKAGED = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__p
 
 
 def built_bundle(arch: str, *, since: str = "", addons: bool) -> Path:
-    """The bundle for this architecture, without the patches that only containers need; built if missing."""
+    """Return the bundle for this architecture without container-only patches, building it if missing."""
     return build.build_of(build.locks(since=since, addons=addons, arch=arch, own_kernel=True))
 
 
 def refresh(share: Path, checkout: Path, bundle: Path | None) -> None:
-    """Fill the share from the checkout. It is packaged in a copy, so that the checkout's dist/ stays."""
+    """Fill the share from the checkout. A copy is packaged, so that the checkout's dist/ is unchanged."""
     say("building kubeboot.pyz")
     (share / "bin").mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as tree:

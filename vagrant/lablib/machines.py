@@ -1,4 +1,4 @@
-"""The lab's commands that change or enter machines, from `lab up` to `lab down`."""
+"""The lab commands that change or access machines, from `lab up` to `lab down`."""
 
 from __future__ import annotations
 
@@ -29,32 +29,46 @@ from lablib.machine_state import Lab
 from lablib.progress import say
 
 _PROVIDERS = ("docker", "libvirt", "virtualbox", "qemu")
-_ADDONS = click.option("--addons", is_flag=True, help="With the bundle that has the images of addons.")
+_ADDONS = click.option("--addons", is_flag=True, help="Use the bundle that includes the addon images.")
 
 
 @click.command()
 @NAME
 @click.option("--control-planes", type=click.IntRange(0, 9), default=1, show_default=True)
 @click.option("--workers", type=click.IntRange(0, 99), default=0, show_default=True)
-@click.option("--lb", type=click.IntRange(0, 9), default=0, show_default=True, help="Balancers alone.")
-@click.option("--etcd", type=click.IntRange(0, 9), default=0, show_default=True, help="etcd alone.")
+@click.option(
+    "--lb",
+    type=click.IntRange(0, 9),
+    default=0,
+    show_default=True,
+    help="Number of dedicated load balancers.",
+)
+@click.option(
+    "--etcd",
+    type=click.IntRange(0, 9),
+    default=0,
+    show_default=True,
+    help="Number of dedicated etcd machines.",
+)
 @click.option("--provider", type=click.Choice(_PROVIDERS), default="docker", show_default=True)
 @click.option(
-    "--build/--no-build", "with_bundle", default=True, help="Build the bundle first if it is not there."
+    "--build/--no-build", "with_bundle", default=True, help="Build the bundle first if it is missing."
 )
-@click.option("--ipv6", is_flag=True, help="Machines have an IPv6 address beside their IPv4 address.")
+@click.option(
+    "--ipv6", is_flag=True, help="Give each machine an IPv6 address in addition to its IPv4 address."
+)
 @click.option(
     "--debian",
     "suites",
     type=click.Choice(list(machine_image.SUITES)),
     multiple=True,
-    help="The Debian release of new containers. Given more than once, machines get the releases in turn.",
+    help="The Debian release of new containers. If repeated, releases are assigned round-robin.",
 )
 @click.option("--arch", type=click.Choice(["arm64"]), help="Emulate this architecture (QEMU only).")
 @click.option(
     "--since",
     type=click.Choice(lock.earlier_minors()),
-    help="The bundle also has the Kubernetes minor versions since this one.",
+    help="Include all Kubernetes minor versions from this one onward in the bundle.",
 )
 @_ADDONS
 def up(
@@ -71,7 +85,7 @@ def up(
     since: str | None,
     addons: bool,
 ) -> None:
-    """Boot machines; those that run already are left alone, and get the newest kubeboot."""
+    """Start machines. Running ones are kept and get the latest kubeboot."""
     known = machine_state.load(machine_state.check_name(name))
     provider = known.provider if known else provider
     arch = known.arch if known else arch or ""
@@ -85,7 +99,7 @@ def up(
 @click.command()
 @click.option("--provider", type=click.Choice(_PROVIDERS), default="docker", show_default=True)
 def prepare(provider: str) -> None:
-    """Install what `build` and `up` need on this computer, which they do themselves, too."""
+    """Install the host requirements. `build` and `up` also do this automatically."""
     requirements.ensure(provider, builds=True)
 
 
@@ -93,7 +107,7 @@ def prepare(provider: str) -> None:
 @NAME
 @_ADDONS
 def sync(name: str, addons: bool) -> None:
-    """Give running machines the kubeboot and the bundle of this checkout."""
+    """Update kubeboot and the bundle on running machines from this checkout."""
     lab = machine_state.require(name)
     is_virtual = lab.provider == "qemu"
     bundle = machine_vm_share.built_bundle(lab.arch, addons=addons) if is_virtual else _built(addons=addons)
@@ -101,20 +115,22 @@ def sync(name: str, addons: bool) -> None:
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-@click.option("--name", "lab_name", default="lab", show_default=True, help="Which lab.", metavar="LAB")
+@click.option(
+    "--name", "lab_name", default="lab", show_default=True, help="The name of the lab.", metavar="LAB"
+)
 @click.argument("machine")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 def ssh(lab_name: str, machine: str, command: tuple[str, ...]) -> None:
-    """Run a command on MACHINE: its exit status, stdin, stdout and stderr are passed through.
+    """Run a command on MACHINE, passing through stdin, stdout, stderr and the exit status.
 
-    One argument is a shell's command line ('ls | wc -l'); of several, each reaches the command as it is.
-    Without a command: a shell.
+    A single argument is run as a shell command line ('ls | wc -l'). Multiple arguments are passed to the
+    command unchanged. Without a command, open an interactive shell.
     """
     lab = _with(machine_state.require(lab_name), machine)
     command = command[1:] if command[:1] == ("--",) else command
     if not command:
         config = str(lab.ssh_config)
-        os.execvp("ssh", ["ssh", "-F", config, machine])  # noqa: S606 - a terminal's shell is ssh's own business
+        os.execvp("ssh", ["ssh", "-F", config, machine])  # noqa: S606 - ssh handles the interactive terminal
     argv = command if len(command) > 1 else ("sh", "-c", command[0])
     host = machine_vagrant.connect(lab, machine)
     try:
@@ -127,7 +143,7 @@ def ssh(lab_name: str, machine: str, command: tuple[str, ...]) -> None:
 @click.command()
 @NAME
 def kubeconfig(name: str) -> None:
-    """Print the administrator's kubeconfig of the first control plane that has one."""
+    """Print the admin kubeconfig from the first control plane that has one."""
     lab = machine_state.require(name)
     for machine in lab.machines:
         if machine.role == "control_plane":
@@ -144,19 +160,21 @@ def kubeconfig(name: str) -> None:
 @NAME
 @click.argument("directory", type=click.Path(path_type=Path), required=False)
 def logs(name: str, directory: Path | None) -> None:
-    """Collect journals, containers' logs and states of all machines into DIRECTORY, and print its path."""
+    """Collect the journals, container logs and state of all machines into DIRECTORY, and print its path."""
     lab = machine_state.require(name)
     click.echo(machine_logs.collect(lab, directory or Path(f"lab-logs-{name}")))
 
 
 @click.command()
 @NAME
-@click.option("--all", "everything", is_flag=True, help="Every lab of this computer, other checkouts' too.")
 @click.option(
-    "--docker", is_flag=True, help="Also end a Docker daemon that a lab started, if nobody uses it."
+    "--all", "everything", is_flag=True, help="Remove all labs, including those of other checkouts."
+)
+@click.option(
+    "--docker", is_flag=True, help="Also stop the Docker daemon if a lab started it and it is unused."
 )
 def down(name: str, everything: bool, docker: bool) -> None:
-    """Remove a lab: machines, their disks, its network, its state."""
+    """Remove a lab with its machines, disks, network and state."""
     for each in machine_labs.all_names() if everything else [name]:
         if not machine_labs.down(each, anybodys=everything):
             say(f"there is no lab `{each}`")
@@ -166,7 +184,7 @@ def down(name: str, everything: bool, docker: bool) -> None:
 
 @click.command(name="list")
 def list_labs() -> None:
-    """Show all labs of this computer."""
+    """List all labs on this host."""
     answers = machine_host.docker_answers()
     for name in machine_labs.all_names():
         lab = machine_state.load(name)
@@ -178,14 +196,14 @@ def list_labs() -> None:
 
 
 def _running(lab: Lab, docker: bool) -> int | str:
-    """How many of its machines run, as far as this computer can tell."""
+    """Return the number of running machines, or "?" if it cannot be determined."""
     if lab.provider == "qemu":
         return int(machine_vm.running(lab))
     return len(machine_docker.running(lab.name)) if lab.provider == "docker" and docker else "?"
 
 
 def _built_beside(provider: str, suites: tuple[str, ...], arch: str, since: str, *, addons: bool) -> Path:
-    """The bundle; what containers are made of is fetched at the same time."""
+    """Build the bundle and return its path. Prepare the machine images for containers in parallel."""
     if provider == "qemu":
         return machine_vm_share.built_bundle(arch, since=since, addons=addons)
     with concurrent.futures.ThreadPoolExecutor(max_workers=1) as beside:
@@ -204,7 +222,9 @@ def _built(*, addons: bool) -> Path | None:
 def _with(lab: Lab, machine: str) -> Lab:
     if lab.machine(machine) is None:
         known = ", ".join(m.name for m in lab.machines)
-        raise errors.UsageProblem(f"the lab `{lab.name}` has no machine `{machine}`", hint=f"it has {known}")
+        raise errors.UsageProblem(
+            f"the lab `{lab.name}` has no machine `{machine}`", hint=f"its machines are {known}"
+        )
     return lab
 
 

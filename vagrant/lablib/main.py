@@ -1,4 +1,4 @@
-"""The lab's command line. Only the command that is run is imported: Ansible waits for the inventory."""
+"""The lab's command line. Only the command that runs is imported, so that Ansible gets its inventory fast."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ COMMANDS: Mapping[str, str] = {
     "sync": "machines",
     "up": "machines",
 }
-"""The module that has each command, under its name."""
+"""The module that defines each command, by command name."""
 
 
 class Lazy(click.Group):
-    """Finds its commands by the table."""
+    """A command group that imports its commands on demand, using COMMANDS."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """In the table's order."""
+        """Return the command names in the order of COMMANDS."""
         return [*COMMANDS]
 
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
-        """None where there is no such command."""
+        """Import and return a command, or return None if there is no such command."""
         place = COMMANDS.get(name)
         found = importlib.import_module(f"lablib.{place}").COMMANDS if place else ()
         return next((command for command in found if command.name == name), None)
@@ -42,11 +42,11 @@ class Lazy(click.Group):
 
 @click.group(cls=Lazy, context_settings={"help_option_names": ["-h", "--help"]})
 def lab() -> None:
-    """Machines to try kubeboot on, and the artifacts that they need."""
+    """Manage test machines for kubeboot, and build the artifacts that they need."""
 
 
 def run() -> None:
-    """Run the command line; an error that is meant for people is printed as one."""
+    """Run the command line, and print expected errors without a traceback."""
     try:
         lab.main(standalone_mode=False)
     except errors.KubebootError as error:
@@ -58,5 +58,5 @@ def run() -> None:
         error.show()
         sys.exit(error.exit_code)
     except (click.Abort, KeyboardInterrupt):
-        click.echo("interrupted; run it again to go on", err=True)
+        click.echo("interrupted; run the command again to resume", err=True)
         sys.exit(130)

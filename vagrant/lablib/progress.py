@@ -1,6 +1,6 @@
-"""What people see while they wait: lines that stay, and below them one that moves.
+"""Progress output: permanent lines, and below them a status line that is updated in place.
 
-A log file gets the moving line as a plain one, twice a minute.
+If stderr is not a terminal, the status line is printed as a normal line every 30 seconds.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _EVERY_SECONDS = 30.0
 
 
 class _Console:
-    """stderr, to which several threads write."""
+    """Serializes the writes of several threads to stderr."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -46,17 +46,17 @@ _CONSOLE = _Console()
 
 
 def say(text: str) -> None:
-    """A line that stays."""
+    """Print a permanent line."""
     _CONSOLE.say(text)
 
 
 def move(text: str) -> None:
-    """Another text for the line that moves; an empty one ends it."""
+    """Replace the text of the status line. An empty text removes the line."""
     _CONSOLE.move(text)
 
 
 def minutes(seconds: float) -> str:
-    """A duration as people say it."""
+    """Format a duration in minutes or seconds."""
     return f"{seconds / 60:.0f} min" if seconds >= 90 else f"{max(seconds, 5):.0f} s"
 
 

@@ -1,4 +1,4 @@
-"""What this computer needs for the lab: seen to as a whole, before anything that takes long."""
+"""Checks and installs all of the lab's host requirements at once, before any slow step starts."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ BUILD = (
     "/etc/ssl/certs/ca-certificates.crt",
     build_debian.KEYRING,
 )
-"""Programs, and files by their paths."""
+"""The programs and files (by path) that a build needs."""
 MACHINES = {
     "docker": ("docker", "vagrant", "mmdebstrap", "ip", "ssh"),
     "libvirt": ("vagrant", "ssh"),
     "virtualbox": ("vagrant", "ssh"),
     "qemu": ("qemu-img", "mmdebstrap", "ssh"),
 }
-"""The same for the machines of each provider."""
+"""The programs that the machines of each provider need."""
 
 
 def ensure(provider: str, *, builds: bool, since: str = "", addons: bool = False, arch: str = "") -> None:
-    """Install what is missing for the provider's machines, and to build the bundle where it is not there.
+    """Install what the provider's machines need, and the build tools if the bundle is not built yet.
 
-    `arch`: the architecture that QEMU emulates. Its machine has a bundle of its own.
+    `arch` is the architecture that QEMU emulates. A QEMU machine has its own bundle.
     """
     is_virtual = provider == "qemu"
     builds = builds and (is_virtual or not build.bundle_path(since=since, addons=addons).exists())

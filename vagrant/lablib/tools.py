@@ -1,4 +1,4 @@
-"""Running other programs, and having them in the first place."""
+"""Runs external programs, and installs the ones that are missing."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ PACKAGES = {
     "/usr/lib/binfmt.d/qemu-aarch64.conf": "qemu-user-static",
     "/usr/share/keyrings/debian-archive-keyring.gpg": "debian-archive-keyring",
 }
-"""Debian's package with a program, where it is called otherwise, or with a file."""
+"""The Debian package that provides each file, and each program whose package has a different name."""
 _INSTALL = Path(__file__).parents[2] / ".ci/install"
 _ADMINISTRATORS = "/usr/local/sbin:/usr/sbin:/sbin"
-"""Not on every user's PATH, and on sudo's."""
+"""Directories that are on sudo's PATH, but not on every user's."""
 
 
 def run(argv: Sequence[str], cwd: Path | None = None, env: Mapping[str, str] | None = None) -> str:
-    """Run a program to its end; what it printed. KubebootError with its last lines if it fails."""
+    """Run a program and return its stdout. If it fails, raise KubebootError with its last lines."""
     done = subprocess.run(
         argv,
         cwd=cwd,
@@ -57,7 +57,7 @@ def watch(
     cwd: Path | None = None,
     env: Mapping[str, str] | None = None,
 ) -> str:
-    """As `run`, and `see` gets each line of stderr when it comes: True if it only tells of progress."""
+    """Like `run`, but pass each line of stderr to `see`, which returns True for progress lines."""
     with tempfile.TemporaryFile("w+") as output:
         child = subprocess.Popen(
             argv,
@@ -81,26 +81,26 @@ def watch(
 
 
 def find(program: str) -> str | None:
-    """Where a program is, or a file that is named by its path; None where it is missing."""
+    """Return the path of a program, or of a file that is given by path. Return None if it is missing."""
     return shutil.which(program, os.F_OK, f"{os.environ.get('PATH', '')}:{_ADMINISTRATORS}")
 
 
 def need(*things: str) -> None:
-    """Make sure that these programs and files are there; as root on Debian their packages are installed."""
+    """Ensure that these programs and files exist. As root on Debian, install their packages."""
     missing = [each for each in things if not find(each)]
     install(*dict.fromkeys(PACKAGES.get(each, each) for each in missing))
     if "docker" in missing and not find("docker"):
-        install("docker-cli")  # since Debian 13 a package of its own
+        install("docker-cli")  # a separate package since Debian 13
 
 
 def install(*packages: str) -> None:
-    """Install Debian packages, or say which command would."""
+    """Install Debian packages, or raise an error that explains how to install them."""
     if not packages:
         return
     command = ["apt-get", "install", "-y", "--no-install-recommends", *packages]
     told = f"missing on this machine: {', '.join(packages)}"
     if not shutil.which("apt-get"):
-        raise errors.KubebootError(told, hint="these are Debian's names; apt itself is needed, too")
+        raise errors.KubebootError(told, hint="these are Debian package names; apt is also required")
     if os.geteuid() != 0:
         raise errors.KubebootError(told, hint=f"sudo {' '.join(command)}")
     if subprocess.run([_INSTALL, *packages], stdin=subprocess.DEVNULL, check=False).returncode:
@@ -109,4 +109,4 @@ def install(*packages: str) -> None:
 
 def _failure(argv: Sequence[str], status: int, output: str) -> errors.KubebootError:
     tail = "\n".join(output.splitlines()[-15:])
-    return errors.KubebootError(f"{' '.join(argv[:3])} … ended with {status}:\n{tail}", output=output)
+    return errors.KubebootError(f"{' '.join(argv[:3])} … exited with status {status}:\n{tail}", output=output)
