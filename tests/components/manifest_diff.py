@@ -1,4 +1,4 @@
-"""Where two manifests differ, with lists of named things taken as mappings and flags as a table."""
+"""Compare two manifests, treating lists of named items and lists of flags as mappings."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _NAMES = ("name", "mountPath", "key", "kind")
 
 
 def flat(value: object, path: str = "") -> dict[str, object]:
-    """Every scalar of a document by its dotted path; an argument list as `command/flag`."""
+    """Return every scalar of a document by its path. A flag in an argument list is `command/flag`."""
     return dict(_walk(value, path))
 
 
@@ -37,18 +37,18 @@ def _name(item: Mapping[str, Any], number: int) -> str:
 
 
 def differences(theirs: object, ours: object) -> dict[str, tuple[object, object]]:
-    """Path to (theirs, ours), None where one has nothing."""
+    """Map each differing path to (theirs, ours), with None for a missing value."""
     a, b = flat(theirs), flat(ours)
     return {path: (a.get(path), b.get(path)) for path in sorted({*a, *b}) if a.get(path) != b.get(path)}
 
 
 def matches(path: str, reasons: Mapping[str, str]) -> bool:
-    """Whether a difference has a reason."""
+    """Return whether the path of a difference matches a pattern in `reasons`."""
     return any(fnmatch.fnmatch(path, pattern) for pattern in reasons)
 
 
 def explained(found: Mapping[str, object], reasons: Mapping[str, str]) -> None:
-    """Every difference has a reason, and every reason a difference."""
+    """Assert that every difference has a reason and that every reason matches a difference."""
     unexplained = {p: v for p, v in found.items() if not any(fnmatch.fnmatch(p, r) for r in reasons)}
     assert not unexplained, f"unexplained differences: {unexplained}"
     idle = {r for r in reasons if not any(fnmatch.fnmatch(p, r) for p in found)}

@@ -29,7 +29,7 @@ NAME, ADDRESS = "cp-1", "10.0.0.11"
 
 
 def record(kubeadm: str, example: pathlib.Path) -> dict[str, Any] | None:
-    """The manifests by component; None where kubeadm itself refuses the example."""
+    """Return the manifests by component, or None if kubeadm refuses the example."""
     with tempfile.TemporaryDirectory() as root:
         for directory in ("etc/kubernetes", "tmp", "home/user"):
             pathlib.Path(root, directory).mkdir(parents=True)
@@ -48,7 +48,7 @@ def record(kubeadm: str, example: pathlib.Path) -> dict[str, Any] | None:
 
 
 def _own(path: pathlib.Path) -> str:
-    """The text with the name and the address that are everybody's, not those of the recording machine."""
+    """Return the file's text with the recording machine's name and address replaced by fixed ones."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect(("192.0.2.1", 9))
         address = probe.getsockname()[0]

@@ -1,4 +1,4 @@
-"""All that kubeboot writes itself is accepted by the components of each Kubernetes minor."""
+"""The components of each Kubernetes minor version accept all settings that kubeboot generates."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PROFILES = (
 
 
 def commands(spec: ClusterSpec) -> Iterator[tuple[str, list[str]]]:
-    """The control plane's components and their flags, and the kubelet's."""
+    """Yield each control plane component and the kubelet with their flags."""
     catalog = dataclasses.replace(CATALOG, kubernetes_version=spec.kubernetes_version)
     for step in control_plane_pods.steps(spec, NODE, catalog):
         if isinstance(step, EnsureStaticPod):
@@ -69,7 +69,7 @@ def without_head(fields: dict[str, object]) -> dict[str, object]:
     return {name: value for name, value in fields.items() if name not in ("apiVersion", "kind")}
 
 
-def test_a_kubelet_that_refuses_a_limit_for_restarts_gets_none() -> None:
+def test_crash_loop_back_off_is_not_set_for_a_kubelet_that_refuses_it() -> None:
     assert "crashLoopBackOff" in kubelet.node_config(NODE, {}, "v1.35.0")
     assert "crashLoopBackOff" not in kubelet.node_config(NODE, {}, "v1.34.0")
 
@@ -99,7 +99,7 @@ etcd:
          " watch-progress-notify-interval=9s heartbeat-interval=200"),
     ],
 )  # fmt: skip
-def test_etcd_gets_the_same_settings_by_the_names_of_its_minor(
+def test_etcd_gets_the_same_settings_under_the_flag_names_of_its_minor_version(
     version: str, text: str, expected: str
 ) -> None:
     command = stacked_etcd.pod(spec_of(version, text), NODE, "etcd").command
@@ -123,7 +123,9 @@ etcd: {external: {endpoints: ["https://192.0.2.1:2379"], httpEndpoints: ["https:
     ("version", "algorithm", "has_urls"),
     [("1.33", "ECDSA-P256", False), ("1.34", "ECDSA-P384", False), ("1.35", "ECDSA-P384", True)],
 )
-def test_kubeadm_finds_only_what_it_knows(version: str, algorithm: str, has_urls: bool) -> None:
+def test_kubeadm_config_contains_only_settings_that_the_kubeadm_version_supports(
+    version: str, algorithm: str, has_urls: bool
+) -> None:
     written = configmaps.cluster_configuration(spec_of(version, NEW_TO_KUBEADM), "192.0.2.11:8443")
     assert written["encryptionAlgorithm"] == algorithm
     assert ("httpEndpoints" in written["etcd"]["external"]) == has_urls

@@ -1,4 +1,4 @@
-"""Kernel, containerd, images and kubelet together, through the real engine, on a machine in memory."""
+"""Kernel, containerd, image and kubelet steps together, run by the real engine on an in-memory machine."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OTHERS = ("kubeconfig/kubelet", "kubelet/client-certificate", "etcd/manifest")
 
 
 def steps(source: FakeSource, node: NodeSettings = NODE, spec: ClusterSpec = SPEC) -> tuple[Step, ...]:
-    """All steps of this room's modules; two files stand for what other modules bring."""
+    """Return all steps of these components, with placeholder files for the steps of other modules."""
     catalog = source.catalog()
     return (
         *files.data_dir_steps(node.name),
@@ -108,14 +108,14 @@ def test_an_empty_machine_becomes_a_node_and_a_second_run_changes_nothing(node: 
     assert source.verified == 1
 
 
-def test_a_worker_gets_only_what_it_runs() -> None:
+def test_a_worker_gets_only_the_images_that_it_runs() -> None:
     host = FakeHost()
     go(host, FakeSource(), WORKER).raise_for_failure()
     found = {name.removeprefix("registry.k8s.io/").removesuffix(":1.0") for name in host.image_table}
     assert found == {*containerd.WORKER_IMAGES, "httpd"}
 
 
-def test_only_what_the_cluster_needs_is_pinned() -> None:
+def test_only_the_images_that_the_cluster_needs_are_pinned() -> None:
     host = FakeHost()
     go(host, FakeSource()).raise_for_failure()
     assert [image.name for image in host.image_table.values() if not image.pinned] == [
@@ -152,13 +152,13 @@ def test_reset_leaves_nothing() -> None:
     take_off(host)
     after = host.snapshot(ignore=())
     assert {key: after["sysctls"][key] for key in before["sysctls"]} == before["sysctls"]
-    # modules stay loaded, with the settings that they brought; images go with containerd's directory
+    # modules stay loaded and keep their sysctls; images are removed with containerd's directory
     for key in ("modules", "images", "sysctls"):
         del before[key], after[key]
     assert after == before
 
 
-def test_reset_empties_the_directories_that_are_mounts_of_their_own() -> None:
+def test_reset_empties_the_directories_that_are_mount_points() -> None:
     host = FakeHost()
     for path in ("/var/lib/containerd", "/var/lib/kubelet"):
         host.dirs[path] = Dir()
@@ -171,7 +171,7 @@ def test_reset_empties_the_directories_that_are_mounts_of_their_own() -> None:
     assert not [path for path in host.files if path.startswith("/var/lib/")]
 
 
-def test_reset_gives_a_distributions_containerd_back() -> None:
+def test_reset_restores_a_distributions_containerd() -> None:
     host = FakeHost()
     host.dirs["/etc/containerd"] = Dir()
     host.files |= {
@@ -187,7 +187,7 @@ def test_reset_gives_a_distributions_containerd_back() -> None:
     assert host.files["/etc/containerd/config.toml"].data == b'disabled_plugins = ["cri"]\n'
 
 
-def test_directories_of_a_run_with_another_umask_get_their_modes_and_a_users_own_keep_theirs() -> None:
+def test_modes_of_kubeboots_directories_are_corrected_and_those_of_the_users_are_kept() -> None:
     host = FakeHost()
     host.dirs["/etc/kubernetes"] = Dir(0o700)
     go(host, FakeSource()).raise_for_failure()
@@ -202,7 +202,7 @@ def test_directories_of_a_run_with_another_umask_get_their_modes_and_a_users_own
 
 @pytest.mark.parametrize("after", [False, True], ids=["instead of", "right after"])
 @pytest.mark.slow
-def test_killed_at_any_write_the_next_run_finishes(after: bool) -> None:
+def test_the_next_run_finishes_after_a_kill_at_any_write(after: bool) -> None:
     clean, made = FakeHost(), plan(*steps(FakeSource()))
     work(clean, made).raise_for_failure()
     for number in range(2, len(clean.changes) + 1, 3):
@@ -263,7 +263,7 @@ def test_a_changed_source_is_verified_again() -> None:
     assert other.verified == 1
 
 
-def test_a_container_that_may_not_set_conntrack_does_without() -> None:
+def test_a_sufficient_conntrack_limit_is_not_set_again() -> None:
     host = FakeHost()
     host.sysctls["net.netfilter.nf_conntrack_max"] = "262144"
     go(host, FakeSource()).raise_for_failure()
@@ -278,7 +278,7 @@ def test_larger_limits_of_the_administrators_are_left_alone() -> None:
     assert "fs.inotify" not in host.files[kernel.SYSCTL_FILE].data.decode()
 
 
-def test_the_resolver_file_is_written_where_it_is_ours() -> None:
+def test_the_resolver_file_is_written_when_kubeboot_manages_it() -> None:
     own = dataclasses.replace(NODE, resolv_conf="/etc/kubernetes/resolv.conf", nameservers=("192.0.2.53",))
     host = FakeHost()
     go(host, FakeSource(), own).raise_for_failure()
@@ -298,7 +298,7 @@ def test_the_kubelet_starts_after_all_that_it_reads() -> None:
     assert "images/coredns" not in ids
 
 
-def test_images_that_others_wait_for_come_first_and_few_at_a_time() -> None:
+def test_images_that_other_steps_wait_for_are_imported_first_with_limited_parallelism() -> None:
     host = FakeHost()
     events: list[Event] = []
     journal = Journal(host)
@@ -319,7 +319,7 @@ def test_images_that_others_wait_for_come_first_and_few_at_a_time() -> None:
     assert order[1] == "kube-apiserver"
 
 
-def test_lanes_carry_about_the_same() -> None:
+def test_import_lanes_get_about_the_same_total_size() -> None:
     catalog = FakeSource().catalog()
     sized = [dataclasses.replace(i, size=n * 10**8) for n, i in enumerate(catalog.images, 1)]
     lane = containerd.assign_lanes(sized)

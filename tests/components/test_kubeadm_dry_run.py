@@ -99,7 +99,7 @@ def test_the_static_pods_are_those_of_kubeadm(path: pathlib.Path, name: str, tmp
 
 @every(("path", "name"), CASES, ids=lambda v: getattr(v, "stem", v))
 def test_the_flags_are_kubeadms_in_its_order(path: pathlib.Path, name: str, tmp_path: pathlib.Path) -> None:
-    """Repeated flags too, which a table of differences would not see."""
+    """This also covers repeated flags, which a mapping of differences would miss."""
     spec = load(path.stem, tmp_path)
     theirs = json.loads(path.read_text())[name]["spec"]["containers"][0]["command"]
     made = ours(spec, name, node(spec))["spec"]["containers"][0]["command"]
@@ -114,7 +114,7 @@ def is_more(name: str, word: str) -> bool:
 
 
 def test_every_reason_has_a_difference(tmp_path: pathlib.Path) -> None:
-    """The example with nothing but a version differs in everything that has a reason."""
+    """The example that sets only a version shows every difference that has a reason."""
     recorded = json.loads((record_kubeadm.RECORDED / "ha-stacked.json").read_text())
     spec = load("ha-stacked", tmp_path)
     for name in record_kubeadm.COMPONENTS:

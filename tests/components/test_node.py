@@ -1,4 +1,4 @@
-"""A Node is marked as what it is, and what others wrote on it stays."""
+"""A Node gets the labels and taints of its role, and keeps those that others added."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def mark(spec: ClusterSpec | None = None, settings: NodeSettings = CP) -> Step:
     )
 
 
-def test_a_node_that_is_not_there_is_marked_later() -> None:
+def test_marking_is_deferred_while_the_node_does_not_exist() -> None:
     assert mark().check(on(FakeApi()).view, Values()) == Later("the Node cp-1")
 
 
@@ -71,7 +71,7 @@ def test_a_single_machine_schedules_pods_and_serves_load_balancers() -> None:
 
 
 @pytest.mark.parametrize(("races", "fails"), [(2, False), (node_registration.TRIES, True)])
-def test_a_lost_race_for_the_taints_is_run_again(races: int, fails: bool) -> None:
+def test_a_conflict_while_updating_the_taints_is_retried(races: int, fails: bool) -> None:
     api = Racing(a_node(NOT_READY), races=races)
     if fails:
         with pytest.raises(ApiError):
@@ -82,7 +82,7 @@ def test_a_lost_race_for_the_taints_is_run_again(races: int, fails: bool) -> Non
 
 
 class Racing(FakeApi):
-    """Somebody else is faster the first times."""
+    """An API that fails the first `races` patches with a conflict."""
 
     def __init__(self, *objects: Object, races: int) -> None:
         super().__init__(*objects)

@@ -1,4 +1,7 @@
-"""A removed machine stays out until it joins with a token. tests/e2e/test_access.py has a real API server."""
+"""A removed machine is denied access until it joins with a token.
+
+tests/e2e/test_access.py tests this with a real API server.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ def test_an_interrupted_refusal_is_completed(failed_write: int) -> None:
     assert step.check(target.view, Values()) == Ok()
 
 
-def test_a_run_on_the_machine_admits_it_and_no_other() -> None:
+def test_a_run_on_a_machine_readmits_only_that_machine() -> None:
     world = made_with({})
     for node in ("cp-1", "cp-2"):
         world.api.put(removed_nodes.policy(node))
@@ -59,7 +62,7 @@ def test_a_run_on_the_machine_admits_it_and_no_other() -> None:
     assert [node for node in ("cp-1", "cp-2") if removed_nodes.find_policy(world.api, node)] == ["cp-2"]
 
 
-def test_a_token_that_may_not_read_the_policy_takes_it_as_deleted() -> None:
+def test_a_token_that_may_not_read_the_policy_treats_it_as_deleted() -> None:
     api = mock.Mock()
     api.get.side_effect = api.delete.side_effect = ApiAccessDenied("forbidden", status=403)
     removed_nodes.readmit(api, "w-1")

@@ -1,4 +1,4 @@
-"""The units that run kubeboot's scripts: systemd gives each script to its shell."""
+"""The units that run kubeboot's scripts: systemd starts each script through the shell."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ MADE: tuple[Step, ...] = (
 )
 
 
-def test_selinux_lets_systemd_start_them() -> None:
-    """It may execute the shell and systemctl, but not what lies below /usr/local/lib."""
+def test_scripts_are_started_through_the_shell_so_that_selinux_allows_them() -> None:
+    """systemd may execute the shell and systemctl, but not files below /usr/local/lib."""
     texts = [step.data.decode() for step in MADE if isinstance(step, files.EnsureFile)]
     commands = [
         line.partition("=")[2] for text in texts for line in text.splitlines() if line.startswith("Exec")
@@ -42,14 +42,14 @@ def test_selinux_lets_systemd_start_them() -> None:
     assert {command.partition(" /usr/local/lib/kubeboot/")[0] for command in commands} == {"/bin/sh"}
 
 
-def test_certificates_are_looked_at_again_when_the_clock_has_jumped() -> None:
+def test_certificates_are_checked_again_when_the_clock_has_jumped() -> None:
     [timer] = [
         step for step in MADE if step.id == "renewal/timer-unit" and isinstance(step, files.EnsureFile)
     ]
     assert b"\nOnClockChange=true\n" in timer.data
 
 
-def test_a_service_that_runs_is_not_restarted_for_that() -> None:
+def test_a_running_service_is_not_restarted_when_its_unit_switches_to_the_shell() -> None:
     unit, script, service = APPROVER
     host = FakeHost()
     target = Target(host, NoApi())

@@ -1,4 +1,4 @@
-"""What the host's steps write: golden files, kubeadm's own settings, and what the files must say."""
+"""The files that host steps write, compared with golden files, kubeadm's settings and required content."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ FILES = {
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_the_file_is_as_it_was_read_over(name: str) -> None:
-    """UPDATE_GOLDEN=1 writes it instead: read the difference before it is committed."""
+def test_the_file_matches_its_golden_file(name: str) -> None:
+    """UPDATE_GOLDEN=1 rewrites the golden file instead. Review the diff before committing it."""
     path = GOLDEN / "host" / name
     if os.environ.get("UPDATE_GOLDEN"):
         path.write_text(FILES[name])
@@ -75,7 +75,7 @@ KUBEADM_DIFFERS = {
 }
 
 
-def test_the_shared_config_is_kubeadms_but_for_what_has_a_reason() -> None:
+def test_the_shared_config_matches_kubeadms_except_for_explained_differences() -> None:
     ours = kubelet_config.kubelet_config(SPEC)
     theirs = render.load((GOLDEN / "kubeadm-1.37.1" / "kubelet-config.yaml").read_text())
     differ = {key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key)}
@@ -90,7 +90,7 @@ def test_the_shared_config_follows_the_spec() -> None:
 
 
 @pytest.mark.parametrize("node", [PLAIN, CONTROL_PLANE, CONTAINER], ids=["worker", "control", "container"])
-def test_nothing_of_one_machine_is_in_the_shared_config(node: NodeSettings) -> None:
+def test_the_shared_config_has_no_machine_specific_settings(node: NodeSettings) -> None:
     shared = kubelet_config.kubelet_config(SPEC)
     own = set(kubelet_config.node_config(node)) - {"apiVersion", "kind"}
     assert {key for key in own if shared.get(key) not in (None, "", "0s", {})} == set()  # 0s: the default
@@ -115,8 +115,8 @@ def service(text: str) -> configparser.SectionProxy:
     return parser["Service"]
 
 
-def test_a_service_has_started_when_its_own_program_runs() -> None:
-    """Its inputs are read from the environment of its process, which is systemd's own before that."""
+def test_a_service_counts_as_started_only_when_its_own_program_runs() -> None:
+    """A service's inputs are read from its process environment, which is systemd's until the exec."""
     services = sorted(render.template_directory("systemd").glob("*.service.j2"))
     types = {path.name: path.read_text().partition("\nType=")[2].split("\n")[0] for path in services}
     assert len(types) > 5 and {*types.values()} == {"exec", "notify", "oneshot"}
@@ -129,7 +129,7 @@ def test_containerd_leaves_its_pods_running_when_it_stops() -> None:
     assert "OOMScoreAdjust" not in service(containerd.unit(CONTAINER, CATALOG))
 
 
-def test_the_kubelet_has_no_bootstrap_kubeconfig_and_reads_both_families_files() -> None:
+def test_the_kubelet_has_no_bootstrap_kubeconfig_and_reads_debian_and_red_hat_env_files() -> None:
     drop_in = kubelet_service.kubeadm_drop_in(CATALOG)
     assert "bootstrap-kubelet.conf" not in drop_in
     assert "--bootstrap-kubeconfig" not in drop_in
@@ -188,7 +188,7 @@ def test_ipv6_is_forwarded_only_where_pods_have_it(pods: str, forwards: bool) ->
     assert ("net.ipv6.conf.all.forwarding" in keys) is forwards
 
 
-def test_every_setting_is_set_now_and_kept_in_one_file() -> None:
+def test_every_sysctl_is_applied_immediately_and_persisted_in_one_file() -> None:
     made = {step.id: step for step in kernel.steps(SPEC, dataclasses.replace(PLAIN, cpus=16))}
     texts = [
         getattr(made[f"kernel/{name}"], "data").decode()  # noqa: B009 - a field of EnsureFile
@@ -214,7 +214,7 @@ DIGESTED = (
 )
 
 
-def test_whatever_the_kubelet_reads_is_in_its_digest() -> None:
+def test_every_kubelet_input_changes_its_digest() -> None:
     shared = render.dump(kubelet_config.kubelet_config(SPEC))
     digests = {kubelet_service.input_digest(shared, node, CATALOG) for node in (PLAIN, *DIGESTED)}
     assert len(digests) == 1 + len(DIGESTED)

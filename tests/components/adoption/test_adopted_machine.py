@@ -1,4 +1,4 @@
-"""A kubelet's own settings, and what stands before kubeadm."""
+"""An adopted machine: its retained kubelet settings, and the guard script that wraps kubeadm."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_only_the_files_that_a_machine_needs_are_written() -> None:
 
 
 def kubeadm(directory: Path, line: str) -> subprocess.CompletedProcess[str]:
-    """The guard, before a kubeadm that prints its arguments."""
+    """Run the guard script in front of a fake kubeadm that prints its arguments."""
     (directory / "kubeadm").write_text('#!/bin/sh\necho "kubeadm $*"\n')
     (directory / "kubeadm").chmod(0o755)
     script = render.template("adoption/kubeadm.sh").replace("/usr/local/bin", str(directory))
@@ -57,7 +57,9 @@ def test_harmless_commands_reach_kubeadm(tmp_path: Path, line: str) -> None:
         ("init phase control-plane all --config a.yaml", "up"),
     ],
 )
-def test_the_others_name_what_takes_their_place(tmp_path: Path, line: str, instead: str) -> None:
+def test_other_commands_are_refused_and_name_the_kubeboot_replacement(
+    tmp_path: Path, line: str, instead: str
+) -> None:
     done = kubeadm(tmp_path, line)
     assert (done.returncode, done.stdout) == (1, "") and f"use `kubeboot {instead}`" in done.stderr
 

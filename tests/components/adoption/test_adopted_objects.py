@@ -1,4 +1,4 @@
-"""Objects that kubeadm has written: kept as they were, and then owned by kubeboot alone."""
+"""Objects written by kubeadm are backed up, and then kubeboot becomes their only owner."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def daemon_set(*entries: dict[str, Any]) -> dict[str, Any]:
     return {"apiVersion": KEY[0], "kind": KEY[1], "metadata": meta, "spec": {"a": 1}, "status": {"b": 2}}
 
 
-def test_objects_are_kept_as_they_were_before_they_change() -> None:
+def test_objects_are_backed_up_before_they_change() -> None:
     api = FakeApi(daemon_set())
     keep = KeepObjects(id="a", title="a", on=CLUSTER, objects=(KEY, MISSING))
     target = Target(FakeHost(), api)
@@ -39,7 +39,7 @@ def test_objects_are_kept_as_they_were_before_they_change() -> None:
     assert isinstance(keep.check(target.view, Values()), Ok)
 
 
-def test_fields_of_installers_are_owned_and_those_of_controllers_are_not() -> None:
+def test_kubeboot_takes_over_fields_of_installers_but_not_of_controllers() -> None:
     status = entry("kube-controller-manager", "Update", "status", s={})
     controller = entry("kube-controller-manager", "Update", c={})
     own_label, other_label = ({"f:metadata": {"f:labels": {name: {}}}} for name in ("f:app", "f:team"))

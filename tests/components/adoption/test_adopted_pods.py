@@ -1,4 +1,4 @@
-"""What people have added to kubeadm's static pods is found, and becomes configuration."""
+"""Manual changes to kubeadm's static pods are detected and converted to configuration."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def read_settings(planned: StaticPod, found: bytes) -> PodSettings:
 
 
 def manifest(**changes: object) -> bytes:
-    """The scheduler's as it is rendered, with changes to its container."""
+    """Return the rendered scheduler manifest with the given changes to its container."""
     found = yaml.safe_load(pod().render(""))
     found["spec"]["containers"][0].update(changes)
     return yaml.safe_dump(found).encode()
@@ -75,7 +75,7 @@ def test_a_mounted_file_is_found() -> None:
     assert volume == wanted
 
 
-def test_what_the_configuration_says_itself_wins() -> None:
+def test_explicit_configuration_overrides_adopted_settings() -> None:
     asked = ClusterSpec.model_validate({"scheduler": {"extra_args": ({"name": "v", "value": "2"},)}})
     found = PodSettings(arguments=(("v", "4"), ("profiling", "false")))
     spec = adopted_pods.with_settings(asked, adopted_pods.undecided({"kube-scheduler": found}, asked))
@@ -91,13 +91,13 @@ def test_control_planes_that_differ_are_named_with_both_values() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"spec: {}", b"- a", b"spec: {containers: [{command: 3}]}"])
-def test_a_damaged_manifest_is_an_error_and_not_empty(text: bytes) -> None:
+def test_a_damaged_manifest_raises_an_error(text: bytes) -> None:
     with pytest.raises(ValueError, match="damaged"):
         read_settings(pod(), text)
 
 
 def adopted(changed: bytes) -> Any:
-    """The pod that kubeboot writes for a scheduler with this manifest."""
+    """Return the pod spec that kubeboot writes after it adopts a scheduler with this manifest."""
     spec = adopted_pods.with_settings(ClusterSpec(), {"kube-scheduler": read_settings(pod(), changed)})
     made = control_plane_pods.static_pod.with_patches(control_plane_pods.scheduler_pod(spec, IMAGE), spec)
     return yaml.safe_load(made.render(""))["spec"]
@@ -145,7 +145,7 @@ def test_a_sidecar_keeps_its_volume() -> None:
     assert sidecar in kept["containers"] and data["spec"]["volumes"][-1] in kept["volumes"]
 
 
-def test_a_mount_of_kubeadms_with_another_source_keeps_it() -> None:
+def test_a_changed_host_path_of_a_kubeadm_volume_is_kept() -> None:
     changed = manifest().replace(
         b"path: /etc/kubernetes/pki/scheduler/client.conf", b"path: /srv/scheduler.conf"
     )
@@ -162,7 +162,7 @@ def test_a_mount_of_kubeadms_with_another_source_keeps_it() -> None:
         ("/srv/etcd", "/srv/etcd", "/srv/etcd", "/srv/etcd"),
     ],
 )
-def test_etcds_data_are_found_where_the_machine_has_them(
+def test_the_etcd_data_directory_is_resolved_to_its_host_path(
     flag: str, mount: str, source: str, wanted: str
 ) -> None:
     etcd = stacked_etcd.pod(ClusterSpec(), NodeSettings("cp-1", "192.0.2.11", "control_plane"), "etcd")

@@ -1,4 +1,4 @@
-"""Which Services would lose their endpoints while an old kubelet starts, and how they keep them."""
+"""Services that would lose their endpoints while an old kubelet restarts, and how these are preserved."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.fakes.api import FakeApi
 def with_service(
     api: FakeApi, name: str, *nodes: str, probed: bool = True, ready: bool = True, **spec: Any
 ) -> None:
-    """A pod on each of the Nodes; the last one is `ready` or not."""
+    """Add a Service with one pod on each given Node. `ready` applies only to the last pod."""
     meta = {"name": name, "namespace": "shop"}
     api.put(
         {"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"selector": {"a": "b"}, **spec}}
@@ -62,13 +62,13 @@ def test_services_that_depend_on_the_machines_of_a_step_are_found() -> None:
     assert needy(shop(), "w-1", "w-2") == {"alone", "crowded", "local", "spread"}
 
 
-def test_the_plan_names_them_only_for_kubelets_that_forget() -> None:
+def test_the_plan_warns_about_these_services_only_for_kubelets_before_1_35() -> None:
     (finding,) = workloads.find_lone_services(shop(), ("w-1", "w-2"), "v1.34.12")
     assert finding.message.endswith("shop/alone, shop/crowded, shop/local") and finding.level == "warning"
     assert not list(workloads.find_lone_services(shop(), ("w-1", "w-2"), "v1.35.0"))
 
 
-def test_a_later_run_gives_them_back_as_they_were() -> None:
+def test_a_later_run_restores_the_original_service_specs() -> None:
     api = shop()
     before = {name: api.get("v1", "Service", name, "shop")["spec"] for name in ("alone", "publishing")}
 

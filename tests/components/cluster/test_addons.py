@@ -1,4 +1,4 @@
-"""The table of addons: a row is enough for steps, images and --skip-phases."""
+"""The addon table: one row defines an addon's steps, its images and its name for --skip-phases."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ADDON = addons.Addon(
 )
 
 
-def test_a_workload_comes_after_all_that_its_pods_need() -> None:
+def test_a_workload_is_applied_after_the_dependencies_of_its_pods() -> None:
     steps = {s.id: s for s in addons.addon_steps(ADDON, ClusterSpec(), NODE, FakeSource().catalog())}
     assert {
         "another/configmap-coredns",

@@ -1,4 +1,4 @@
-"""What a cluster says of itself converges, and says to a joining machine what it needs."""
+"""The objects that describe a cluster converge, and contain what a joining machine needs."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ def test_each_object_waits_for_its_namespace() -> None:
     assert all(("cp-1", "control-plane/ready") in order[CLUSTER, step.id] for step in made())
 
 
-def test_cluster_info_is_for_later_until_there_is_an_authority() -> None:
+def test_cluster_info_is_deferred_until_the_ca_exists() -> None:
     info = next(step for step in made() if step.id == "cluster/info")
     assert info.check(on(FakeApi()).view, Values()) == Later("authority/ca")
 
 
-def test_a_signature_in_cluster_info_is_not_taken_away() -> None:
+def test_a_signature_in_cluster_info_is_preserved() -> None:
     api = FakeApi()
     run(made(), api)
     sign(api, GIVEN)
@@ -52,7 +52,7 @@ def test_a_signature_in_cluster_info_is_not_taken_away() -> None:
     assert info is not None and tokens.SIGNATURE_PREFIX + GIVEN.id in info["data"]
 
 
-def test_what_a_cluster_says_is_what_a_joining_machine_reads() -> None:
+def test_a_joining_machine_reads_the_published_cluster_settings() -> None:
     extra = Argument(name="audit-log-path", value="-")
     spec = ClusterSpec.model_validate(
         {"single": True, "api_server": {"extra_args": (extra,)}, "node": {"name": "only-here"}},
@@ -77,14 +77,14 @@ def slice_of(*addresses: str) -> Object:
     }
 
 
-def test_a_cluster_of_somebody_elses_making() -> None:
+def test_a_cluster_not_created_by_kubeboot_is_refused() -> None:
     with pytest.raises(errors.Unreachable) as caught:
         cluster.read_facts(FakeApi(), b"")
     assert caught.value.reason == "KB_NOT_KUBEBOOT"
 
 
 @pytest.mark.parametrize("text", ["kind: Cluster\nfuture: 1", "[1]", "a: [", "port: x"])
-def test_a_config_that_is_not_understood(text: str) -> None:
+def test_an_invalid_kubeboot_config_is_an_error(text: str) -> None:
     obj = configmaps.kubeboot_config(ClusterSpec(), WHERE)
     api = FakeApi({**obj, "data": {configmaps.KUBEBOOT_KEY: text}})
     api.put(configmaps.kubelet_config({"a": 1}))

@@ -1,4 +1,4 @@
-"""A machine of somebody else's cluster: what it is called, and who is refused there."""
+"""A machine in a cluster that kubeboot did not create is identified, and commands refuse to change it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ KUBELET = Process(7, "kubelet")
 
 
 def kubeadms(*, control_plane: bool = True, runs: bool = True) -> FakeHost:
-    """A machine after `kubeadm init` or `kubeadm join`."""
+    """Return a machine in the state after `kubeadm init` or `kubeadm join`."""
     host = FakeHost("cp-1")
     host.write(KUBELET_CONF, b"apiVersion: v1\nkind: Config\n")
     host.write("/var/lib/kubelet/kubeadm-flags.env", b'KUBELET_KUBEADM_ARGS=""\n')
@@ -50,12 +50,12 @@ def kubeadms(*, control_plane: bool = True, runs: bool = True) -> FakeHost:
     ],
     ids=["control plane", "worker", "new machine"],
 )
-def test_it_is_called_what_it_is(host: FakeHost, said: str | None) -> None:
+def test_the_description_names_the_role_of_a_kubeadm_machine(host: FakeHost, said: str | None) -> None:
     found = foreign_cluster.find(host)
     assert (str(found) if found else None) == said
 
 
-def test_a_machine_of_an_earlier_kubeboot_is_ours_even_without_its_journal() -> None:
+def test_a_machine_of_an_earlier_kubeboot_is_not_foreign_even_without_its_journal() -> None:
     for name in ("cp-1", "worker-1"):
         host = revive(name).host
         assert foreign_cluster.find(host) is None
@@ -63,7 +63,7 @@ def test_a_machine_of_an_earlier_kubeboot_is_ours_even_without_its_journal() -> 
         assert foreign_cluster.find(host) is None
 
 
-def test_renewed_certificates_do_not_make_it_ours_and_a_begun_init_does() -> None:
+def test_a_machine_stays_foreign_after_certs_renew_but_not_after_a_started_init() -> None:
     host = kubeadms()
     host.write(journal.PATH, b'{"run": "certs-renew"}\n')
     assert foreign_cluster.find(host) is not None
@@ -72,7 +72,7 @@ def test_renewed_certificates_do_not_make_it_ours_and_a_begun_init_does() -> Non
 
 
 @pytest.mark.parametrize("runs", [True, False])
-def test_nobody_is_told_to_take_a_living_cluster_apart(runs: bool) -> None:
+def test_the_hint_never_suggests_dismantling_a_running_cluster(runs: bool) -> None:
     host = kubeadms(runs=runs)
     with pytest.raises(
         errors.Occupied, match=r"cp-1 is a control plane of .* kubeadm .*nothing was changed"

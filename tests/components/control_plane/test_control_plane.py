@@ -1,4 +1,4 @@
-"""The steps of the control plane on a machine in memory."""
+"""The control plane steps, run on an in-memory machine."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def all_steps(spec: ClusterSpec = SPEC) -> dict[str, Step]:
 
 
 def machine() -> FakeHost:
-    """With everything that the pods read at start."""
+    """Return a machine with all files that the pods read at startup."""
     host = FakeHost("cp-1")
     for step in all_steps().values():
         if isinstance(step, EnsureStaticPod):
@@ -63,7 +63,7 @@ def view(host: FakeHost, api: FakeApi | NoApi | None = None) -> View:
     return View(host, api or NoApi())
 
 
-def test_the_ids_that_others_depend_on() -> None:
+def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
     assert set(all_steps()) == {
         "control-plane/default-rbac",
         "etcd/data-dir", "etcd/manifest", "etcd/data-marker",
@@ -77,7 +77,7 @@ def test_the_ids_that_others_depend_on() -> None:
     }  # fmt: skip
 
 
-def test_nothing_that_needs_the_api_server_starts_before_it_knows_what_that_may_do() -> None:
+def test_api_clients_start_only_after_their_rbac_rules_exist() -> None:
     made = all_steps()
     for name in ("controller-manager", "scheduler"):
         after = made[f"control-plane/kube-{name}"].requires
@@ -100,7 +100,7 @@ def test_every_step_keeps_the_contract(step_id: str) -> None:
     contract.converges(all_steps()[step_id], host)
 
 
-def test_manifests_are_for_root_alone() -> None:
+def test_manifests_are_readable_only_by_root() -> None:
     host, step = machine(), all_steps()["etcd/manifest"]
     contract.converges(step, host)
     stat = host.stat("/etc/kubernetes/manifests/etcd.yaml")
@@ -126,7 +126,7 @@ def test_a_file_that_is_only_read_at_start_restarts_the_pod_when_it_changes(step
         assert step.check(view(host), Values()) == Ok()
 
 
-def test_a_dry_run_on_an_empty_machine_does_not_claim_a_digest() -> None:
+def test_a_dry_run_on_an_empty_machine_shows_the_digest_as_unknown() -> None:
     found = all_steps()["control-plane/kube-apiserver"].check(view(FakeHost("cp-1")), Values())
     assert isinstance(found, Drift) and found.diff is not None
     assert static_pod.UNKNOWN in found.diff
@@ -150,7 +150,7 @@ def test_changing_a_flag_changes_the_digest_too() -> None:
 
 
 @pytest.mark.parametrize("step_id", ["etcd/manifest", "control-plane/kube-apiserver"])
-def test_a_patient_run_gives_pods_longer_to_start_and_a_hasty_one_takes_nothing_away(step_id: str) -> None:
+def test_a_larger_timeout_scale_extends_the_startup_probe_and_a_smaller_one_keeps_it(step_id: str) -> None:
     host, step = machine(), all_steps()[step_id]
     assert isinstance(step, static_pod.EnsureStaticPod)
     contract.converges(step, host)
@@ -163,20 +163,20 @@ def test_a_patient_run_gives_pods_longer_to_start_and_a_hasty_one_takes_nothing_
 
 
 def allowed(host: FakeHost, step: static_pod.EnsureStaticPod) -> int:
-    """Seconds that the written manifest gives its process to start."""
+    """Return the number of seconds that the written manifest allows its process for startup."""
     [container] = render.load(host.files[step.pod.path].data)["spec"]["containers"]
     probe = container["startupProbe"]
     return int(probe["failureThreshold"] * probe["periodSeconds"])
 
 
 class NotReady(FakeApi):
-    """It answers, and its own controllers have not finished."""
+    """An API server that responds, but whose post-start hooks have not finished."""
 
     def readiness_problem(self) -> str | None:
         return "[-]poststarthook/rbac/bootstrap-roles failed"
 
 
-def test_rights_are_there_when_the_first_of_them_is_even_if_the_api_server_is_not_ready() -> None:
+def test_the_rbac_wait_finishes_at_the_first_role_even_if_the_api_server_is_not_ready() -> None:
     waits, api = all_steps()["control-plane/rights"], NotReady()
     assert isinstance(waits.check(view(machine(), api), Values()), Drift)
     kind = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole"}
@@ -193,7 +193,7 @@ def annotation(host: FakeHost) -> str:
 # --- etcd's data ------------------------------------------------------------------------------------------
 
 
-def test_somebody_elses_data_is_not_touched() -> None:
+def test_foreign_etcd_data_is_not_touched() -> None:
     host = machine()
     host.dirs |= {"/var/lib/etcd": Dir(0o700), "/var/lib/etcd/member": Dir(0o700)}
     found = all_steps()["etcd/data-dir"].check(view(host), Values())
@@ -206,7 +206,7 @@ def test_somebody_elses_data_is_not_touched() -> None:
     ("present", "undo"),
     [(False, RemoveTree("/var/lib/etcd")), (True, EmptyTree("/var/lib/etcd"))],
 )
-def test_what_etcd_writes_goes_with_its_manifest(present: bool, undo: object) -> None:
+def test_undoing_the_etcd_manifest_removes_the_etcd_data(present: bool, undo: object) -> None:
     host = machine()
     if present:
         host.dirs["/var/lib/etcd"] = Dir(0o700)
@@ -239,7 +239,7 @@ def ready_machine() -> FakeHost:
         ("0" * 32, "the API server still runs with its old manifest"),
     ],
 )
-def test_ready_means_the_api_server_that_the_manifest_asks_for(
+def test_the_api_server_is_not_ready_while_its_mirror_pod_is_outdated(
     running: str | None, expected: str | None
 ) -> None:
     host, api = ready_machine(), FakeApi()
@@ -249,17 +249,17 @@ def test_ready_means_the_api_server_that_the_manifest_asks_for(
 
 
 NEW, OLD = "a" * 32, "b" * 32
-"""By which the kubelet knows the API server of a manifest."""
+"""The hashes by which the kubelet identifies the API server pod of each manifest."""
 
 
 @pytest.mark.parametrize(
     ("pod", "process", "is_ready"),
     [(NEW, NEW, True), (NEW, OLD, False), ("", NEW, True), ("", OLD, False)],
 )
-def test_a_process_of_the_old_manifest_does_not_pass_for_the_new_one(
+def test_a_process_of_the_old_manifest_is_not_mistaken_for_the_new_one(
     pod: str, process: str, is_ready: bool
 ) -> None:
-    """The kubelet removes the old mirror pod and makes the new one while the old process still answers."""
+    """The kubelet replaces the old mirror pod with the new one while the old process still responds."""
     host, api = ready_machine(), FakeApi()
     if pod:
         new = mirror(annotation(host))
@@ -271,13 +271,16 @@ def test_a_process_of_the_old_manifest_does_not_pass_for_the_new_one(
     assert (ApiServerReady("cp-1").unmet_reason(view(host, api), Values()) is None) == is_ready
 
 
-def test_after_a_stop_an_old_mirror_pod_says_nothing() -> None:
-    """After a repair of etcd it stays until the kubelet reaches the API, which may need another address."""
+def test_an_old_mirror_pod_is_ignored_after_the_api_server_was_stopped() -> None:
+    """After an etcd repair, the old mirror pod remains until the kubelet reaches the API.
+
+    The kubelet may need a different address for that.
+    """
     host, api = ready_machine(), FakeApi(mirror("0" * 32))
     assert ApiServerReady("cp-1", was_stopped=True).unmet_reason(view(host, api), Values()) is None
 
 
-def test_not_ready_says_what_was_seen() -> None:
+def test_an_unready_api_server_reports_the_observed_error() -> None:
     api = FakeApi()
     api.unavailable = "connection refused"
     assert ApiServerReady("cp-1").unmet_reason(view(ready_machine(), api), Values()) == "connection refused"
@@ -287,9 +290,7 @@ def test_not_ready_says_what_was_seen() -> None:
     ("error", "last"),
     [(ApiAccessDenied("not allowed", status=403), None), (ApiUnavailable("gone again"), "gone again")],
 )
-def test_credentials_that_may_not_read_pods_yet_are_no_reason_to_wait(
-    error: ApiUnavailable, last: str | None
-) -> None:
+def test_forbidden_access_to_pods_does_not_delay_readiness(error: ApiUnavailable, last: str | None) -> None:
     class Raises(FakeApi):
         def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> None:
             raise error
@@ -297,7 +298,7 @@ def test_credentials_that_may_not_read_pods_yet_are_no_reason_to_wait(
     assert ApiServerReady("cp-1").unmet_reason(view(ready_machine(), Raises()), Values()) == last
 
 
-def test_after_the_deadline_the_last_words_are_told() -> None:
+def test_the_timeout_explanation_shows_the_latest_logs() -> None:
     host = FakeHost("cp-1")
     host.journals["kubelet.service"] = ["failed to pull"]
     log = "/var/log/pods/kube-system_kube-apiserver-cp-1_abc/kube-apiserver"
@@ -310,13 +311,13 @@ def test_after_the_deadline_the_last_words_are_told() -> None:
     assert "kubelet:\nfailed to pull" in told and "old" not in told
 
 
-def test_logs_of_another_machines_pod_are_not_ours() -> None:
+def test_logs_of_another_machines_pod_are_ignored() -> None:
     host = FakeHost("cp-1")
     host.write("/var/log/pods/kube-system_etcd-cp-10_abc/etcd/0.log", b"t stderr F theirs\n")
     assert pod_logs.tail_log(host, "cp-1", "etcd") == ""
 
 
-def test_haproxys_pod_follows_its_config_and_not_what_somebody_wrote_there() -> None:
+def test_the_haproxy_pod_depends_on_the_rendered_config_and_not_on_the_file() -> None:
     step = all_steps()["load-balancer/manifest"]
     assert isinstance(step, EnsureStaticPod) and haproxy.BASE_CONFIG not in step.pod.inputs
     other = dataclasses.replace(NODE, timeout_scale=NODE.timeout_scale + 2)
@@ -325,7 +326,7 @@ def test_haproxys_pod_follows_its_config_and_not_what_somebody_wrote_there() -> 
     assert "load-balancer/config" in all_steps()["load-balancer/servers"].requires
 
 
-def test_haproxy_stays_as_a_patient_run_has_left_it() -> None:
+def test_haproxy_keeps_the_longer_timeouts_of_an_earlier_run() -> None:
     host, slow = machine(), dataclasses.replace(NODE, timeout_scale=3)
     patient = haproxy.steps(SPEC, slow, BACKENDS, CATALOG)[:3]
     for step in patient:
@@ -338,7 +339,7 @@ def test_haproxy_stays_as_a_patient_run_has_left_it() -> None:
     assert b"timeout check 1s" in host.files[haproxy.CONFIG].data
 
 
-def test_servers_that_the_timer_has_not_found_yet_are_its_affair() -> None:
+def test_adding_servers_that_are_not_listed_yet_is_left_to_the_timer() -> None:
     backends = [("cp-1", "192.0.2.11", 6443), ("cp-2", "192.0.2.12", 6443), ("cp-3", "192.0.2.13", 6443)]
     there = ("192.0.2.13:6443",)
     assert haproxy.render_servers(NODE, backends, there).split()[1::4] == [*there, "192.0.2.11:6443"]
@@ -348,14 +349,14 @@ def test_servers_that_the_timer_has_not_found_yet_are_its_affair() -> None:
     assert haproxy.render_servers(worker, backends).count("server ") == 3
 
 
-def test_who_knows_dead_servers_alone_is_told_of_those_that_live() -> None:
+def test_a_machine_that_lists_only_dead_servers_is_given_the_live_ones() -> None:
     worker, gone = dataclasses.replace(NODE, name="w-1", role="worker"), "192.0.2.9:6443"
     backends = [("cp-1", "192.0.2.11", 6443), ("cp-2", "192.0.2.12", 6443)]
     told = haproxy.render_servers(worker, backends, (gone,)).split()[1::3]
     assert told == [gone, "192.0.2.11:6443", "192.0.2.12:6443"]
 
 
-def test_servers_that_the_timer_has_found_stay_and_a_new_base_takes_them_along() -> None:
+def test_servers_found_by_the_timer_survive_a_new_base_config() -> None:
     host, step = machine(), all_steps()["load-balancer/servers"]
     base = haproxy.config(SPEC, NODE).encode()
     found = b"    server 192.0.2.12:6443 192.0.2.12:6443 backup\n    server 192.0.2.11:6443 192.0.2.11:6443\n"

@@ -1,4 +1,4 @@
-"""Secrets encrypted in etcd: one key for all control planes, made once and never lost sight of."""
+"""Encryption of Secrets in etcd: all control planes share one key, created once and never replaced."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def on(host: FakeHost) -> Target:
 
 
 @pytest.mark.parametrize("step", [MAKE, INSTALL], ids=["make", "install"])
-def test_the_file_is_made_for_root_alone_and_taken_back(step: shared_certs.EnsureEncryption) -> None:
+def test_the_encryption_config_step_converges_and_is_undone(step: shared_certs.EnsureEncryption) -> None:
     converges(step, FakeHost())
 
 
-def test_a_new_key_is_used_for_secrets_and_what_was_there_before_is_read() -> None:
+def test_a_new_key_encrypts_secrets_and_unencrypted_data_stays_readable() -> None:
     [entry] = render.load(shared_certs.new_encryption_config())["resources"]
     first, last = entry["providers"]
     [key] = first["secretbox"]["keys"]
@@ -65,14 +65,14 @@ def test_a_key_is_never_replaced() -> None:
     assert isinstance(said, Blocked) and said.reason == "KB_OTHER_CLUSTER"
 
 
-def test_a_cluster_that_has_lost_its_key_gets_no_other() -> None:
+def test_a_lost_key_is_not_replaced_by_a_new_one() -> None:
     host = FakeHost()
     host.write(API_SERVER, b"{}")
     said = MAKE.check(on(host).view, Values())
     assert isinstance(said, Blocked) and "another control plane" in str(said.hint)
 
 
-def test_the_api_server_reads_it_and_is_started_anew_for_another() -> None:
+def test_the_api_server_reads_the_encryption_config_and_restarts_when_it_changes() -> None:
     pod = control_plane_pods.api_server_pod(SPEC, NODE, "kube-apiserver:1")
     assert (
         f"--encryption-provider-config={ENCRYPTION_CONFIG}" in pod.command and ENCRYPTION_CONFIG in pod.inputs
@@ -83,7 +83,7 @@ def test_the_api_server_reads_it_and_is_started_anew_for_another() -> None:
     assert {"name": "encryption-provider-config", "value": ENCRYPTION_CONFIG} in said
 
 
-def test_it_goes_to_further_control_planes_with_what_they_share() -> None:
+def test_the_encryption_config_is_uploaded_with_the_shared_certificates() -> None:
     host, api, key = FakeHost(), FakeApi(), sealed.new_key()
     for name in sealed.shared_files(False):
         host.write(f"/etc/kubernetes/pki/{name}", name.encode())
@@ -97,14 +97,14 @@ def test_it_goes_to_further_control_planes_with_what_they_share() -> None:
     assert uploaded_certs.download(api, key)[sealed.ENCRYPTION_CONFIG] == GIVEN
 
 
-def test_a_control_plane_that_would_not_read_the_others_secrets_does_not_join() -> None:
+def test_a_control_plane_cannot_join_without_the_encryption_key() -> None:
     with pytest.raises(errors.KubebootError) as raised:
         shared_certs.encryption_steps(SPEC, NODE, {"ca.crt": b"x"})
     assert raised.value.reason == "KB_NO_CERTIFICATES"
     assert shared_certs.encryption_steps(ClusterSpec(), NODE, {"ca.crt": b"x"}) == ()
 
 
-def test_two_ways_to_say_it_are_one_too_many() -> None:
+def test_encrypt_secrets_conflicts_with_an_explicit_provider_config_flag() -> None:
     argument = Argument(name="encryption-provider-config", value="/x")
     both = ClusterSpec(api_server=ApiServer(encrypt_secrets=True, extra_args=(argument,)))
     assert [p for p in all_rules.check(both) if "encryptSecrets" in p.message]

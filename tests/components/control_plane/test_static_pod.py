@@ -1,4 +1,4 @@
-"""Arguments and variables of containers: after Kubernetes' expansion they are what the description says."""
+"""Container arguments and variables have their configured values after Kubernetes expands them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SERVICES = {"KUBERNETES_SERVICE_HOST": "10.96.0.1", "KUBE_DNS_PORT_53_UDP_ADDR":
 
 
 def expanded(text: str, variables: Mapping[str, str]) -> str:
-    """As Kubernetes does it (third_party/forked/golang/expansion)."""
+    """Expand variable references as Kubernetes does (third_party/forked/golang/expansion)."""
     return re.sub(
         r"\$(\$|\(([^)]*)\))",
         lambda found: "$" if found[1] == "$" else variables.get(found[2], found[0]),
@@ -25,7 +25,7 @@ def expanded(text: str, variables: Mapping[str, str]) -> str:
 
 
 def manifest(*values: str) -> tuple[list[str], list[str]]:
-    """What a pod's manifest has for these arguments and variables."""
+    """Return these values as a pod's manifest contains them, as arguments and as variables."""
     component = Component(
         extra_args=tuple(Argument(name="a", value=value) for value in values),
         extra_envs=tuple(Variable(name=f"V{n}", value=value) for n, value in enumerate(values)),
@@ -49,7 +49,7 @@ def manifest(*values: str) -> tuple[list[str], list[str]]:
         "$(KUBE_DNS_PORT_53_UDP_ADDR)$",
     ],
 )
-def test_what_the_process_gets_is_what_was_written(value: str) -> None:
+def test_the_process_receives_the_configured_values_literally(value: str) -> None:
     given = ("zero", value, "$(V0)$(V1)")
     command, environment = manifest(*given)
     known = dict(SERVICES)
@@ -60,6 +60,6 @@ def test_what_the_process_gets_is_what_was_written(value: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["a$b", "$(NOBODY)", "^x$", "$(", "p$1"])
-def test_what_kubernetes_leaves_alone_is_written_as_it_is(value: str) -> None:
-    """A manifest that an earlier run wrote stays the same, and its pod is not started again."""
+def test_values_that_kubernetes_does_not_expand_are_not_escaped(value: str) -> None:
+    """A manifest written by an earlier run stays unchanged, so its pod does not restart."""
     assert manifest(value) == ([value], [value])

@@ -1,4 +1,4 @@
-"""Manifests that somebody has edited: what is different, and the line that keeps it."""
+"""Manually edited manifests: the reported differences, and the configuration line that preserves them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ VERBOSE = ClusterSpec.model_validate({"apiServer": {"extraArgs": ({"name": "v", 
 
 
 def written(spec: ClusterSpec) -> tuple[FakeHost, StaticPod]:
-    """A machine with the API server's manifest as kubeboot writes it."""
+    """Return a machine with the API server manifest as kubeboot writes it, and the pod."""
     host, step = machine(), all_steps(spec)[control_plane_pods.API_SERVER]
     assert isinstance(step, EnsureStaticPod)
     step.apply(Target(host, NoApi()), Values())
@@ -38,14 +38,14 @@ def edit(host: FakeHost, old: str, new: str) -> None:
 
 
 def add_flag(host: FakeHost, flag: str) -> None:
-    """As people do it: a line below the program's name."""
+    """Add a flag as a user would, on a new line below the program name."""
     text = host.files[MANIFEST].data.decode()
     line = next(line for line in text.splitlines() if line.strip(' -"') == "kube-apiserver" and "- " in line)
     edit(host, f"{line}\n", f"{line}\n{line[: line.index('-')]}- {flag}\n")
 
 
 @pytest.mark.parametrize("spec", [ClusterSpec(), VERBOSE, PATCHED], ids=["plain", "flags", "patches"])
-def test_an_added_flag_is_named_with_the_line_that_keeps_it(spec: ClusterSpec) -> None:
+def test_an_added_flag_is_reported_with_the_configuration_that_preserves_it(spec: ClusterSpec) -> None:
     host, pod = written(spec)
     assert static_pod_edits.find_edits(pod, host) is None
     add_flag(host, "--event-ttl=2h0m0s")
@@ -68,13 +68,13 @@ def test_an_added_flag_is_named_with_the_line_that_keeps_it(spec: ClusterSpec) -
         ("hostNetwork: true", "hostNetwork: true\n  hostAliases: []", "has a different spec.hostAliases"),
     ],
 )
-def test_every_other_change_is_named(old: str, new: str, words: str) -> None:
+def test_every_other_change_is_reported(old: str, new: str, words: str) -> None:
     host, pod = written(ClusterSpec())
     edit(host, old, new)
     assert words in str(static_pod_edits.find_edits(pod, host))
 
 
-def test_flags_that_the_same_run_takes_out_of_the_configuration_are_no_edit() -> None:
+def test_flags_that_the_same_run_removes_from_the_configuration_are_not_an_edit() -> None:
     """An upgrade drops feature gates that the new version lacks."""
     before = ClusterSpec(feature_gates={"SidecarContainers": True})
     host, _ = written(before)
@@ -88,32 +88,32 @@ def test_flags_that_the_same_run_takes_out_of_the_configuration_are_no_edit() ->
 
 
 @pytest.mark.parametrize("content", [b"", b"kind: Pod: {", b"kind: Pod\n", b"[]"])
-def test_a_damaged_file_is_no_edit(content: bytes) -> None:
+def test_a_damaged_file_is_not_an_edit(content: bytes) -> None:
     host, pod = written(ClusterSpec())
     host.files[MANIFEST] = File(content)
     assert static_pod_edits.find_edits(pod, host) is None
 
 
-def test_a_new_configuration_or_version_is_no_edit() -> None:
+def test_a_new_configuration_or_version_is_not_an_edit() -> None:
     host, _ = written(VERBOSE)
     _, pod = written(ClusterSpec())
     assert static_pod_edits.find_edits(pod, host) is None
 
 
-def test_a_renewed_input_file_is_no_edit() -> None:
+def test_a_renewed_input_file_is_not_an_edit() -> None:
     host, pod = written(ClusterSpec())
     host.write(pod.inputs[0], b"renewed")
     assert static_pod_edits.find_edits(pod, host) is None
 
 
-def test_a_repaired_input_file_is_no_edit_and_still_restarts_a_pod_with_patches() -> None:
+def test_a_repaired_input_file_is_not_an_edit_and_still_restarts_a_patched_pod() -> None:
     host, pod = written(PATCHED)
     static_pod.PodReader(MANIFEST).prepare_restart(Target(host, NoApi()))
     assert b"mended+1" in host.files[MANIFEST].data
     assert static_pod_edits.find_edits(pod, host) is None
 
 
-def test_what_an_earlier_kubeboot_wrote_is_no_edit() -> None:
+def test_a_manifest_of_an_earlier_kubeboot_is_not_an_edit() -> None:
     host = earlier.revive().host
     for step in all_steps(ClusterSpec()).values():
         if isinstance(step, EnsureStaticPod) and step.pod.name in static_pod_edits.SECTIONS:

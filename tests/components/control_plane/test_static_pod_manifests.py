@@ -1,4 +1,4 @@
-"""Static pods: kubeadm 1.37.1's own manifests are the golden files, and each difference has its reason."""
+"""Static pods are compared with kubeadm 1.37.1's manifests, and each difference needs a stated reason."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def container(found: StaticPod) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", COMPONENTS)
-def test_as_kubeadm_writes_it(name: str) -> None:
+def test_the_manifest_matches_kubeadms_except_for_explained_differences(name: str) -> None:
     theirs = render.load((GOLDEN / f"{name}.yaml").read_text())
     theirs.pop("status")
     reasons = REASONS | OWN_REASONS.get(name, {})
@@ -92,7 +92,7 @@ def test_as_kubeadm_writes_it(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", COMPONENTS)
-def test_the_command_line_is_kubeadms_to_the_letter(name: str) -> None:
+def test_the_command_line_matches_kubeadms_except_for_tuned_flags(name: str) -> None:
     theirs = render.load((GOLDEN / f"{name}.yaml").read_text())
     more = TUNED.get(name, set())
     ours = [word for word in pod(name).command if word not in more]
@@ -101,7 +101,7 @@ def test_the_command_line_is_kubeadms_to_the_letter(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [*COMPONENTS, "haproxy"])
-def test_no_container_has_more_rights_than_named(name: str) -> None:
+def test_no_container_has_more_privileges_than_listed(name: str) -> None:
     context = container(pod(name))["securityContext"]
     assert "privileged" not in context
     assert context["allowPrivilegeEscalation"] is False
@@ -116,7 +116,7 @@ def test_haproxy_is_not_root() -> None:
     assert context["runAsNonRoot"] and context["runAsUser"] == 99 and context["readOnlyRootFilesystem"]
 
 
-def test_haproxy_sees_its_config_as_a_directory_so_that_a_replaced_file_is_seen() -> None:
+def test_haproxy_mounts_its_config_directory_so_that_a_replaced_file_is_visible() -> None:
     volumes = {v["name"]: v for v in manifest(pod("haproxy"))["spec"]["volumes"]}
     assert volumes["config"]["hostPath"] == {"path": "/etc/kubernetes/haproxy", "type": "Directory"}
     assert volumes["ca"]["hostPath"]["path"] == "/etc/kubernetes/pki/ca.crt"
@@ -144,7 +144,7 @@ def test_ipv6_addresses_get_brackets_and_their_own_loopback() -> None:
     assert container(apiserver)["livenessProbe"]["httpGet"]["host"] == "fd00::11"
 
 
-def test_what_the_user_adds_arrives() -> None:
+def test_extra_arguments_variables_and_volumes_reach_the_pod() -> None:
     given_by_user = Component(
         extra_args=(Argument(name="v", value="4"), Argument(name="bind-address", value="10.9.9.9")),
         extra_envs=(Variable(name="GODEBUG", value='x="1": #no'),),
@@ -160,7 +160,7 @@ def test_what_the_user_adds_arrives() -> None:
     assert "/etc/p.yaml" in found.inputs
 
 
-def test_a_users_authorization_config_takes_the_modes_away() -> None:
+def test_a_users_authorization_config_removes_the_authorization_mode_flag() -> None:
     argument = Argument(name="authorization-config", value="/a.yaml")
     spec = ClusterSpec.model_validate({"apiServer": {"extraArgs": [argument.model_dump()]}}, strict=False)
     names = [word.partition("=")[0] for word in pod("kube-apiserver", spec).command]
@@ -189,7 +189,9 @@ def test_extra_arguments_replace_defaults_by_name_and_keep_their_own_order(
 @given(
     arguments, st.lists(st.builds(Variable, name=st.from_regex(r"\A[A-Z_]{1,9}\Z"), value=values), max_size=4)
 )
-def test_whatever_the_user_writes_survives_the_yaml(extra: list[Argument], envs: list[Variable]) -> None:
+def test_arbitrary_user_values_survive_the_yaml_round_trip(
+    extra: list[Argument], envs: list[Variable]
+) -> None:
     component = Component(extra_args=tuple(extra), extra_envs=tuple(envs))
     found = pod("kube-scheduler", ClusterSpec(scheduler=component))
     made = container(found)
@@ -197,12 +199,12 @@ def test_whatever_the_user_writes_survives_the_yaml(extra: list[Argument], envs:
     assert [(e["name"], e["value"]) for e in made.get("env", [])] == [(v.name, v.value) for v in envs]
 
 
-def test_a_workers_haproxy_is_no_part_of_the_control_plane() -> None:
+def test_a_workers_haproxy_is_not_labelled_as_control_plane() -> None:
     assert manifest(pod("haproxy", node=WORKER))["metadata"]["labels"]["tier"] == "node"
 
 
 @pytest.mark.parametrize("burst", ["300", "7"])
-def test_kubeadm_config_names_what_kubeadm_would_not_set_itself(burst: str) -> None:
+def test_kubeadm_config_lists_the_tuned_controller_manager_flags(burst: str) -> None:
     theirs = (Argument(name="kube-api-burst", value=burst),) if burst == "7" else ()
     spec = ClusterSpec(controller_manager=Component(extra_args=theirs))
     named = configmaps.cluster_configuration(spec, "10.0.0.11:8443")["controllerManager"]["extraArgs"]
@@ -216,11 +218,11 @@ SAMPLES = (
     ({"name": "v", "host_path": "/v", "mount_path": "/v"},), ({"key": "v", "effect": "NoExecute"},),
     ({"host": "v"},), ({"target": "etcd", "patch": "{}"},), {"endpoint": "https://v", "bucket": "v"},
 )  # fmt: skip
-"""Of these some value is valid for any field of a configuration."""
+"""For every configuration field, at least one of these values is valid."""
 
 
 def with_one_field_changed(model: pydantic.BaseModel) -> Iterator[pydantic.BaseModel]:
-    """Copies of a model; in each, one field at any depth has another value than its default."""
+    """Yield copies of a model, each with one field, at any depth, set to a non-default value."""
     for name, field in type(model).model_fields.items():
         default = getattr(model, name)
         if isinstance(default, pydantic.BaseModel):

@@ -1,4 +1,4 @@
-"""The script that approves kubelets' certificates, run by a real sh with a kubectl that plays the API."""
+"""The script that approves kubelet certificate requests, run by a real sh with a fake kubectl."""
 
 from __future__ import annotations
 
@@ -48,13 +48,13 @@ KEY = ec.generate_private_key(ec.SECP256R1())
 
 
 def attribute(oid: ObjectIdentifier, value: str, strings: StringType) -> x509.NameAttribute[str]:
-    """A part of a subject, in a string of this type."""
+    """Return a subject attribute encoded with the given string type."""
     return x509.NameAttribute(oid, value, strings)
 
 
 @dataclasses.dataclass(frozen=True)
 class Request:
-    """A CertificateSigningRequest; by default what the kubelet of worker-1 makes."""
+    """A CertificateSigningRequest; by default, the one that the kubelet of worker-1 creates."""
 
     common_name: str = "system:node:worker-1"
     organizations: tuple[str, ...] = ("system:nodes",)
@@ -90,7 +90,7 @@ class Request:
         return base64.b64encode(self.pem(made)).decode()
 
     def answer(self) -> str:
-        """What the script's template makes of it."""
+        """Return the request as the script's kubectl output template prints it."""
         lines = (
             "uid-1",
             "77",
@@ -106,7 +106,7 @@ class Request:
 
 
 class Cluster:
-    """Nodes and requests, and what the script does to them."""
+    """A fake cluster with Nodes and requests, which records the script's kubectl calls."""
 
     def __init__(self, place: Path, *, ipv6: bool = False) -> None:
         self.place = place
@@ -120,7 +120,7 @@ class Cluster:
         (place / "kubectl").chmod(0o755)
 
     def review(self, request: Request, name: str = "csr-abcde") -> str:
-        """Whether it is approved, or why not."""
+        """Run the script on a request, and return "approved" or the reason for the refusal."""
         lines = []
         for node, addresses in self.nodes.items():
             lines += [node, *(f"{node} {json.dumps(address)}" for address in addresses)]
@@ -173,7 +173,7 @@ def names(*texts: str) -> tuple[x509.GeneralName, ...]:
 
 
 def rdn(*common_names: str) -> x509.RelativeDistinguishedName:
-    """A part of a subject that has these names at once."""
+    """Return one relative distinguished name that contains all of these common names."""
     return x509.RelativeDistinguishedName(
         [attribute(NameOID.COMMON_NAME, name, StringType.UTF8String) for name in common_names]
     )
@@ -189,7 +189,7 @@ def test_a_kubelets_own_request_is_approved_and_its_address_recorded(cluster: Cl
     assert (condition["type"], condition["status"]) == ("Approved", "True")
 
 
-def test_a_renewal_is_approved_by_the_record(cluster: Cluster) -> None:
+def test_a_renewal_for_the_recorded_address_is_approved(cluster: Cluster) -> None:
     cluster.records["worker-1"] = "10.0.0.21"
     assert cluster.review(Request()) == "approved"
     assert len(cluster.calls) == 1
@@ -206,11 +206,11 @@ def test_a_renewal_is_approved_by_the_record(cluster: Cluster) -> None:
     ],
     ids=["with key encipherment", "name alone", "address alone", "RSA", "UTF-8"],
 )
-def test_other_requests_of_kubelets(cluster: Cluster, request_: Request) -> None:
+def test_other_valid_kubelet_requests_are_approved(cluster: Cluster, request_: Request) -> None:
     assert cluster.review(request_) == "approved"
 
 
-def test_a_request_whose_lengths_take_two_bytes(cluster: Cluster) -> None:
+def test_a_request_with_two_byte_der_lengths_is_approved(cluster: Cluster) -> None:
     node = "n" * 50  # a common name has 64 characters at most
     cluster.nodes[node] = ("10.0.0.31", node)
     user = f"system:node:{node}"
@@ -358,7 +358,7 @@ REFUSED: Mapping[str, tuple[Request, str]] = {
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_what_is_refused(cluster: Cluster, case: str) -> None:
+def test_an_invalid_request_is_refused_and_annotated_with_the_reason(cluster: Cluster, case: str) -> None:
     request, reason = REFUSED[case]
     assert cluster.review(request) == reason
     (call,) = cluster.calls
@@ -367,8 +367,8 @@ def test_what_is_refused(cluster: Cluster, case: str) -> None:
     )
 
 
-def test_a_node_that_claims_what_is_not_its_own(cluster: Cluster) -> None:
-    """A kubelet writes its Node's status, so that alone proves nothing."""
+def test_foreign_names_and_addresses_in_a_nodes_status_are_refused(cluster: Cluster) -> None:
+    """A kubelet writes its own Node's status, so the status alone proves nothing."""
     cluster.nodes["worker-1"] = ("10.0.0.22", "worker-1", "10.0.0.11", "git.example", "kubernetes")
     claims = {
         "10.0.0.22": "10.0.0.22 belongs to worker-2",
@@ -379,33 +379,33 @@ def test_a_node_that_claims_what_is_not_its_own(cluster: Cluster) -> None:
     assert {name: cluster.review(Request(names=names(name))) for name in claims} == claims
 
 
-def test_another_address_than_the_one_on_record(cluster: Cluster) -> None:
+def test_an_address_that_differs_from_the_recorded_one_is_refused(cluster: Cluster) -> None:
     cluster.records["worker-1"], cluster.nodes["worker-1"] = "10.0.0.20", ("10.0.0.21", "worker-1")
     assert cluster.review(Request()) == (
         "10.0.0.21 is not the address that is on record for worker-1, 10.0.0.20"
     )
 
 
-def test_a_node_cannot_keep_another_one_from_its_certificate(cluster: Cluster) -> None:
+def test_a_node_cannot_block_the_certificate_of_another_node(cluster: Cluster) -> None:
     cluster.records["worker-1"] = "10.0.0.21"
     cluster.nodes["worker-2"] = ("10.0.0.21", "worker-1")
     assert cluster.review(Request()) == "approved"
 
 
-def test_a_node_with_the_name_of_the_api(cluster: Cluster) -> None:
+def test_a_node_named_like_the_api_server_is_refused(cluster: Cluster) -> None:
     cluster.nodes["kubernetes"] = ("10.0.0.66", "kubernetes")
     user = "system:node:kubernetes"
     found = cluster.review(Request(user, names=names("kubernetes", "10.0.0.66"), user=user))
     assert found == "kubernetes is the name of an API server"
 
 
-def test_a_node_that_is_not_there_yet(cluster: Cluster) -> None:
+def test_a_request_is_refused_while_its_node_does_not_exist(cluster: Cluster) -> None:
     del cluster.nodes["worker-1"]
     assert cluster.review(Request()) == "there is no Node worker-1"
 
 
-def test_a_request_is_seen_again_when_the_api_server_did_not_answer(cluster: Cluster) -> None:
-    """The watch may go on for minutes: it is ended."""
+def test_a_request_is_retried_when_the_api_server_did_not_respond(cluster: Cluster) -> None:
+    """The watch could continue for minutes, so the script terminates it."""
     cluster.review(Request())
     (cluster.place / "approval").unlink()
     real = (cluster.place / "kubectl").read_text()
@@ -442,7 +442,7 @@ def test_decided_requests_and_known_refusals_are_left_alone(cluster: Cluster) ->
     assert cluster.calls == []
 
 
-def test_what_is_refused_is_soon_seen_again(cluster: Cluster) -> None:
+def test_a_refused_request_is_reviewed_again_after_a_short_timeout(cluster: Cluster) -> None:
     tool, seen = cluster.place / "timeout", cluster.place / "seconds"
     tool.write_text(f'#!/bin/sh\necho "$1" >>{seen}\nexec {shutil.which("timeout")} "$@"\n')
     tool.chmod(0o755)
@@ -455,8 +455,10 @@ def test_what_is_refused_is_soon_seen_again(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("is_allowed", [True, False])
-def test_kubectl_waits_only_where_openssl_cannot(cluster: Cluster, is_allowed: bool) -> None:
-    """The watch stays open after its event: the script must end it."""
+def test_kubectl_watches_only_when_the_openssl_watch_is_not_possible(
+    cluster: Cluster, is_allowed: bool
+) -> None:
+    """The watch stays open after its event, so the script must close it."""
 
     def answer(request: tls.Request) -> tls.Reply:
         if "watch" in request.path:
@@ -477,7 +479,7 @@ def test_kubectl_waits_only_where_openssl_cannot(cluster: Cluster, is_allowed: b
     assert ("--watch" in (cluster.place / "listed").read_text()) is not is_allowed
 
 
-def test_a_control_plane_without_openssl_says_so(cluster: Cluster) -> None:
+def test_a_control_plane_without_openssl_reports_that_it_is_missing(cluster: Cluster) -> None:
     tools = cluster.place / "tools"
     tools.mkdir()
     for name in ["awk", "base64", "cat", "cmp", "mkdir", "od", "sed", "sleep", "timeout", "tr", "uname"]:
@@ -522,7 +524,7 @@ def test_a_request_for_both_families_is_approved_and_both_recorded(dual_stack: C
     ]
 
 
-def test_a_renewal_with_ipv6_is_approved_by_the_record(dual_stack: Cluster) -> None:
+def test_a_renewal_for_the_recorded_ipv6_address_is_approved(dual_stack: Cluster) -> None:
     request = Request("system:node:worker-2", names=names("fd00:0:0:1::22"), user="system:node:worker-2")
     assert dual_stack.review(request) == "approved"
     assert len(dual_stack.calls) == 1
@@ -544,7 +546,7 @@ def test_a_renewal_with_ipv6_is_approved_by_the_record(dual_stack: Cluster) -> N
         (("fd00::21", "fd00::22"), "it asks for more than one address of an IP family"),
     ],
 )
-def test_addresses_of_others_are_refused(
+def test_addresses_that_do_not_belong_to_the_node_are_refused(
     dual_stack: Cluster, addresses: tuple[str, ...], reason: str
 ) -> None:
     assert dual_stack.review(Request(names=names(*addresses))) == reason

@@ -1,4 +1,4 @@
-"""Certificates: kubeadm's layout and names, signed again only where they must be, and never keyed twice."""
+"""Certificates use kubeadm's layout and names, are reissued only when necessary, and keep their keys."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def done(host: FakeHost) -> FakeHost:
     return host
 
 
-def test_ids_are_what_others_wait_for() -> None:
+def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
     assert list(steps()) == [
         "pki/ca", "pki/front-proxy-ca", "pki/etcd-ca", "pki/sa", "pki/apiserver",
         "pki/apiserver-kubelet-client", "pki/kubelet-server", "pki/front-proxy-client",
@@ -60,7 +60,7 @@ def test_the_layout_is_kubeadms_with_two_more_clients_and_the_kubelet(done: Fake
     assert modes == wanted | {"sa.key": 0o600, "sa.pub": 0o600}
 
 
-def test_the_apiserver_answers_to_every_name_of_the_design(done: FakeHost) -> None:
+def test_the_apiserver_certificate_has_all_expected_names(done: FakeHost) -> None:
     found = pem.certificates(done.read(f"{PKI}/apiserver.crt") or b"")[0]
     assert inspect.alternative_names(found) == {
         "127.0.0.1", "::1", "localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc",
@@ -83,7 +83,7 @@ def test_steps_show_no_secret_and_no_clock() -> None:
 
 @pytest.mark.parametrize("after", [False, True], ids=["before the write", "after the write"])
 @pytest.mark.parametrize("write", range(1, 27))
-def test_killed_anywhere_the_next_run_keeps_every_key(host: FakeHost, write: int, after: bool) -> None:
+def test_the_run_after_a_kill_at_any_write_keeps_every_key(host: FakeHost, write: int, after: bool) -> None:
     host.fail_at(write, CommandFailed("killed"), after=after)
     with pytest.raises(CommandFailed):
         run(host, steps())
@@ -96,7 +96,7 @@ def test_killed_anywhere_the_next_run_keeps_every_key(host: FakeHost, write: int
 
 
 def _reissued(host: FakeHost, step_id: str, todo: dict[str, Step], file: str) -> str:
-    """The summary of what `todo` finds wrong; the key stays, the certificate is new, all is well after."""
+    """Return the drift summary of a step, and assert that it reissues the certificate for the same key."""
     key, old = host.read(f"{PKI}/{file}.key"), host.read(f"{PKI}/{file}.crt")
     vals, _ = run(host, {name: step for name, step in todo.items() if step.produces})
     found = converges(todo[step_id], host, vals)
@@ -117,7 +117,7 @@ def test_a_moved_machine_gets_new_names(done: FakeHost) -> None:
     assert _reissued(done, "pki/etcd-peer", moved, "etcd/peer") == "etcd/peer.crt lacks the name 10.0.0.99"
 
 
-def test_names_that_are_no_longer_wanted_do_no_harm(host: FakeHost) -> None:
+def test_obsolete_names_do_not_cause_a_reissue(host: FakeHost) -> None:
     run(host, steps(SPEC.model_copy(update={"api_server": ApiServer(cert_sans=("10.0.0.5",))})))
     assert set(run(host, steps())[1].values()) == {Ok()}
 
@@ -130,7 +130,7 @@ def test_an_old_certificate_is_renewed(done: FakeHost, days: int, told: str) -> 
     assert _reissued(done, "pki/apiserver", steps(at=AT + days * DAY), "apiserver") == told
 
 
-def test_a_short_life_is_renewed_in_its_last_third(host: FakeHost) -> None:
+def test_a_short_lived_certificate_is_renewed_in_the_last_third_of_its_validity(host: FakeHost) -> None:
     certificates_ = config_spec.Certificates(validity_days=6)
     spec = SPEC.model_copy(update={"certificates": certificates_})
     run(host, steps(spec))
@@ -138,13 +138,13 @@ def test_a_short_life_is_renewed_in_its_last_third(host: FakeHost) -> None:
     assert isinstance(run(host, steps(spec, AT + 4.5 * DAY))[1]["pki/apiserver"], Drift)
 
 
-def test_one_day_certificates_can_be_made(host: FakeHost) -> None:
+def test_one_day_certificates_can_be_created(host: FakeHost) -> None:
     spec = SPEC.model_copy(update={"certificates": config_spec.Certificates(validity_days=1)})
     run(host, steps(spec))
     assert set(run(host, steps(spec))[1].values()) == {Ok()}
 
 
-def test_another_algorithm_leaves_what_is_there(done: FakeHost) -> None:
+def test_a_changed_algorithm_does_not_replace_existing_keys(done: FakeHost) -> None:
     spec = SPEC.model_copy(update={"certificates": config_spec.Certificates(algorithm="RSA-2048")})
     assert set(run(done, steps(spec))[1].values()) == {Ok()}
 
@@ -160,20 +160,20 @@ def test_the_algorithm_is_as_configured(host: FakeHost) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"rubbish"])
-def test_a_broken_certificate_is_made_anew(done: FakeHost, data: bytes) -> None:
+def test_a_broken_certificate_is_reissued(done: FakeHost, data: bytes) -> None:
     done.write(f"{PKI}/etcd/server.crt", data)
     told = _reissued(done, "pki/etcd-server", steps(), "etcd/server")
     assert told == "etcd/server.crt is not a readable certificate"
 
 
-def test_a_lost_key_is_made_anew_with_its_certificate(done: FakeHost) -> None:
+def test_a_lost_key_is_recreated_with_its_certificate(done: FakeHost) -> None:
     vals, _ = run(done, steps())
     done.remove(f"{PKI}/apiserver.key")
     found = converges(steps()["pki/apiserver"], done, vals)
     assert found.summary == "apiserver.crt has no private key"
 
 
-def test_an_exposed_key_is_closed_and_not_copied(done: FakeHost) -> None:
+def test_the_mode_and_owner_of_an_exposed_key_are_corrected(done: FakeHost) -> None:
     vals, _ = run(done, steps())
     done.chmod(f"{PKI}/apiserver.key", 0o644)
     step = steps()["pki/apiserver"]
@@ -188,6 +188,6 @@ def test_stricter_modes_are_left_alone(done: FakeHost) -> None:
     assert set(run(done, steps())[1].values()) == {Ok()}
 
 
-def test_a_leaf_cannot_be_judged_before_its_authority_is_known(done: FakeHost) -> None:
+def test_the_check_of_a_leaf_certificate_is_deferred_until_its_ca_is_known(done: FakeHost) -> None:
     assert check(done, steps()["pki/apiserver"]) == Later("the CA certificate ca")
     assert isinstance(check(FakeHost("cp-1"), steps()["pki/apiserver"]), Drift)

@@ -1,4 +1,4 @@
-"""Kubeconfigs: who everybody is, where the API is, and what is left alone."""
+"""Kubeconfigs: their users, their API server addresses, and the content that is left unchanged."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def done() -> FakeHost:
     return host
 
 
-def test_ids_are_what_others_wait_for() -> None:
+def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
     made = [step.id for step in kubeconfigs.init_steps(SPEC, NODE, "x:8443")]
     names = (*FILES[:3], "controller-manager-standalone", "scheduler", "scheduler-standalone", "kubelet")
     assert made == [*(f"kubeconfig/{name}" for name in names), "kubelet/client-certificate"]
@@ -118,7 +118,7 @@ def test_a_component_reads_its_certificate_from_a_file(done: FakeHost, name: str
     )  # fmt: skip
 
 
-def test_the_kubelet_refers_to_what_it_rotates(done: FakeHost) -> None:
+def test_the_kubelet_kubeconfig_refers_to_the_rotated_certificate_file(done: FakeHost) -> None:
     config = found(done, "kubelet")
     current = "/var/lib/kubelet/pki/kubelet-client-current.pem"
     assert (config.certificate_file, config.key_file) == (current, current)
@@ -129,12 +129,12 @@ def test_the_kubelet_refers_to_what_it_rotates(done: FakeHost) -> None:
     )
 
 
-def test_ipv6_gets_its_brackets() -> None:
+def test_an_ipv6_server_address_is_bracketed() -> None:
     made = steps(node=dataclasses.replace(NODE, address="fd00::11"))
     assert getattr(made["kubeconfig/scheduler"], "server") == "https://[fd00::11]:6443"  # noqa: B009
 
 
-def test_a_worker_goes_by_its_own_load_balancer() -> None:
+def test_a_worker_connects_through_its_local_load_balancer() -> None:
     spec = SPEC.model_copy(update={"load_balancer": config_spec.LoadBalancer(port=9443)})
     step = kubelet_kubeconfig.worker_step(spec, NodeSettings("w-1", "10.0.0.21", "worker"), CA.certificate)
     host = FakeHost("w-1")
@@ -168,7 +168,7 @@ def test_a_kubelet_that_joins_does_not_wait_for_its_own_api_server(
 
 
 def test_a_control_planes_kubelet_keeps_the_server_that_it_was_given() -> None:
-    """Whoever made it: a cluster's first, or a join. Any third way is none."""
+    """The server set by init and the server set by join are both accepted. Any other server is drift."""
     join, init = (
         kubelet(made(SPEC, NODE, "x:8443")) for made in (kubeconfigs.join_steps, kubeconfigs.init_steps)
     )
@@ -196,7 +196,7 @@ def test_steps_show_no_secret() -> None:
 
 
 @pytest.mark.parametrize("name", ["admin", "kubelet"])
-def test_nothing_is_known_before_the_authority(done: FakeHost, name: str) -> None:
+def test_the_check_is_deferred_until_the_ca_is_known(done: FakeHost, name: str) -> None:
     step = steps()[f"kubeconfig/{name}"]
     assert check(done, step, Values()) == Later("the cluster CA")
     assert isinstance(check(FakeHost("cp-1"), step, Values()), Drift)
@@ -222,7 +222,7 @@ def test_an_old_certificate_is_renewed(done: FakeHost, days: int, told: str) -> 
     assert told in drift.summary
 
 
-def test_another_authority_means_another_certificate(done: FakeHost) -> None:
+def test_a_different_ca_causes_a_new_certificate(done: FakeHost) -> None:
     drift = converges(steps()["kubeconfig/admin"], done, vals(authority()))
     assert drift.summary == (
         "admin.conf trusts a different CA and has a certificate that is not signed by the CA kubernetes"
@@ -231,14 +231,14 @@ def test_another_authority_means_another_certificate(done: FakeHost) -> None:
 
 @pytest.mark.parametrize("data", [b"", b"rubbish", b"kind: Config\n"])
 @pytest.mark.parametrize("name", ["scheduler", "kubelet"])
-def test_a_broken_file_is_written_anew(done: FakeHost, name: str, data: bytes) -> None:
+def test_a_broken_file_is_rewritten(done: FakeHost, name: str, data: bytes) -> None:
     done.write(path(name), data, 0o600)
     drift = converges(steps()[f"kubeconfig/{name}"], done, vals(CA))
     assert drift.summary == f"{path(name).rpartition('/')[2]} is not a kubeconfig with a current context"
 
 
 @pytest.mark.parametrize("name", ["scheduler", "kubelet"])
-def test_an_exposed_file_is_closed(done: FakeHost, name: str) -> None:
+def test_the_mode_of_an_exposed_file_is_corrected(done: FakeHost, name: str) -> None:
     done.chmod(path(name), 0o644)
     drift = converges(steps()[f"kubeconfig/{name}"], done, vals(CA))
     assert drift.summary == f"{path(name).rpartition('/')[2]} has mode 0644 instead of 0600"
@@ -251,8 +251,8 @@ def test_contexts_that_an_administrator_added_are_left_alone(done: FakeHost) -> 
     assert check(done, steps()["kubeconfig/admin"]) == Ok()
 
 
-def test_a_kubeconfig_that_contains_its_certificate_stays() -> None:
-    """scheduler.conf in kubeadm's own words, which earlier versions of kubeboot wrote too."""
+def test_a_kubeconfig_with_an_embedded_certificate_is_left_alone() -> None:
+    """This scheduler.conf is in kubeadm's format, which earlier versions of kubeboot also wrote."""
     pair = leaf(profiles.Profile("system:kube-scheduler"), CA)
     text = {name: base64.b64encode(data).decode() for name, data in vars(pair).items()}
     host = FakeHost("cp-1")
@@ -284,7 +284,7 @@ users:
 
 
 @pytest.mark.parametrize("name", FILES[2:])
-def test_a_kubeconfig_that_names_files_is_made_usable_alone(done: FakeHost, name: str) -> None:
+def test_a_kubeconfig_that_refers_to_files_becomes_self_contained(done: FakeHost, name: str) -> None:
     done.write(f"{ETC}/{name}.conf", done.files[path(name)].data, 0o600)
     converges(steps()[f"kubeconfig/{name}-standalone"], done, vals(CA))
     config = kubeconfig.decode(done.files[f"{ETC}/{name}.conf"].data)
@@ -300,7 +300,7 @@ def test_the_algorithm_is_as_configured() -> None:
     assert pem.private_key(found(host, "admin").key).key_size == 384
 
 
-def test_the_super_administrators_kubeconfig_is_renewed_where_it_is(done: FakeHost) -> None:
+def test_the_super_admin_kubeconfig_is_renewed_only_where_it_exists(done: FakeHost) -> None:
     step, other = kubeconfigs.super_admin_step(SPEC, NODE, "10.0.0.11:8443"), vals(authority("another"))
     assert check(FakeHost("cp-1"), step, other) == Ok()
     assert isinstance(check(done, step, other), Drift)

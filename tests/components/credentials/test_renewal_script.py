@@ -1,4 +1,4 @@
-"""The script that renews certificates, run by a real sh with the real openssl on files of its own."""
+"""The certificate renewal script, run by a real sh with the real openssl on temporary files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ADMIN = profiles.IDENTITIES[0]
 
 
 class Machine:
-    """The PKI's directory with authorities, and with the certificates that a test makes."""
+    """A PKI directory with CAs and with the certificates that a test creates."""
 
     def __init__(self, place: Path, algorithm: str = "ECDSA-P256") -> None:
         self.place, self.algorithm, self.now = place, algorithm, build.utc_now()
@@ -68,7 +68,7 @@ class Machine:
         return subprocess.run(["/bin/sh", str(SCRIPT)], env=settings, capture_output=True, text=True)
 
     def problems(self, name: str, renew_days: int = 364) -> tuple[str, ...]:
-        """As kubeboot's own steps see it; `renew_days`: an old one is a problem."""
+        """Return the problems that kubeboot's steps find, including an expiry within `renew_days`."""
         row = ROWS[name]
         certificate, key = (self.pki / f"{row.file}.{kind}" for kind in ("crt", "key"))
         return inspect.problems(
@@ -86,7 +86,9 @@ def machine(tmp_path: Path) -> Machine:
 
 
 @pytest.mark.parametrize("algorithm", ["ECDSA-P256", "RSA-2048"])
-def test_the_last_third_is_renewed_and_nothing_else_changes(tmp_path: Path, algorithm: str) -> None:
+def test_only_certificates_in_the_last_third_of_their_validity_are_renewed(
+    tmp_path: Path, algorithm: str
+) -> None:
     machine = Machine(tmp_path, algorithm)
     young, old = machine.leaf("etcd-peer", 200), machine.leaf("apiserver", 290)
     expired = machine.leaf("front-proxy-client", 400)
@@ -108,7 +110,7 @@ def test_the_last_third_is_renewed_and_nothing_else_changes(tmp_path: Path, algo
 
 
 @pytest.mark.parametrize("name", ["admin", "controller-manager", "scheduler"])
-def test_an_administrators_kubeconfig_keeps_all_else(machine: Machine, name: str) -> None:
+def test_renewing_a_kubeconfig_changes_only_its_certificate(machine: Machine, name: str) -> None:
     pair, other = machine.sign(ADMIN.profile, 300), machine.sign(profiles.Profile("jane"), 1)
     config = kubeconfig.Kubeconfig(
         "k", "https://10.0.0.11:8443", machine.signers["ca"].certificate, "me", pair.certificate, pair.key
@@ -149,7 +151,7 @@ def test_a_kubelets_certificate_is_renewed_once_it_has_expired(
 def test_a_kubelet_whose_certificate_is_lost_gets_another_one(
     machine: Machine, content: bytes | None
 ) -> None:
-    """As after a power loss. Without it no static pod starts."""
+    """A power loss can cause this. No static pod starts without the kubelet's certificate."""
     store = machine.place / "pki"
     machine.settings["KUBEBOOT_RENEWAL_KUBELET"] = str(store / "current.pem")
     (store / "current.pem").symlink_to("client.pem")
@@ -171,7 +173,7 @@ def test_a_kubelet_whose_certificate_is_lost_gets_another_one(
     assert "client.pem is not a readable certificate" in machine.run().stderr
 
 
-def test_without_the_authoritys_key_it_only_warns(machine: Machine) -> None:
+def test_without_the_ca_key_the_script_only_warns(machine: Machine) -> None:
     machine.leaf("apiserver", 290)
     old = machine.leaf("apiserver-kubelet-client", 320.5)
     (machine.pki / "ca.key").unlink()
@@ -182,7 +184,7 @@ def test_without_the_authoritys_key_it_only_warns(machine: Machine) -> None:
     assert (machine.pki / "apiserver-kubelet-client.crt").read_bytes() == old.certificate
 
 
-def test_another_authoritys_certificate_is_left_alone(machine: Machine) -> None:
+def test_a_certificate_of_another_ca_is_left_alone(machine: Machine) -> None:
     foreign = Machine(machine.place / "other").sign(profiles.Profile("x"), 320)
     machine.write("apiserver", foreign)
     assert machine.run().returncode == 0
@@ -203,7 +205,7 @@ def test_a_wrong_key_or_a_damaged_file_is_an_error_and_the_others_are_renewed(ma
     assert machine.problems("front-proxy-client") == machine.problems("scheduler") == ()
 
 
-def test_it_expires_no_later_than_its_authority(machine: Machine) -> None:
+def test_a_renewed_certificate_expires_no_later_than_its_ca(machine: Machine) -> None:
     machine.signers["ca"] = machine.authority(profiles.AUTHORITIES[0], days=600)
     machine.leaf("apiserver", 300)
     assert machine.run().returncode == 0
@@ -215,7 +217,7 @@ def test_it_expires_no_later_than_its_authority(machine: Machine) -> None:
 
 
 def _wrap(machine: Machine, name: str, text: str) -> None:
-    """A command of this name comes first on the script's PATH."""
+    """Put a fake command with this name first on the script's PATH."""
     (machine.place / "bin").mkdir(exist_ok=True)
     (machine.place / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
     (machine.place / "bin" / name).chmod(0o755)
@@ -237,7 +239,7 @@ def test_a_full_disk_leaves_the_old_certificate(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("command", ["cat", "sync", "mv"])
-def test_killed_between_its_writes_it_leaves_a_certificate_that_works(machine: Machine, command: str) -> None:
+def test_a_kill_between_writes_leaves_a_working_certificate(machine: Machine, command: str) -> None:
     old = machine.leaf("apiserver", 300)
     _wrap(
         machine, command, f'case "$*" in *new.crt|*renewing*) kill -9 $PPID;; esac; exec /bin/{command} "$@"'
@@ -256,7 +258,7 @@ def test_killed_between_its_writes_it_leaves_a_certificate_that_works(machine: M
 
 
 def _shift(machine: Machine, days: int, until: str = "false") -> None:
-    """The clock is so many days ahead until a command succeeds."""
+    """Shift the clock ahead by `days` until the command `until` succeeds."""
     shifted = f"echo $(($(/bin/date +%s) + {days} * 86400))"
     _wrap(machine, "date", f'if [ "$*" = +%s ] && ! {until}; then {shifted}; else exec /bin/date "$@"; fi')
 
@@ -266,7 +268,7 @@ def dates(machine: Machine, name: str) -> tuple[datetime.datetime, datetime.date
     return leaf.not_valid_before_utc, leaf.not_valid_after_utc
 
 
-def test_a_certificate_from_the_future_is_replaced_and_ends_no_earlier(machine: Machine) -> None:
+def test_a_certificate_from_the_future_is_replaced_and_keeps_its_expiry_date(machine: Machine) -> None:
     machine.leaf("apiserver", -260)
     kubelet = machine.sign(profiles.kubelet_profile("cp-1"), -260)
     (machine.place / "kubelet.pem").write_bytes(kubelet.certificate + kubelet.key)
@@ -289,7 +291,7 @@ def test_a_clock_that_is_behind_does_not_shorten_a_certificate(machine: Machine)
     assert machine.problems("apiserver", 0) == ()
 
 
-def test_a_shorter_validity_does_not_either(machine: Machine) -> None:
+def test_a_shorter_configured_validity_does_not_shorten_a_certificate(machine: Machine) -> None:
     machine.settings["KUBEBOOT_RENEWAL_VALIDITY"] = str(30 * 86400)
     machine.leaf("apiserver", 300)
     assert machine.run().stdout == ""
@@ -297,7 +299,7 @@ def test_a_shorter_validity_does_not_either(machine: Machine) -> None:
     assert "renewed" in machine.run().stdout
 
 
-def test_it_waits_for_the_time_after_a_boot(machine: Machine) -> None:
+def test_the_script_waits_for_time_synchronization_after_a_boot(machine: Machine) -> None:
     old = machine.leaf("apiserver", 10)
     synchronized = f"test -s {machine.place}/slept"
     state = f"if {synchronized}; then echo NTPSynchronized=yes; else echo NTPSynchronized=no; fi"
@@ -315,7 +317,7 @@ def test_it_waits_for_the_time_after_a_boot(machine: Machine) -> None:
     ("state", "patience"),
     [("NTP=yes; echo NTPSynchronized=no", 0), ("NTP=no; echo NTPSynchronized=no", 10**9)],
 )
-def test_a_machine_that_nobody_tells_the_time_goes_by_its_own(
+def test_a_machine_without_time_synchronization_uses_its_own_clock(
     machine: Machine, state: str, patience: int
 ) -> None:
     machine.leaf("apiserver", 300)
@@ -326,7 +328,7 @@ def test_a_machine_that_nobody_tells_the_time_goes_by_its_own(
     assert machine.problems("apiserver") == ()
 
 
-def test_a_clock_before_the_authoritys_own_start_renews_nothing(machine: Machine) -> None:
+def test_nothing_is_renewed_while_the_clock_is_before_the_validity_of_the_ca(machine: Machine) -> None:
     machine.leaf("apiserver", 10)
     before = (machine.pki / "apiserver.crt").read_bytes()
     _shift(machine, -600)
@@ -339,7 +341,7 @@ def test_a_clock_before_the_authoritys_own_start_renews_nothing(machine: Machine
     assert (machine.pki / "apiserver.crt").read_bytes() == before
 
 
-def test_a_machine_without_a_new_openssl_says_so(machine: Machine) -> None:
+def test_with_an_old_openssl_the_script_recommends_certs_renew(machine: Machine) -> None:
     machine.leaf("apiserver", 300)
     _wrap(machine, "openssl", "echo OpenSSL 1.1.1w")
     done = machine.run()
@@ -347,7 +349,7 @@ def test_a_machine_without_a_new_openssl_says_so(machine: Machine) -> None:
     assert "`kubeboot certs renew` renews them" in done.stderr
 
 
-def test_it_waits_while_kubeboot_works_on_the_machine(machine: Machine) -> None:
+def test_nothing_is_renewed_while_kubeboot_holds_the_machine_lock(machine: Machine) -> None:
     machine.leaf("apiserver", 300)
     with (machine.place / "lock").open("w") as held:
         fcntl.flock(held, fcntl.LOCK_EX)

@@ -1,4 +1,4 @@
-"""What control planes share: its way through the cluster, and onto a machine that may have another."""
+"""Keys shared by control planes: transfer through the cluster, and installation next to existing keys."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def shared() -> dict[str, bytes]:
 GIVEN = shared()
 
 
-def test_what_is_uploaded_comes_down_again_and_goes_after_two_hours() -> None:
+def test_an_upload_can_be_downloaded_and_is_owned_by_a_token_secret() -> None:
     api = FakeApi()
     uploaded_certs.upload(api, GIVEN, KEY, lambda: AT)
     assert uploaded_certs.download(api, KEY) == GIVEN
@@ -72,7 +72,7 @@ def test_a_missing_upload_and_a_forbidden_one_have_the_same_hint() -> None:
 
 
 @pytest.mark.parametrize("step", shared_certs.steps("cp-2", GIVEN), ids=lambda step: step.id)
-def test_each_pair_is_installed_and_taken_back(step: shared_certs.EnsureSharedPair) -> None:
+def test_each_pair_is_installed_and_undone(step: shared_certs.EnsureSharedPair) -> None:
     converges(step, FakeHost("cp-2"))
     assert "PRIVATE" not in repr(step)
 
@@ -95,19 +95,19 @@ def test_a_half_written_pair_is_completed() -> None:
 
 
 @pytest.mark.parametrize("file", ["ca.key", "etcd/ca.key", "sa.key"])
-def test_halves_of_different_pairs_are_noticed(file: str) -> None:
+def test_mismatched_key_pairs_are_detected(file: str) -> None:
     assert shared_certs.mismatched_pairs(GIVEN) == ()
     assert len(shared_certs.mismatched_pairs(GIVEN | {file: shared()[file]})) == 1
 
 
 def joining(given: dict[str, bytes], authority: bytes) -> Mapping[str, bytes]:
-    """What a machine without any gets from the cluster."""
+    """Return the files that a machine without shared certificates downloads from the cluster."""
     api = FakeApi()
     uploaded_certs.upload(api, given, KEY, lambda: AT)
     return cluster_access.obtain_shared_files(api, FakeHost("cp-2"), Secret(KEY), authority, None)
 
 
-def test_a_machine_that_joins_gets_what_the_others_have() -> None:
+def test_a_joining_machine_receives_the_shared_files() -> None:
     assert joining(GIVEN, GIVEN["ca.crt"]) == GIVEN
 
 
@@ -118,13 +118,13 @@ def test_an_upload_of_another_clusters_keys_is_refused_before_anything_is_done(f
     assert raised.value.reason == "KB_OTHER_CLUSTER"
 
 
-def test_an_upload_of_another_cluster_altogether_is_refused() -> None:
+def test_an_upload_entirely_from_another_cluster_is_refused() -> None:
     with pytest.raises(errors.KubebootError, match=r"ca\.crt is a different CA") as raised:
         joining(shared(), GIVEN["ca.crt"])
     assert raised.value.reason == "KB_OTHER_CLUSTER"
 
 
-def test_what_lies_on_the_machine_already_must_be_whole() -> None:
+def test_without_a_certificate_key_the_shared_files_must_already_be_on_the_machine() -> None:
     api, host = FakeApi(), FakeHost("cp-2")
     with pytest.raises(errors.UsageProblem) as raised:
         cluster_access.obtain_shared_files(api, host, None, GIVEN["ca.crt"], None)

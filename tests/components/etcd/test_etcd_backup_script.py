@@ -14,7 +14,7 @@ pytestmark = pytest.mark.sim
 
 
 class ControlPlane(Machine):
-    """Its `age` does not encrypt."""
+    """A control plane with a fake `age` that does not encrypt."""
 
     def __init__(self, place: Path) -> None:
         super().__init__(place)
@@ -48,7 +48,7 @@ def test_the_copy_is_a_backup_with_the_current_keys(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("broken", ["age", "tar", "ca.key"])
-def test_after_a_failure_the_snapshot_stays_and_nothing_leaves(tmp_path: Path, broken: str) -> None:
+def test_after_a_failure_the_snapshot_remains_and_nothing_is_copied(tmp_path: Path, broken: str) -> None:
     machine = ControlPlane(tmp_path)
     machine.tool(broken, "exit 1")
     (machine.pki / broken).unlink(missing_ok=True)

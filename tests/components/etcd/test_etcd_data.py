@@ -1,4 +1,4 @@
-"""etcd's data is looked for before etcd starts, and a machine says which mount is missing."""
+"""etcd's data is checked before etcd starts, and a missing mount is reported by name."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def apply(host: FakeHost, *steps: Step) -> None:
 
 
 def member(*, content: tuple[str, ...] = ("member",), mounts: tuple[Mount, ...] = (DISK,)) -> FakeHost:
-    """A machine whose etcd last ran with the data on DISK."""
+    """Return a machine whose etcd last ran with its data on DISK."""
     host = FakeHost("cp-1")
     for path in ("/srv", "/srv/etcd", *(f"/srv/etcd/{name}" for name in content)):
         host.dirs[path] = Dir()
@@ -52,7 +52,7 @@ def member(*, content: tuple[str, ...] = ("member",), mounts: tuple[Mount, ...] 
     return host
 
 
-def test_the_pod_cannot_start_without_the_file_beside_the_data() -> None:
+def test_the_pod_cannot_start_without_the_marker_file_in_the_data_directory() -> None:
     host = FakeHost("cp-1")
     apply(host, *(FIRST[name] for name in ("etcd/data-dir", "etcd/data-marker", "etcd/manifest")))
     pod = render.load(host.files[MANIFEST].data)["spec"]
@@ -71,14 +71,14 @@ def test_each_step_converges_and_is_undone(name: str) -> None:
     converges(FIRST[name], host)
 
 
-def test_the_watch_starts_and_has_looked_once() -> None:
+def test_the_watch_step_runs_the_data_check_once() -> None:
     host = FakeHost("cp-1")
     apply(host, *(FIRST[f"etcd/data-{name}"] for name in ("script", "service", "path")))
     converges(FIRST["etcd/data-watch"], host)
     assert ("start", data.SERVICE) in host.changes
 
 
-def test_data_that_is_there_is_not_missing() -> None:
+def test_existing_data_is_not_reported_as_missing() -> None:
     host = member()
     host.files[MARKER] = File(b"")
     assert data.find_missing(host) is None
@@ -96,7 +96,7 @@ def test_data_that_is_there_is_not_missing() -> None:
     ],
     ids=["no disk", "an old copy below it", "an empty disk", "another disk"],
 )
-def test_what_is_missing_is_named_and_nothing_is_created_in_its_place(
+def test_missing_data_blocks_the_step_with_the_cause_and_a_hint(
     host: FakeHost, message: str, hint: str
 ) -> None:
     found = FIRST["etcd/data-dir"].check(on(host).view, Values())
@@ -104,7 +104,7 @@ def test_what_is_missing_is_named_and_nothing_is_created_in_its_place(
     assert message in found.message and hint in str(found.hint)
 
 
-def test_a_disk_of_fstab_is_mounted_by_its_directory() -> None:
+def test_the_hint_mounts_a_disk_in_fstab_by_its_mount_point() -> None:
     host = member(mounts=())
     host.write("/etc/fstab", b"# disks\nUUID=1 / ext4\nUUID=2 /srv/etcd ext4 nofail 0 2\n")
     missing = data.find_missing(host)
@@ -113,7 +113,7 @@ def test_a_disk_of_fstab_is_mounted_by_its_directory() -> None:
     )
 
 
-def test_the_removed_link_does_not_make_an_empty_directory_good() -> None:
+def test_an_empty_data_directory_is_refused_even_after_the_link_is_removed() -> None:
     host = member(content=())
     host.remove(data.LINK)
     found = FIRST["etcd/data-dir"].check(on(host).view, Values())
@@ -122,7 +122,7 @@ def test_the_removed_link_does_not_make_an_empty_directory_good() -> None:
     assert isinstance(FIRST["etcd/data-dir"].check(on(host).view, Values()), Drift), "only its mode"
 
 
-def test_a_lost_member_joins_again_with_new_data_but_not_below_its_mount_point() -> None:
+def test_a_lost_member_may_rejoin_on_an_empty_disk_but_not_on_an_unmounted_one() -> None:
     join_again = FURTHER["etcd/data-dir"]
     new_disk = dataclasses.replace(DISK, source="/dev/sdc1")
     assert not isinstance(
@@ -135,7 +135,7 @@ def test_a_lost_member_joins_again_with_new_data_but_not_below_its_mount_point()
 
 
 def earlier() -> FakeHost:
-    """A machine whose etcd runs as an earlier kubeboot has started it."""
+    """Return a machine with the etcd manifest of an earlier kubeboot, without the marker volume."""
     host, step = FakeHost("cp-1"), FIRST["etcd/manifest"]
     assert isinstance(step, stacked_etcd.EnsureEtcd)
     volumes = tuple(volume for volume in step.pod.volumes if volume.path != data.LINK)
@@ -157,7 +157,7 @@ def test_etcd_is_not_restarted_for_the_marker() -> None:
     assert step.check(on(host).view, Values()) == Ok()
 
 
-def test_another_change_brings_the_marker_with_it() -> None:
+def test_another_manifest_change_also_adds_the_marker() -> None:
     host, step = earlier(), FIRST["etcd/manifest"]
     assert isinstance(step, stacked_etcd.EnsureEtcd)
     changed = dataclasses.replace(step, pod=dataclasses.replace(step.pod, image="registry.k8s.io/etcd:2"))
@@ -166,7 +166,7 @@ def test_another_change_brings_the_marker_with_it() -> None:
     assert data.LINK.encode() in host.files[MANIFEST].data
 
 
-def test_a_run_that_was_killed_before_the_first_check_of_the_data_makes_it_next_time() -> None:
+def test_a_rerun_checks_the_data_if_the_run_was_killed_before_the_first_check() -> None:
     host, watch = FakeHost("cp-1"), FIRST["etcd/data-watch"]
     apply(host, *(FIRST[f"etcd/data-{name}"] for name in ("script", "service", "path")))
     host.enable(data.WATCH)

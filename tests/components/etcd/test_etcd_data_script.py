@@ -1,4 +1,4 @@
-"""The script that follows etcd's data, run by a real sh on directories of its own."""
+"""The script that tracks the location of etcd's data, run by a real sh on temporary directories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SCRIPT = Path(__file__).parents[3] / "templates/etcd/data.sh"
 
 
 class Machine:
-    """A machine with data of etcd, as kubeboot has marked it."""
+    """A machine with etcd data that kubeboot has marked."""
 
     def __init__(self, place: Path) -> None:
         self.place, self.data = place, place / "data"
@@ -47,7 +47,7 @@ def machine(tmp_path: Path) -> Machine:
     return Machine(tmp_path)
 
 
-def test_data_that_stays_keeps_one_marker(machine: Machine) -> None:
+def test_unmoved_data_keeps_a_single_marker(machine: Machine) -> None:
     machine.run()
     named = machine.link.readlink()
     machine.run()
@@ -57,11 +57,11 @@ def test_data_that_stays_keeps_one_marker(machine: Machine) -> None:
     assert source and machine.place.is_relative_to(point)
 
 
-def test_the_copy_that_stays_behind_is_not_started_any_more(machine: Machine) -> None:
+def test_the_old_copy_of_moved_data_can_no_longer_be_started(machine: Machine) -> None:
     machine.run()
     old = machine.place / "below the mount point"
     machine.data.rename(old)
-    shutil.copytree(old, machine.data)  # what lies at the path is another directory from here on
+    shutil.copytree(old, machine.data)  # the path now refers to a different directory
     assert machine.link.exists()
     machine.run()
     assert machine.link.exists()
@@ -72,7 +72,7 @@ def test_the_copy_that_stays_behind_is_not_started_any_more(machine: Machine) ->
     assert not machine.link.exists()
 
 
-def test_data_that_returns_to_its_first_disk_leaves_no_second_truth(machine: Machine) -> None:
+def test_moving_data_back_to_its_first_disk_invalidates_the_copy_on_the_second(machine: Machine) -> None:
     machine.run()
     first, second = machine.place / "first", machine.place / "second"
     machine.data.rename(first)
@@ -96,7 +96,9 @@ def test_an_empty_directory_is_not_marked(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize(("program", "text"), [("systemd", "new"), ("etcd", "old")])
-def test_a_new_manifest_waits_until_etcd_starts(machine: Machine, program: str, text: str) -> None:
+def test_a_pending_manifest_is_installed_only_while_etcd_is_not_running(
+    machine: Machine, program: str, text: str
+) -> None:
     machine.starts(program)
     waiting = machine.place / f"etc/etcd-data/{hashlib.sha256(b'old').hexdigest()}.yaml"
     waiting.write_text("new")

@@ -36,7 +36,10 @@ FRAGMENTED, SMALL_SHARE, SMALL_AMOUNT = (200, 10), (1000, 800), (100, 10)
 
 
 def run(place: Path, sizes=(FRAGMENTED,) * 3, leader: int = 1, afterwards: str = "", code: int = 0) -> str:
-    """The members that the machine of member 1 defragments, in order. Process 10 is some pod's etcd."""
+    """Run the script on member 1's machine, and return the defragmented members in order.
+
+    Process 10 is the etcd of an unrelated pod.
+    """
     files = {"leader": f"{leader}", "order": "", "afterwards": afterwards, "member/snap/db": "", "sleep": ""}
     files |= {
         "proc/20/root/bin/etcdctl": ETCDCTL,
@@ -87,7 +90,9 @@ def test_only_the_leader_acts(tmp_path: Path, leader: int) -> None:
 @pytest.mark.parametrize(
     ("afterwards", "code"), [("touch unhealthy", 0), ("echo 2 >leader", 0), ("exit 1", 1)]
 )
-def test_trouble_after_one_member_spares_the_others(tmp_path: Path, afterwards: str, code: int) -> None:
+def test_a_problem_after_one_member_stops_the_defragmentation_of_the_others(
+    tmp_path: Path, afterwards: str, code: int
+) -> None:
     assert run(tmp_path, afterwards=afterwards, code=code) == "2"
 
 

@@ -1,4 +1,4 @@
-"""Joining and leaving etcd, against members in memory: never an unreachable voter, and reruns converge."""
+"""Joining and leaving an in-memory etcd: no voting member is ever unreachable, and reruns converge."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def data(host: FakeHost) -> FakeHost:
 
 
 def of_member(number: int) -> FakeHost:
-    """A machine with the data of this member."""
+    """Return a machine with the data of this member."""
     host = FakeHost("cp-2")
     host.write("/var/lib/etcd/member/wal/0000000000000000-0000000000000000.wal", log_of(number))
     host.write(MANIFEST, manifest("registry.k8s.io/etcd:1").replace(b"cp-1", b"cp-2"))
@@ -81,7 +81,7 @@ def test_the_order_keeps_voters_reachable() -> None:
 
 
 @pytest.mark.parametrize("lost", [False, True])
-def test_a_new_machine_becomes_a_learner_once_though_the_answer_is_lost(lost: bool) -> None:
+def test_a_new_machine_is_added_as_a_learner_once_even_if_the_response_is_lost(lost: bool) -> None:
     etcd = FakeEtcd(member(1))
     etcd.lost = lost
     adds = step("etcd/learner")
@@ -92,7 +92,7 @@ def test_a_new_machine_becomes_a_learner_once_though_the_answer_is_lost(lost: bo
     assert adds.check(on(etcd).view, Values()) == Ok()
 
 
-def test_one_learner_at_a_time_and_the_lock_is_free_while_waiting() -> None:
+def test_only_one_learner_joins_at_a_time_and_the_lock_is_released_while_waiting() -> None:
     etcd = FakeEtcd(member(1), member(3, learner=True))
     assert "cp-3 is joining" in str(step("etcd/turn").check(on(etcd).view, Values()))
     with pytest.raises(TimeoutError):
@@ -109,7 +109,7 @@ def test_a_wiped_machine_replaces_its_own_member() -> None:
     assert etcd.changes == ["remove cp-2", f"add {PEER}"]
 
 
-def test_it_is_not_replaced_where_the_others_would_lose_their_quorum() -> None:
+def test_a_member_is_not_replaced_if_the_others_would_lose_quorum() -> None:
     etcd = FakeEtcd(member(1), member(2), member(3))
     etcd.down = {"cp-2", "cp-3"}
     with pytest.raises(errors.KubebootError) as raised:
@@ -118,7 +118,7 @@ def test_it_is_not_replaced_where_the_others_would_lose_their_quorum() -> None:
 
 
 def moved(number: int, host: str) -> Member:
-    """cp-NUMBER, elsewhere."""
+    """Return the member cp-NUMBER at a different address."""
     found = member(number)
     return dataclasses.replace(
         found, peer_urls=(f"https://{host}:2380",), client_urls=(f"https://{host}:2379",)
@@ -145,13 +145,13 @@ def test_another_machine_of_the_same_name_is_left_alone() -> None:
 def test_two_machines_of_one_name_that_join_at_once_do_not_replace_each_other(learner: bool) -> None:
     etcd, adds = FakeEtcd(member(1)), step("etcd/learner")
     assert isinstance(adds.check(on(etcd).view, Values()), Drift)
-    etcd.found.append(dataclasses.replace(moved(2, "192.0.2.99"), learner=learner))  # it has come meanwhile
+    etcd.found.append(dataclasses.replace(moved(2, "192.0.2.99"), learner=learner))  # joined after the check
     with pytest.raises(errors.KubebootError) as raised:
         adds.apply(on(etcd), Values())
     assert (raised.value.reason, etcd.changes, etcd.held) == ("KB_NODE_NAME_TAKEN", [], 0)
 
 
-def test_who_keeps_etcd_from_taking_anybody_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_names_the_unresponsive_member_that_blocks_a_join(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "kubeboot.kube.etcd.etcd_api.retry_until_applied.__defaults__", (0.0, lambda seconds: None)
     )
@@ -162,7 +162,7 @@ def test_who_keeps_etcd_from_taking_anybody_is_named(monkeypatch: pytest.MonkeyP
     assert (raised.value.reason, etcd.changes, etcd.held) == ("KB_ETCD_UNHEALTHY", [], 0)
 
 
-def test_a_learner_in_the_way_is_named_by_what_node_remove_takes() -> None:
+def test_the_hint_for_a_blocking_learner_is_a_working_node_remove_command() -> None:
     turn = learner.NoOtherLearner(NODE.address)
     for started, whom in ((True, "cp-3"), (False, "192.0.2.13")):
         etcd = FakeEtcd(member(1), member(3, learner=True, started=started))
@@ -206,7 +206,7 @@ def test_a_learner_is_promoted_when_it_is_in_sync(lost: bool, monkeypatch: pytes
 
 
 def reads(status: int) -> FakeHost:
-    """Its etcd's metrics port says so."""
+    """Return a machine whose etcd metrics port responds with this status."""
     host = FakeHost("cp-2")
     host.dialers["127.0.0.1", 2381] = lambda: said_ready(status)
     return host
@@ -222,15 +222,17 @@ def reads(status: int) -> FakeHost:
         (member(3), reads(200), "no longer has a member for this machine"),
     ],
 )
-def test_a_learner_takes_part_before_it_may_vote(learner: Member, host: FakeHost, last: str | None) -> None:
-    """One that was in sync and has died since is in sync to etcd: it must not become a voter."""
+def test_a_learner_must_be_ready_before_it_is_promoted(
+    learner: Member, host: FakeHost, last: str | None
+) -> None:
+    """etcd still considers a learner in sync if it died after catching up. It must not become a voter."""
     settled = step("etcd/started").settle
     assert settled is not None
     seen = settled.unmet_reason(on(FakeEtcd(member(1), learner), host).view, Values())
     assert seen is None if last is None else last in str(seen)
 
 
-def test_the_member_serves_when_its_clients_are_answered() -> None:
+def test_the_member_counts_as_serving_when_it_responds_to_clients() -> None:
     etcd, settled = FakeEtcd(member(1), member(2)), step("etcd/serves").settle
     etcd.down = {"cp-2"}
     assert settled is not None and settled.unmet_reason(on(etcd).view, Values()) == "connection refused"
@@ -260,7 +262,7 @@ def test_leaving_never_breaks_the_quorum(count: int, down: tuple[int, ...], goes
             leave("cp-2").apply(on(etcd), Values())
 
 
-def test_the_last_member_stays_and_who_is_none_has_left() -> None:
+def test_leaving_does_nothing_for_the_last_member_or_a_non_member() -> None:
     assert leave("cp-1").check(on(FakeEtcd(member(1))).view, Values()) == Ok()
     assert leave("cp-9", "192.0.2.12").check(on(FakeEtcd(member(1), member(2))).view, Values()) == Ok()
 
@@ -272,7 +274,7 @@ def test_a_dead_machines_member_is_found_by_its_name() -> None:
     assert etcd.changes == ["remove cp-3"]
 
 
-def test_an_etcd_that_does_not_answer_is_not_left_behind_silently() -> None:
+def test_leaving_is_blocked_when_etcd_does_not_respond() -> None:
     found = leave("cp-2").check(Target(FakeHost("cp-2"), NoApi()).view, Values())
     assert isinstance(found, Blocked) and "--force" in str(found.hint)
 
@@ -299,14 +301,14 @@ def test_a_new_machine_does_not_remove_the_member_whose_address_it_has() -> None
     assert etcd.changes == []
 
 
-def test_data_says_whose_they_are_whoever_has_the_name_by_now() -> None:
+def test_data_is_matched_to_a_member_by_id_and_not_by_name() -> None:
     """cp-2 was removed while it was off, and another machine has its name and its address."""
     successor = dataclasses.replace(member(2), id="22")
     found = step("etcd/learner").check(on(FakeEtcd(member(1), successor), of_member(2)).view, Values())
     assert isinstance(found, Blocked) and found.reason == "KB_ETCD_REMOVED"
 
 
-def test_a_copy_of_a_member_that_runs_is_not_started() -> None:
+def test_a_copy_of_a_running_member_is_not_started() -> None:
     etcd = FakeEtcd(member(1), moved(2, "192.0.2.99"), member(3))
     found = step("etcd/learner").check(on(etcd, of_member(2)).view, Values())
     assert isinstance(found, Blocked) and "copy of the data of cp-2" in found.message
@@ -316,15 +318,15 @@ def test_a_copy_of_a_member_that_runs_is_not_started() -> None:
     assert isinstance(found, Drift), "it has both addresses"
 
 
-def test_a_member_that_serves_here_already_is_no_copy() -> None:
-    """A run was killed, or etcd was recovered, before the others' list had the new address."""
+def test_a_member_that_already_serves_on_this_machine_is_not_treated_as_a_copy() -> None:
+    """A run was killed, or etcd was recovered, before the member list had the new address."""
     here = dataclasses.replace(member(2), peer_urls=("https://192.0.2.99:2380",))
     found = step("etcd/learner").check(on(FakeEtcd(here), of_member(2)).view, Values())
     assert isinstance(found, Drift) and "https://192.0.2.99:2380 → https://192.0.2.12:2380" in found.summary
 
 
 @pytest.mark.parametrize("has_data", [True, False])
-def test_machines_that_have_exchanged_their_addresses_take_nothing_from_each_other(has_data: bool) -> None:
+def test_machines_that_swapped_addresses_do_not_change_each_others_members(has_data: bool) -> None:
     etcd = FakeEtcd(member(1), moved(2, "192.0.2.13"), moved(3, "192.0.2.12"), member(4), member(5))
     etcd.down = {"cp-2", "cp-3"}
     target = on(etcd, of_member(2) if has_data else None)

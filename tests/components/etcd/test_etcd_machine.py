@@ -1,4 +1,4 @@
-"""etcd on machines of its own: what such a machine has and has not, and what it hands out."""
+"""Dedicated etcd machines: what is installed on them, and the credentials that they export."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ JOINING = etcd_plans.plan(SPEC, NODE, FakeSource(), INVITED)
 
 
 @pytest.mark.parametrize("plan", [FIRST, JOINING], ids=["first", "joining"])
-def test_it_has_etcd_and_nothing_of_a_node(plan: Plan) -> None:
+def test_the_plan_installs_etcd_and_no_node_components(plan: Plan) -> None:
     found = ids(plan)
     assert {"pki/etcd-ca", "pki/etcd-server", "pki/etcd-peer", "etcd/manifest", "etcd/ready"} <= found
     rooms = {step.split("/")[0] for step in found}
@@ -74,14 +74,14 @@ def test_it_has_etcd_and_nothing_of_a_node(plan: Plan) -> None:
     }
 
 
-def test_the_others_are_told_when_little_can_go_wrong() -> None:
+def test_the_learner_is_added_only_after_the_machine_is_prepared() -> None:
     told = before(JOINING, "etcd/learner")
     assert {"images/etcd", "runtime/service", "pki/etcd-peer", "kubelet/binary", "etcd/description"} <= told
     assert "kubelet/service" not in told
     assert {"kubelet/service", "etcd/learner"} <= before(JOINING, "etcd/promoted")
 
 
-def test_its_kubelet_belongs_to_nobody() -> None:
+def test_the_kubelet_runs_in_standalone_mode() -> None:
     found = standalone.config(NODE)
     assert found["authentication"] == {"anonymous": {"enabled": False}, "webhook": {"enabled": False}}
     assert not found["enableServer"] and found["staticPodPath"] == "/etc/kubernetes/manifests"
@@ -99,13 +99,13 @@ def a_machine(**command: str) -> FakeHost:
     return host
 
 
-def test_what_its_machines_have_alike_is_written_down_and_read_again() -> None:
+def test_the_shared_etcd_settings_are_stored_and_read_back() -> None:
     found = etcd_machine.read_description(a_machine())
     assert found is not None and found.etcd == SPEC.etcd
     assert etcd_machine.read_description(FakeHost()) is None and not is_etcd_machine(FakeHost())
 
 
-def test_where_the_others_were_is_known_without_etcd() -> None:
+def test_the_initial_peers_are_read_from_the_manifest_without_etcd() -> None:
     cluster = "etcd-1=https://192.0.2.11:2380,etcd-2=https://192.0.2.12:2380"
     assert etcd_machine.initial_peers(a_machine(initial_cluster=cluster)) == ("192.0.2.11", "192.0.2.12")
     assert etcd_machine.initial_peers(FakeHost()) == ()
@@ -118,7 +118,7 @@ def etcd() -> FakeEtcd:
         yield found
 
 
-def test_control_planes_get_a_certificate_of_their_own_and_not_the_authority(etcd: FakeEtcd) -> None:
+def test_control_planes_get_a_client_certificate_and_not_the_ca_key(etcd: FakeEtcd) -> None:
     found = etcd_member.export(a_machine(), for_members=False)
     assert isinstance(found, EtcdAccess)
     assert found.endpoints == ("https://192.0.2.11:2379", "https://192.0.2.12:2379")
@@ -129,19 +129,19 @@ def test_control_planes_get_a_certificate_of_their_own_and_not_the_authority(etc
     assert CA.key not in etcd_access.encode(found)
 
 
-def test_members_get_the_authority_and_what_they_have_alike(etcd: FakeEtcd) -> None:
+def test_members_get_the_ca_and_the_shared_settings(etcd: FakeEtcd) -> None:
     found = etcd_member.export(a_machine(), for_members=True)
     assert isinstance(found, EtcdInvitation)
     assert (found.authority, found.key, found.spec.etcd) == (CA.certificate, CA.key, SPEC.etcd)
 
 
-def test_another_machine_hands_out_nothing() -> None:
+def test_export_is_refused_on_a_machine_that_is_not_a_dedicated_etcd_machine() -> None:
     with pytest.raises(errors.PreflightFailed) as raised:
         etcd_member.export(FakeHost(), for_members=True)
     assert raised.value.reason == "KB_NO_ETCD_MACHINE"
 
 
-def test_it_leaves_etcd_before_it_is_reset() -> None:
+def test_the_machine_leaves_etcd_before_it_is_reset() -> None:
     host = a_machine(initial_cluster="etcd-1=https://192.0.2.11:2380")
     host.write("/data/etcd/member/wal", b"")
     found = leave_cluster.plan_leaving(host)
@@ -149,17 +149,17 @@ def test_it_leaves_etcd_before_it_is_reset() -> None:
     assert isinstance(found.steps[0], LeaveEtcd) and not found.steps[0].machine.name
 
 
-def test_before_etcd_has_begun_there_is_nothing_to_leave() -> None:
+def test_there_is_nothing_to_leave_before_etcd_has_started() -> None:
     assert leave_cluster.plan_leaving(a_machine()).steps == ()
 
 
-def test_a_joined_machine_keeps_its_certificates_names() -> None:
+def test_the_server_certificate_of_a_joining_machine_has_its_names_and_usages() -> None:
     step = next(step for step in JOINING.steps if step.id == "pki/etcd-server")
     assert set(step.profile.names) >= {"etcd-2", "192.0.2.12", "localhost"}  # type: ignore[attr-defined]
     assert step.profile.usages == profiles.SERVER_AND_CLIENT  # type: ignore[attr-defined]
 
 
-def test_the_file_is_for_its_owner_alone(tmp_path: pathlib.Path, etcd: FakeEtcd) -> None:
+def test_the_exported_file_is_readable_only_by_its_owner(tmp_path: pathlib.Path, etcd: FakeEtcd) -> None:
     path = tmp_path / "etcd.join"
     path.write_bytes(b"old")
     path.chmod(0o644)
@@ -170,7 +170,7 @@ def test_the_file_is_for_its_owner_alone(tmp_path: pathlib.Path, etcd: FakeEtcd)
     assert etcd_access.load_invitation(path.read_bytes(), "f").key == CA.key
 
 
-def test_a_machine_joins_by_a_file_and_by_nothing_else(tmp_path: pathlib.Path) -> None:
+def test_etcd_join_requires_a_file_exported_for_members(tmp_path: pathlib.Path) -> None:
     path = tmp_path / "f"
     path.write_bytes(etcd_access.encode(EtcdAccess(("https://a:2379",), b"a", b"b", b"c")))
     ran = run("etcd", "join", str(path))
@@ -178,7 +178,9 @@ def test_a_machine_joins_by_a_file_and_by_nothing_else(tmp_path: pathlib.Path) -
     assert run("etcd", "join", str(tmp_path / "none")).code == 2
 
 
-def test_what_comes_next_is_said(tmp_path: pathlib.Path) -> None:
+def test_etcd_join_and_init_report_the_member_count_and_join_prints_the_next_step(
+    tmp_path: pathlib.Path,
+) -> None:
     path = tmp_path / "f"
     path.write_bytes(etcd_access.encode(INVITED))
     done = EtcdMachineResult(3, 40, 1.0, "etcd-2", 3)
@@ -190,7 +192,7 @@ def test_what_comes_next_is_said(tmp_path: pathlib.Path) -> None:
     assert asked.call_args_list[1].args[0].invitation is None and '"etcdMembers": 3' in data
 
 
-def test_a_machine_of_etcds_own_uses_no_other_etcd(tmp_path: pathlib.Path) -> None:
+def test_a_dedicated_etcd_machine_rejects_an_external_etcd_configuration(tmp_path: pathlib.Path) -> None:
     path = tmp_path / "c.yaml"
     path.write_text(
         "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\netcd: {external: {endpoints: ['https://a:2379']}}\n"

@@ -1,4 +1,4 @@
-"""Nodes over a restore: machines that joined since the snapshot keep theirs, with their pod ranges."""
+"""Nodes across a restore: machines that joined after the snapshot keep their Nodes and pod CIDRs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MINIONS = "/registry/minions/"
 
 
 def a_cluster(**ranges: str) -> StoredCluster:
-    """Its Nodes with the third number of their pod ranges."""
+    """Return a stored cluster. Each argument maps a Node name to the third octet of its pod CIDR."""
     nodes = {name: stored.node(name, f"10.244.{number}.0/24") for name, number in ranges.items()}
     return StoredCluster("/registry/", "7f3a", nodes=nodes)
 
@@ -49,7 +49,7 @@ def test_machines_keep_their_nodes(
     }
 
 
-def test_they_are_in_etcd_before_an_api_server_is() -> None:
+def test_kept_nodes_are_written_to_etcd_before_an_api_server_starts() -> None:
     host, etcd = FakeHost(), FakeEtcd()
     etcd.values = {f"{MINIONS}cp": b"a", f"{MINIONS}removed": b"b", "/registry/pods/x": b"c"}
     step = KeepNodes(id="n", title="n", on="cp-1", nodes={f"{MINIONS}w1": b"w", f"{MINIONS}removed": None})

@@ -1,4 +1,4 @@
-"""A joining etcd gets its data before the kubelet starts it, and what runs for that has ended then."""
+"""A temporary container copies a joining member's data, and exits before the kubelet starts etcd."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def on(host: FakeHost) -> Target:
 
 
 def a_machine() -> FakeHost:
-    """etcd's manifest is written, and nothing runs."""
+    """Return a machine on which the etcd manifest is written and nothing is running."""
     host, vals = FakeHost("cp-2"), Values()
     for path in ("/var/lib/etcd", f"{PKI}/etcd"):
         host.mkdir(path)
@@ -61,17 +61,17 @@ def look(host: FakeHost) -> str | None:
 
 
 def takes_part(host: FakeHost, status: int) -> None:
-    """What etcd's metrics port answers."""
+    """Set the status with which etcd's metrics port responds."""
     host.dialers["127.0.0.1", METRICS_PORT] = lambda: said_ready(status)
 
 
-def test_the_kubelet_comes_after_both_and_neither_is_where_etcd_runs_elsewhere() -> None:
+def test_the_kubelet_waits_for_both_copy_steps_unless_etcd_is_external() -> None:
     assert joining_member.before_kubelet(ClusterSpec()) == {"etcd/manifest", "etcd/copy", "etcd/copied"}
     assert STEPS["etcd/copied"].after == {"etcd/copy"}, "it ends one that has failed to copy, too"
     assert joining_member.before_kubelet(ELSEWHERE) == frozenset()
 
 
-def test_what_the_manifest_says_runs_until_it_takes_part_and_leaves_nothing() -> None:
+def test_the_copy_runs_the_manifests_command_until_etcd_is_ready_and_is_cleaned_up() -> None:
     host = a_machine()
     before = host.snapshot()
     assert isinstance(COPY.check(on(host).view, Values()), Drift)
@@ -91,7 +91,7 @@ def test_what_the_manifest_says_runs_until_it_takes_part_and_leaves_nothing() ->
     assert (host.snapshot(), host.stat(prefill.LOG)) == (before, None)
 
 
-def test_it_sees_what_the_pod_s_volumes_are() -> None:
+def test_the_copy_container_mounts_the_volumes_of_the_pod() -> None:
     made = prefill.copy_container(a_machine(), MANIFEST)
     assert made is not None and made.image == "registry.k8s.io/etcd:1"
     assert made.mounts == (
@@ -110,7 +110,7 @@ def kubelet_runs(host: FakeHost) -> None:
 
 
 def wants(container: dict[str, Any], pod: dict[str, Any]) -> Callable[[FakeHost], None]:
-    """Its manifest is patched so."""
+    """Return a function that patches the etcd manifest with these fields."""
 
     def change(host: FakeHost) -> None:
         found = render.load(host.files[MANIFEST].data)
@@ -140,19 +140,19 @@ LEFT = {
 
 
 @pytest.mark.parametrize("which", LEFT)
-def test_the_rest_is_left_to_the_kubelet(which: str) -> None:
+def test_the_copy_is_skipped_in_cases_that_are_left_to_the_kubelet(which: str) -> None:
     host = a_machine()
     LEFT[which](host)
     assert COPY.check(on(host).view, Values()) == Ok()
     assert look(host) is None
 
 
-def test_a_dry_run_tells_of_it_before_there_is_a_manifest() -> None:
+def test_a_dry_run_reports_the_copy_before_the_manifest_exists() -> None:
     assert isinstance(COPY.check(on(FakeHost("cp-2")).view, Values()), Drift)
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_what_a_killed_run_left_is_waited_for_while_it_runs_and_ended(running: bool) -> None:
+def test_the_container_of_a_killed_run_is_awaited_while_it_runs_and_then_removed(running: bool) -> None:
     host = a_machine()
     COPY.apply(on(host), Values())
     has_data(host)
@@ -165,7 +165,7 @@ def test_what_a_killed_run_left_is_waited_for_while_it_runs_and_ended(running: b
     assert (host.containers(), look(host)) == ((), None)
 
 
-def test_its_last_words_explain_why_it_has_nothing() -> None:
+def test_a_failed_copy_is_explained_with_the_last_log_lines() -> None:
     host = a_machine()
     COPY.apply(on(host), Values())
     takes_part(host, 503)
@@ -175,7 +175,7 @@ def test_its_last_words_explain_why_it_has_nothing() -> None:
     assert COPY.settle.explain(on(host).view).splitlines() == ["etcd:", *(f"line {n}" for n in range(12, 20))]
 
 
-def test_a_reset_finds_the_container_of_a_run_that_died() -> None:
+def test_a_reset_removes_the_container_of_a_killed_run() -> None:
     host = a_machine()
     host.write("/etc/systemd/system/containerd.service", b"[Service]\nExecStart=/bin/true\n")
     host.daemon_reload()

@@ -1,4 +1,4 @@
-"""Restoring and recovering etcd: killed at every change of every step, a rerun ends as a clean run does."""
+"""etcd restore and recovery: after a kill at any change, a rerun reaches the same state as a clean run."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ plan_restore = functools.partial(etcd_plans.plan_restore, revision_bump=1000)
 
 
 class Repaired(FakeEtcd):
-    """etcd as its manifest and its data on the machine make it; of three members two are gone."""
+    """A fake etcd that follows the machine's manifest and data. Two of its three members are lost."""
 
     def __init__(self, host: FakeHost, *members: Member, quorum: bool = False) -> None:
         super().__init__(*members)
@@ -76,7 +76,7 @@ class Repaired(FakeEtcd):
 
 
 class Machine(FakeHost):
-    """A control plane whose kubelet ends pods without a manifest."""
+    """A control plane whose kubelet stops the pods that have no manifest."""
 
     def __init__(self, pods: tuple[str, ...] = PODS) -> None:
         super().__init__("cp-1")
@@ -140,7 +140,7 @@ class Scene:
 
 
 def quiet(event: Event) -> None:
-    """Nobody listens."""
+    """Discard the event."""
 
 
 def mine(pods: tuple[str, ...] = PODS) -> LocalMember:
@@ -158,7 +158,7 @@ def plan(verb: str, pods: tuple[str, ...] = PODS, *, led: bool = True) -> Plan:
 
 
 def places(verb: str) -> list[Place]:
-    """Every place that a clean run passes."""
+    """Return every failpoint that a clean run passes."""
     recorder = Recorder()
     Scene(plan(verb), quorum=verb == "restore").run(FailpointCallback(recorder))
     return recorder.places
@@ -169,14 +169,14 @@ def verb(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def test_the_manifest_says_who_this_machine_is_to_etcd() -> None:
+def test_the_local_member_is_identified_from_the_manifest() -> None:
     found = mine()
     assert (found.name, found.address, found.data_dir) == ("cp-1", "192.0.2.11", DATA)
     assert (found.image, found.database) == ("registry.k8s.io/etcd:1", DB)
     assert local_member.find_member(FakeHost("worker-1")) is None
 
 
-def test_a_clean_run_leaves_what_ran_before_and_the_old_data(verb: str) -> None:
+def test_a_clean_run_preserves_the_manifests_and_keeps_the_old_data(verb: str) -> None:
     scene = Scene(plan(verb), quorum=verb == "restore")
     before = {path: file for path, file in scene.host.files.items() if "/manifests/" in path}
     scene.run()
@@ -189,7 +189,7 @@ def test_a_clean_run_leaves_what_ran_before_and_the_old_data(verb: str) -> None:
     assert found == OLD if verb == "recover" else found.endswith(SNAPSHOT)
 
 
-def test_killed_at_every_change_a_rerun_converges(verb: str) -> None:
+def test_a_rerun_converges_after_a_kill_at_any_change(verb: str) -> None:
     clean = Scene(plan(verb), quorum=verb == "restore")
     clean.run()
     found = places(verb)
@@ -210,7 +210,7 @@ def answers(etcd: FakeEtcd) -> bool:
     return False
 
 
-def test_on_etcds_own_machine_no_api_is_waited_for(verb: str) -> None:
+def test_a_dedicated_etcd_machine_does_not_wait_for_an_api_server(verb: str) -> None:
     alone = ("etcd",)
     scene = Scene(plan(verb, alone), quorum=verb == "restore", pods=alone)
     scene.api.unavailable = "there is no API server yet"
@@ -220,7 +220,7 @@ def test_on_etcds_own_machine_no_api_is_waited_for(verb: str) -> None:
     assert set(scene.plan.roles.values()) == {"etcd"}
 
 
-def test_a_dry_run_shows_the_whole_way_and_changes_nothing(verb: str) -> None:
+def test_a_dry_run_shows_all_steps_and_changes_nothing(verb: str) -> None:
     scene = Scene(plan(verb), quorum=verb == "restore")
     scene.api.unavailable = "connection refused"
     said: list[Event] = []
@@ -240,35 +240,35 @@ def test_recovering_moves_the_endpoint_off_a_lost_machine() -> None:
     assert "192.0.2.11:8443" in str(info["data"]) and "192.0.2.12" not in str(info["data"])
 
 
-def test_restoring_takes_the_others_out_first_while_they_can_be_told() -> None:
+def test_a_restore_first_removes_the_other_members_while_etcd_has_quorum() -> None:
     scene = Scene(plan("restore"), quorum=True)
     scene.etcd.down = {"cp-3"}
     scene.run()
     assert scene.etcd.changes == ["remove cp-3", "remove cp-2"]
 
 
-def test_an_etcd_that_had_a_leader_is_not_left_with_the_others_when_it_has_none_for_a_moment() -> None:
+def test_a_restore_fails_without_changes_if_etcd_loses_its_leader_after_planning() -> None:
     scene = Scene(plan("restore"), quorum=False)
     with pytest.raises(errors.KubebootError, match="no leader"):
         scene.run()
     assert scene.host.read(DB) == OLD and scene.host.stat(REPAIR_DIR) is None
 
 
-def test_the_flag_is_in_no_manifest_that_is_kept() -> None:
+def test_with_force_flag_appends_only_the_force_new_cluster_flag() -> None:
     text = local_member.with_force_flag(MANIFEST)
     words = render.load(text)["spec"]["containers"][0]["command"]
     assert words[:-1] == list(POD.command) and words[-1] == FORCE_FLAG
 
 
 @pytest.mark.parametrize("name", ["recover/stopped", "recover/copy"])
-def test_what_comes_before_the_data_is_touched_can_be_taken_back(name: str) -> None:
+def test_the_steps_before_the_data_is_modified_can_be_undone(name: str) -> None:
     converges(next(step for step in plan("recover").steps if step.id == name), Machine())
 
 
 @pytest.mark.parametrize(
     ("step", "free"), [("restore/data", 1 << 20), ("recover/copy", 5)], ids=lambda value: str(value)
 )
-def test_a_disk_that_is_too_small_stops_it_before_the_data_is_touched(step: str, free: int) -> None:
+def test_insufficient_disk_space_blocks_the_repair_before_the_data_is_modified(step: str, free: int) -> None:
     scene = Scene(plan(step.partition("/")[0]))
     scene.host.free = free
     found = next(one for one in scene.plan.steps if one.id == step)
@@ -276,7 +276,7 @@ def test_a_disk_that_is_too_small_stops_it_before_the_data_is_touched(step: str,
     assert isinstance(answer, Blocked) and answer.reason == "KB_DISK"
 
 
-def test_a_snapshot_that_went_away_is_named() -> None:
+def test_a_snapshot_that_disappeared_is_named_in_the_error() -> None:
     scene = Scene(plan("restore", led=False))
     del scene.host.files["/backup/etcd.db"]
     with pytest.raises(errors.KubebootError, match=r"/backup/etcd\.db"):
@@ -284,7 +284,7 @@ def test_a_snapshot_that_went_away_is_named() -> None:
     assert scene.host.read(DB) == OLD
 
 
-def test_where_there_was_no_data_a_snapshot_still_becomes_some() -> None:
+def test_a_snapshot_is_restored_on_a_machine_without_data() -> None:
     note = dataclasses.replace(RESTORE, had_data=False)
     scene = Scene(plan_restore("cp-1", mine(), note, "token", has_leader=False))
     scene.host.remove_tree(f"{DATA}/member")
@@ -293,7 +293,7 @@ def test_where_there_was_no_data_a_snapshot_still_becomes_some() -> None:
     assert scene.host.stat(note.kept) is None
 
 
-def test_etcd_is_not_alone_while_the_flag_still_runs() -> None:
+def test_recovery_is_incomplete_while_etcd_still_runs_with_force_new_cluster() -> None:
     scene = Scene(plan("recover"))
     scene.host.files[POD.path] = File(local_member.with_force_flag(MANIFEST), 0o600)
     scene.host.process_table[9] = Process(9, "etcd", "", ("etcd", FORCE_FLAG))
@@ -302,21 +302,21 @@ def test_etcd_is_not_alone_while_the_flag_still_runs() -> None:
     assert repair.SingleMember("cp-1", "cp-1", forced=True).unmet_reason(see, Values()) is None
 
 
-def test_a_note_survives_the_disk() -> None:
+def test_a_repair_note_is_read_back_from_disk_unchanged() -> None:
     host = FakeHost("cp-1")
     assert local_member.read_note(host) is None
     host.write(NOTE_FILE, RESTORE.encode())
     assert local_member.read_note(host) == RESTORE
 
 
-# On a machine that the snapshot does not know.
+# Restoring on a machine that is not in the snapshot.
 
 ELSEWHERE = ClusterSpec(control_plane_endpoint="192.0.2.99:8443")
 """The cluster of the snapshot, whose only control plane is lost."""
 
 
 def new_machine() -> Scene:
-    """`kubeboot init` was run on it, and its kubelet has the Node of that cluster."""
+    """Return a machine after `kubeboot init`, whose kubelet has the Node of that new cluster."""
     settings = NodeSettings(
         "cp-1", "192.0.2.11", "control_plane", taints=(node_settings.CONTROL_PLANE_TAINT,)
     )
@@ -341,7 +341,7 @@ def new_machine() -> Scene:
     return scene
 
 
-def test_a_machine_that_the_snapshot_does_not_know_is_the_clusters_endpoint_and_node() -> None:
+def test_a_machine_that_is_not_in_the_snapshot_becomes_the_endpoint_and_a_node() -> None:
     scene = new_machine()
     scene.run()
     for name, namespace in (("cluster-info", "kube-public"), ("kubeadm-config", "kube-system"),
@@ -354,7 +354,7 @@ def test_a_machine_that_the_snapshot_does_not_know_is_the_clusters_endpoint_and_
     assert scene.etcd.values == {f"{MINIONS}worker-1": b"w"}
 
 
-def test_an_endpoint_that_is_a_name_stays() -> None:
+def test_an_endpoint_that_is_a_dns_name_is_kept() -> None:
     named = ClusterSpec(control_plane_endpoint="api.example.org:6443")
     restored = etcd_plans.RestoredControlPlane(
         None, named, NodeSettings("cp-1", "192.0.2.11", "control_plane"), b"", frozenset({"192.0.2.99"})
@@ -364,7 +364,7 @@ def test_an_endpoint_that_is_a_name_stays() -> None:
     assert "api.example.org:6443" in str(vars(config)["obj"])
 
 
-def test_the_key_of_the_snapshots_secrets_is_there_before_the_api_server_starts() -> None:
+def test_the_snapshots_encryption_key_is_installed_before_the_api_server_starts() -> None:
     now, before = (shared_certs.new_encryption_config(name) for name in ("key-7", "key1"))
     keys = Use(KeyPair(b"", now), (KeyPair(b"", before),))
     scene = Scene(
@@ -393,8 +393,8 @@ def test_the_manifests_of_a_machine_that_has_moved_get_its_current_address() -> 
     assert found is not None and found == found.at("192.0.2.61")
 
 
-def test_a_manifest_that_waits_for_etcds_next_start_is_the_one_that_comes_back() -> None:
-    """As on a machine of an earlier kubeboot, after today's `init`."""
+def test_a_pending_etcd_manifest_is_installed_when_etcd_restarts() -> None:
+    """This occurs on a machine set up by an earlier kubeboot, after the current version has run `init`."""
     host, new = FakeHost("cp-1"), MANIFEST + b"# with the marker\n"
     host.write(local_member.manifest_path("etcd"), MANIFEST)
     waiting = data.waiting_manifest(host)
@@ -419,8 +419,10 @@ def test_a_second_restore_continues_above_all_revisions_since_the_first(clock: f
     assert saved + repair.revision_bump(saved, seen if has_data else 300, clock) > seen
 
 
-def test_pods_that_the_kubelet_keeps_are_ended_while_it_is_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Since its start it has reached no API server."""
+def test_pods_that_the_kubelet_does_not_stop_are_terminated_while_it_is_stopped(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The kubelet has not reached an API server since it started."""
     monkeypatch.setattr(repair, "PATIENCE", 0.0)
     host = FakeHost("cp-1")
     host.systemd.units[KUBELET_UNIT] = Unit(KUBELET_UNIT, loaded=True, active="active", pid=9)

@@ -1,4 +1,4 @@
-"""The script of etcd's snapshots, run by a real sh with a ctr, curl, clock and disk that a test sets."""
+"""The etcd snapshot script, run by a real sh with a fake ctr, curl, clock and disk."""
 
 from __future__ import annotations
 
@@ -51,16 +51,16 @@ exec /bin/date -u -d "@$(cat {place}/now)" "$2"
 """
 SAVE = 'cp {place}/data "$file"; touch -d @{revision} "$file"'
 CHECK = """echo '{"hash":1,"revision":'"$(stat -c %Y "$file")"',"totalKey":3}'"""
-"""The time of a file stands for its revision."""
+"""A file's modification time represents its revision."""
 SAVED = b"data\n"
 SHOP, YOUNGER = "5f0c1e9a-3f5b-4f7e-9a55-0d6a1c2b3e4f", "12345678-3f5b-4f7e-9a55-0d6a1c2b3e4f"
-"""Clusters, by their uids."""
+"""The UIDs of two clusters."""
 OTHER = "99999999-3f5b-4f7e-9a55-0d6a1c2b3e4f"
 SECRET = 'wJalr/"X\\Utn+FEMI'
 
 
 class Machine:
-    """A machine with a member of etcd."""
+    """A machine with an etcd member."""
 
     def __init__(self, place: Path) -> None:
         self.place, self.now, self.node, self.shell = place, NOON, NODE, "/bin/sh"
@@ -89,7 +89,7 @@ class Machine:
         self.tool("ctr", CTR.format(place=self.place, save=words, check=check))
 
     def holds(self, uid: str) -> None:
-        """Its etcd has the data of this cluster."""
+        """Give the machine's etcd the data of the cluster with this UID."""
         for path in ("data", "etcd/member/snap/db"):
             (self.place / path).write_bytes(database(uid))
 
@@ -112,7 +112,7 @@ class Machine:
         )  # fmt: skip
 
     def run(self, after: int = DAY // 2, code: int = 0, **settings: object) -> str:
-        """What it says; `after`: seconds since the last run."""
+        """Run the script `after` seconds after the last run. Return stdout, or stderr on failure."""
         self.now += after
         process = self.start(**settings)
         out, err = process.communicate(timeout=60)
@@ -129,13 +129,13 @@ class Machine:
 
 
 def database(uid: str) -> bytes:
-    """Pages of a database with two revisions of the Namespace kube-system, behind another one."""
+    """Return database pages with another Namespace followed by two revisions of kube-system."""
     own = _entry("kube-system", uid)
     return b"".join((bytes(5000), _entry("kube-system-2", OTHER), own, bytes(5000), own))
 
 
 def _entry(name: str, uid: str) -> bytes:
-    """A Namespace as API servers write it, with its empty fields, behind its key and revisions."""
+    """Return a Namespace as API servers store it, with empty fields, after its key and revisions."""
     metadata = stored.message((1, name.encode()), (2, b""), (3, b""), (4, b""), (5, uid.encode()), (6, b""))
     value = stored.stored((1, metadata), (2, b""), (3, b""))
     key = stored.message((1, f"/registry/namespaces/{name}".encode()))
@@ -147,7 +147,7 @@ def machine(tmp_path: Path) -> Machine:
     return Machine(tmp_path)
 
 
-def test_a_snapshot_is_saved_checked_and_for_root_alone(machine: Machine) -> None:
+def test_a_snapshot_is_saved_verified_and_readable_only_by_root(machine: Machine) -> None:
     machine.holds(SHOP)
     name = "etcd-000001-20261220T120000Z-cp-1-5f0c1e9a.db"
     data = database(SHOP)
@@ -160,7 +160,7 @@ def test_a_snapshot_is_saved_checked_and_for_root_alone(machine: Machine) -> Non
     assert f"etcdutl snapshot status /snapshots/{UNFINISHED}" in log
 
 
-def test_the_oldest_go_and_others_files_stay(machine: Machine) -> None:
+def test_the_oldest_snapshots_are_removed_and_unrelated_files_are_kept(machine: Machine) -> None:
     (machine.directory / "mine.db").touch()
     for _ in range(5):
         machine.run(keep=3)
@@ -168,13 +168,13 @@ def test_the_oldest_go_and_others_files_stay(machine: Machine) -> None:
     assert [int(name.split("-")[1]) for name in machine.names[:-1]] == [3, 4, 5]
 
 
-def test_old_ones_go_by_age(machine: Machine) -> None:
+def test_old_snapshots_are_removed_by_age(machine: Machine) -> None:
     for _ in range(8):
         machine.run(max_age_days=2, keep=100)
     assert machine.numbers == [4, 5, 6, 7, 8]
 
 
-def test_nothing_goes_by_the_age_that_a_clock_says_which_is_not_set_yet(machine: Machine) -> None:
+def test_nothing_is_removed_by_age_while_the_clock_is_not_synchronized(machine: Machine) -> None:
     for _ in range(3):
         machine.run(max_age_days=2)
     machine.tool("timedatectl", "echo NTP=yes; echo NTPSynchronized=no")
@@ -183,7 +183,7 @@ def test_nothing_goes_by_the_age_that_a_clock_says_which_is_not_set_yet(machine:
     assert machine.numbers == [1, 2, 3, 4, 5]
 
 
-def test_after_a_long_pause_the_old_ones_stay_for_one_more_run(machine: Machine) -> None:
+def test_after_a_long_pause_old_snapshots_are_kept_for_one_more_run(machine: Machine) -> None:
     for _ in range(3):
         machine.run(max_age_days=2)
     machine.run(after=100 * DAY, max_age_days=2)
@@ -193,9 +193,7 @@ def test_after_a_long_pause_the_old_ones_stay_for_one_more_run(machine: Machine)
 
 
 @pytest.mark.parametrize("jump", [-20 * 365 * DAY, 9 * 365 * DAY])
-def test_a_clock_that_jumps_costs_no_snapshot_and_the_newest_stays_the_newest(
-    machine: Machine, jump: int
-) -> None:
+def test_a_clock_jump_loses_no_snapshot_and_preserves_their_order(machine: Machine, jump: int) -> None:
     for _ in range(3):
         machine.run(keep=3, max_age_days=30)
     machine.run(after=jump, keep=3, max_age_days=30)
@@ -204,14 +202,14 @@ def test_a_clock_that_jumps_costs_no_snapshot_and_the_newest_stays_the_newest(
     assert machine.numbers[-1] == 5 and len(machine.numbers) > 1
 
 
-def test_a_full_disk_is_seen_before_anything_is_written(machine: Machine) -> None:
+def test_a_full_disk_is_detected_before_anything_is_written(machine: Machine) -> None:
     machine.run()
     machine.tool("df", "echo head; echo 'x 9 9 8191 9% /'")
     assert "has 7 MiB free, and 8 MiB are needed" in machine.run(code=1)
     assert machine.numbers == [1]
 
 
-def test_fewer_that_are_to_be_kept_make_room_on_a_full_disk(machine: Machine) -> None:
+def test_a_lower_retention_count_frees_space_on_a_full_disk(machine: Machine) -> None:
     for _ in range(4):
         machine.run()
     machine.tool("df", "echo head; echo 'x 9 9 0 9% /'")
@@ -219,14 +217,14 @@ def test_fewer_that_are_to_be_kept_make_room_on_a_full_disk(machine: Machine) ->
     assert machine.numbers == [3, 4]
 
 
-def test_a_disk_that_fills_up_meanwhile_keeps_no_half(machine: Machine) -> None:
+def test_a_disk_that_fills_up_during_the_save_leaves_no_partial_file(machine: Machine) -> None:
     machine.run()
     machine.ctr(save='echo da >"$file.part"; echo "Error: no space left on device" >&2; exit 1')
     assert "gives no snapshot: no space left on device" in machine.run(code=1)
     assert machine.numbers == [1]
 
 
-def test_a_dead_member_is_waited_for_and_removes_nothing(machine: Machine) -> None:
+def test_the_script_waits_for_a_dead_member_and_removes_no_snapshot(machine: Machine) -> None:
     machine.run()
     (machine.place / "net/tcp").write_text(LISTENING.replace(" 0A ", " 01 "))
     assert "etcd on this machine gives no snapshot: it does not run" in machine.run(code=1, keep=1)
@@ -234,14 +232,14 @@ def test_a_dead_member_is_waited_for_and_removes_nothing(machine: Machine) -> No
     assert machine.numbers == [1]
 
 
-def test_a_member_that_comes_back_is_saved(machine: Machine) -> None:
+def test_a_snapshot_is_saved_when_the_member_comes_back(machine: Machine) -> None:
     (machine.place / "manifests/etcd.yaml").rename(machine.place / "parked")
     machine.tool("sleep", f"mv {machine.place}/parked {machine.place}/manifests/etcd.yaml 2>/dev/null")
     machine.run()
     assert machine.numbers == [1]
 
 
-def test_a_damaged_snapshot_is_none(machine: Machine) -> None:
+def test_a_damaged_snapshot_is_discarded(machine: Machine) -> None:
     machine.run()
     machine.ctr(check='echo "Error: file size too small" >&2; exit 1')
     assert "the new snapshot is damaged: file size too small" in machine.run(code=1, keep=1)
@@ -249,9 +247,7 @@ def test_a_damaged_snapshot_is_none(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize(("how", "left"), [(signal.SIGKILL, 1), (signal.SIGTERM, 0)])
-def test_killed_half_way_it_leaves_nothing_that_the_next_run_keeps(
-    machine: Machine, how: int, left: int
-) -> None:
+def test_the_next_run_removes_the_leftovers_of_a_killed_run(machine: Machine, how: int, left: int) -> None:
     machine.run()
     machine.ctr(save='echo da >"$file.part"; touch {place}/begun; exec /bin/sleep 60')
     process = machine.start()
@@ -260,7 +256,7 @@ def test_killed_half_way_it_leaves_nothing_that_the_next_run_keeps(
         time.sleep(0.02)
     os.killpg(process.pid, how)
     process.communicate(timeout=30)
-    subprocess.run(["flock", str(machine.directory), "true"], check=True)  # its children are gone too
+    subprocess.run(["flock", str(machine.directory), "true"], check=True)  # wait for its children to exit
     assert machine.names[:left] == [f"{UNFINISHED}.part"][:left] and len(machine.names) == 1 + left
     machine.ctr()
     machine.run()
@@ -268,7 +264,7 @@ def test_killed_half_way_it_leaves_nothing_that_the_next_run_keeps(
     assert "containers rm kubeboot-etcd-snapshot" in (machine.place / "ctr.log").read_text()
 
 
-def test_one_at_a_time(machine: Machine) -> None:
+def test_only_one_snapshot_is_taken_at_a_time(machine: Machine) -> None:
     with subprocess.Popen(["flock", str(machine.directory), "cat"], stdin=subprocess.PIPE) as other:
         deadline = time.monotonic() + 30
         while subprocess.run(["flock", "-n", str(machine.directory), "true"]).returncode == 0:
@@ -278,7 +274,7 @@ def test_one_at_a_time(machine: Machine) -> None:
     assert machine.names == []
 
 
-def test_a_command_of_the_users_gets_the_path(machine: Machine) -> None:
+def test_the_users_command_receives_the_snapshot_path(machine: Machine) -> None:
     copy = f'cp "$1" {machine.place}/copy; echo "it\'s done"'
     assert "it's done" in machine.run(command=copy)
     assert (machine.place / "copy").read_text() == "data\n"
@@ -286,14 +282,14 @@ def test_a_command_of_the_users_gets_the_path(machine: Machine) -> None:
     assert machine.numbers == [1, 2], "the snapshot itself is good"
 
 
-# Whose the snapshots in the directory are.
+# Which cluster and machine the snapshots in the directory belong to.
 
 
 @pytest.mark.parametrize("later", [YOUNGER, None])
-def test_another_cluster_on_the_machine_removes_none_of_the_first(
+def test_a_later_cluster_on_the_machine_removes_no_snapshots_of_the_first(
     machine: Machine, later: str | None
 ) -> None:
-    """It was reset and made again, or its etcd has started empty."""
+    """The machine was reset and initialized again, or its etcd started without data."""
     machine.holds(SHOP)
     for _ in range(3):
         machine.run(keep=3, max_age_days=2)
@@ -310,7 +306,9 @@ def test_another_cluster_on_the_machine_removes_none_of_the_first(
     assert machine.numbers == [2, 3, 11, 12, 13], "the first cluster is back, and goes on"
 
 
-def test_older_data_of_the_same_cluster_removes_none_of_its_lost_future(machine: Machine) -> None:
+def test_older_data_of_the_same_cluster_does_not_remove_snapshots_of_later_revisions(
+    machine: Machine,
+) -> None:
     machine.holds(SHOP)
     for revision in (100, 200, 300):
         machine.ctr(revision=revision)
@@ -322,7 +320,7 @@ def test_older_data_of_the_same_cluster_removes_none_of_its_lost_future(machine:
     assert machine.names[-1].endswith("-cp-1-5f0c1e9a.000004.db")
 
 
-def test_those_that_an_earlier_version_named_belong_to_the_cluster_in_them(machine: Machine) -> None:
+def test_snapshots_named_by_an_earlier_version_are_assigned_to_a_cluster_by_content(machine: Machine) -> None:
     for number, uid in enumerate((YOUNGER, SHOP, YOUNGER, SHOP, SHOP), 1):
         path = machine.directory / f"etcd-{number:06}-20261219T120000Z.db"
         path.write_bytes(database(uid))
@@ -358,12 +356,12 @@ def store(machine: Machine) -> ObjectStore:
 
 
 def curl(machine: Machine, answer: str, code: int = 0) -> None:
-    """It writes down what it was given, and connects to nothing."""
+    """Install a fake curl that records its arguments and input, and opens no connection."""
     place = machine.place
     machine.tool("curl", f'echo "$@" >{place}/arguments\ncat >{place}/config\n{answer}\nexit {code}')
 
 
-def test_the_copy_is_signed_and_no_argument_has_the_key(machine: Machine) -> None:
+def test_the_upload_is_signed_and_no_argument_contains_the_key(machine: Machine) -> None:
     curl(machine, "printf '\\n200'")
     said = machine.run(after=0, s3=store(machine))
     name = "etcd-000001-20261220T120000Z-cp-1-00000000.db"
@@ -377,7 +375,9 @@ def test_the_copy_is_signed_and_no_argument_has_the_key(machine: Machine) -> Non
     assert "AKID" not in arguments + said and "wJalr" not in arguments + said
 
 
-def test_wrong_credentials_are_named_without_them_and_the_snapshot_stays(machine: Machine) -> None:
+def test_wrong_credentials_are_reported_without_leaking_them_and_the_snapshot_is_kept(
+    machine: Machine,
+) -> None:
     text = "<Error><Code>SignatureDoesNotMatch</Code><Message>Not by AKID.</Message></Error>"
     curl(machine, f"printf '{text}\\n403'")
     said = machine.run(code=1, s3=store(machine))
@@ -386,7 +386,7 @@ def test_wrong_credentials_are_named_without_them_and_the_snapshot_stays(machine
     assert machine.numbers == [1]
 
 
-def test_the_servers_own_words_are_shown_where_they_have_the_remedy(machine: Machine) -> None:
+def test_the_servers_error_message_is_shown_when_it_contains_the_remedy(machine: Machine) -> None:
     remedy = "the region &#39;us-east-1&#39; is wrong; expecting &#39;eu-central-1&#39;"
     text = f"<?xml?>\n<Error><Code>Authorization4</Code><Message>{remedy}</Message></Error>"
     (machine.place / "text").write_text(f"{text}\n400")
@@ -397,14 +397,14 @@ def test_the_servers_own_words_are_shown_where_they_have_the_remedy(machine: Mac
     assert (machine.place / "state/answer").stat().st_size <= 100_000
 
 
-def test_a_server_that_does_not_answer_is_said_and_the_command_runs(machine: Machine) -> None:
+def test_an_unresponsive_server_is_reported_and_the_command_still_runs(machine: Machine) -> None:
     curl(machine, "echo 'curl: (28) Connection timed out' >&2; printf '\\n000'", code=28)
     said = machine.run(code=1, s3=store(machine), command=f'cp "$1" {machine.place}/copy')
     assert "is not uploaded: (28) Connection timed out" in said
     assert (machine.place / "copy").exists()
 
 
-def test_credentials_that_are_not_there_are_said(machine: Machine) -> None:
+def test_a_missing_credentials_file_is_reported(machine: Machine) -> None:
     curl(machine, "printf '\\n200'")
     (machine.place / "key").unlink()
     assert "there is no file" in machine.run(code=1, s3=store(machine))
@@ -462,7 +462,7 @@ def test_the_session_token_of_another_profile_is_not_sent(machine: Machine, serv
     assert "x-amz-security-token" not in server.requests[0].headers
 
 
-def test_a_key_of_any_length_and_any_shell_sign(
+def test_signing_works_with_a_long_key_in_both_sh_and_bash(
     machine: Machine, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     secret = "é%s\\0" * 20
@@ -486,7 +486,9 @@ def test_a_server_refuses_wrong_credentials(
     assert len(server.requests) == 1 and machine.numbers == [1]
 
 
-def test_a_server_of_another_authority_gets_nothing(machine: Machine, server: Server) -> None:
+def test_nothing_is_sent_to_a_server_with_a_certificate_of_another_ca(
+    machine: Machine, server: Server
+) -> None:
     (machine.place / "ca.crt").write_bytes(tls.authority("other").certificate)
     assert "is not uploaded: (60)" in machine.run(code=1, s3=bucket(machine, server))
     assert server.requests == []

@@ -1,4 +1,4 @@
-"""The steps of etcd's snapshots by schedule, and what a reset leaves of them."""
+"""The steps that set up scheduled etcd snapshots, and what remains after a reset."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def test_each_step_is_done_and_undone() -> None:
         converges(made[name], FakeHost("cp-1"))
 
 
-def test_machines_save_them_some_minutes_apart() -> None:
+def test_machines_take_their_snapshots_a_few_minutes_apart() -> None:
     neighbours = (NodeSettings(f"cp-{n}", f"192.0.2.{n}", "control_plane") for n in (11, 12, 13))
     calendars = [snapshots.calendar(Snapshots(), node)[0] for node in neighbours]
     assert [text.split(":")[1] for text in calendars] == ["15", "18", "21"]
 
 
-def test_copies_go_through_the_proxy_that_containerd_has() -> None:
+def test_uploads_use_the_same_proxy_as_containerd() -> None:
     behind = dataclasses.replace(NODE, proxy_variables=(("HTTPS_PROXY", "http://proxy.invalid:3128"),))
     written = {step.id: step for step in snapshots.steps(ClusterSpec(), behind, ())}
     service = written["snapshots/service"]
@@ -65,12 +65,12 @@ def test_the_signed_host_is_the_one_that_curl_sends(endpoint: str, host: str) ->
     assert f" host:{host} " in text and f" https://{host}/backup/cp-1/" in text
 
 
-def test_an_external_etcd_has_its_own() -> None:
+def test_an_external_etcd_gets_no_snapshot_steps() -> None:
     external = Etcd(external=ExternalEtcd(endpoints=("https://192.0.2.9:2379",)))
     assert snapshots.steps(ClusterSpec(etcd=external), NODE, ()) == ()
 
 
-def test_switched_off_the_timer_stops_and_the_snapshots_stay() -> None:
+def test_disabling_snapshots_stops_the_timer_and_keeps_existing_ones() -> None:
     world = commands.a_machine()
     (step,) = steps(enabled=False).values()
     assert step.check(see(world.host), Values()) == Ok()
@@ -83,7 +83,7 @@ def test_switched_off_the_timer_stops_and_the_snapshots_stay() -> None:
     assert len(snapshots.list_snapshots(world.host, DIRECTORY)) == 1
 
 
-def test_a_directory_that_is_there_keeps_its_mode() -> None:
+def test_an_existing_directory_keeps_its_mode() -> None:
     host = FakeHost("cp-1")
     host.mkdir("/backup", 0o755)
     step = steps(directory="/backup")["directory"]
@@ -92,7 +92,7 @@ def test_a_directory_that_is_there_keeps_its_mode() -> None:
     assert isinstance(steps(directory="/file")["directory"].check(see(host), Values()), Blocked)
 
 
-def test_a_file_of_credentials_is_for_root_alone() -> None:
+def test_the_credentials_file_is_readable_only_by_root() -> None:
     step = steps(s3=ObjectStore(endpoint="https://s3.invalid", bucket="backup"))["credentials"]
     host = FakeHost("cp-1")
     missing = step.check(see(host), Values())
@@ -104,7 +104,7 @@ def test_a_file_of_credentials_is_for_root_alone() -> None:
     assert step.check(see(host), Values()) == Ok()
 
 
-def test_a_reset_leaves_the_snapshots_and_names_them() -> None:
+def test_a_reset_keeps_the_snapshots_and_reports_them() -> None:
     world = commands.a_machine()
     assert commands.go(commands.INIT.steps, world).failures == ()
     undo_list = journal.read_undos(world.host)

@@ -1,4 +1,4 @@
-"""The snapshot before an upgrade: whole and checked, or an error; one is kept."""
+"""The snapshot before an upgrade is complete and verified, or the step fails. Only one is kept."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ STEP = SaveData(
 
 
 class Tools(FakeHost):
-    """Runs etcd's tools: they end at once, with this output."""
+    """A machine on which etcd's tools exit immediately with the configured output."""
 
     saves = True
     status = '{"hash":1,"revision":128041,"totalKey":400,"totalSize":5300000,"version":"3.6.0"}\n'
@@ -51,7 +51,7 @@ def machine(kind: type[Tools] = Tools) -> Tools:
     return host
 
 
-def test_the_data_are_saved_and_those_from_before_the_last_upgrade_go() -> None:
+def test_a_snapshot_is_saved_and_that_of_the_previous_upgrade_is_removed() -> None:
     host = machine()
     target = Target(host, NoApi())
     assert STEP.check(target.view, Values()) == Drift(f"save etcd's data in {DIRECTORY}/before-v1.37.3.db")
@@ -64,7 +64,7 @@ def test_the_data_are_saved_and_those_from_before_the_last_upgrade_go() -> None:
 @pytest.mark.parametrize(
     ("saves", "status"), [(False, ""), (True, "Error: snapshot file integrity check failed")]
 )
-def test_without_a_good_snapshot_the_last_one_stays(saves: bool, status: str) -> None:
+def test_the_previous_snapshot_is_kept_if_the_new_one_fails(saves: bool, status: str) -> None:
     host = machine()
     host.saves, host.status = saves, status
     with pytest.raises(errors.KubebootError) as caught:
@@ -73,7 +73,7 @@ def test_without_a_good_snapshot_the_last_one_stays(saves: bool, status: str) ->
     assert host.listdir(DIRECTORY) == ("before-v1.36.8.db", "etcd-000001-20261220T120000Z.db")
 
 
-def test_a_large_database_needs_room() -> None:
+def test_insufficient_disk_space_for_the_database_blocks_the_step() -> None:
     class Full(Tools):
         def free_bytes(self, path: str) -> int:
             return (15 if path == DIRECTORY else 100) << 20

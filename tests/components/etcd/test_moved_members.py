@@ -1,4 +1,4 @@
-"""etcd's members after most of them have got other addresses: who finds whom, and each machine's steps."""
+"""etcd after most members have changed address: address translation, and the steps on each machine."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ OLD, NEW = FORMER["1"], ELSEWHERE["1"]
 def found_by(
     members: tuple[Member, ...], places: dict[str, str], rules: tuple[Translation, ...]
 ) -> list[str]:
-    """The address at which each member is looked for, through the rules."""
+    """Return the address that each member's peer URL reaches after translation by the rules."""
     targets = {(rule.host, rule.port): rule.address for rule in rules}
     urls = (member.peer_urls[0].removeprefix("https://").rsplit(":", 1) for member in members)
     return [targets.get((host, int(port)), host) for host, port in urls]
@@ -57,7 +57,7 @@ def found_by(
     ],
     ids=str,
 )
-def test_every_member_is_found_at_each_moment_until_all_are_recorded_where_they_are(
+def test_every_member_stays_reachable_until_all_peer_urls_are_updated(
     places: dict[str, str],
 ) -> None:
     etcd = FakeEtcd(member(1), member(2), member(3))
@@ -68,7 +68,7 @@ def test_every_member_is_found_at_each_moment_until_all_are_recorded_where_they_
             assert found_by(etcd.members(), places, rules) == list(places.values())
             with etcd.exclusively():
                 etcd.set_peer_url(next(m for m in etcd.members() if m.id == id), url)
-            assert len({m.peer_urls for m in etcd.members()}) == 3  # etcd refuses a URL that another one has
+            assert len({m.peer_urls for m in etcd.members()}) == 3  # etcd refuses duplicate peer URLs
         assert found_by(etcd.members(), places, rules) == list(places.values())
         rules = moved_members.find_translations(etcd.members(), places)
         rounds += 1
@@ -76,7 +76,7 @@ def test_every_member_is_found_at_each_moment_until_all_are_recorded_where_they_
     assert rounds <= 2
 
 
-def test_the_address_of_a_member_that_is_off_is_left_to_it() -> None:
+def test_the_peer_url_of_a_powered_off_member_is_not_taken_over() -> None:
     etcd, places = FakeEtcd(member(1), member(2), member(3)), {"1": "198.51.100.11", "2": FORMER["3"]}
     while urls := moved_members.next_urls(etcd.members(), places):
         for id, url in urls.items():
@@ -89,14 +89,14 @@ def test_the_address_of_a_member_that_is_off_is_left_to_it() -> None:
     ]
 
 
-# A machine.
+# The steps on one machine.
 
 NODE = NodeSettings("cp-1", OLD, "control_plane")
 
 
 @functools.cache
 def certificates() -> dict[str, File]:
-    """The same on all machines here: their authority's digest is in the manifest."""
+    """Return certificates shared by all test machines, because the manifest contains their CA's digest."""
     host = FakeHost("cp-1")
     pki_steps.run(host, pki_steps.steps(node=NODE))
     return {path: file for path, file in host.files.items() if path.startswith(profiles.PKI_DIRECTORY)}
@@ -126,7 +126,7 @@ def start(host: FakeHost, plan: Plan, watch: FailpointHook = NO_FAILPOINTS) -> N
 
 
 def quiet(event: Event) -> None:
-    """Nobody listens."""
+    """Discard the event."""
 
 
 def plan_start(host: FakeHost) -> Plan:
@@ -151,7 +151,7 @@ def test_a_member_starts_at_the_current_address_with_certificates_for_both() -> 
 
 
 def test_the_manifest_is_the_one_that_a_later_run_writes() -> None:
-    """So that etcd does not restart once more."""
+    """Otherwise etcd would restart a second time."""
     host = Machine()
     start(host, plan_start(host))
     authority = host.sha256(f"{profiles.PKI_DIRECTORY}/etcd/ca.crt")
@@ -159,7 +159,7 @@ def test_the_manifest_is_the_one_that_a_later_run_writes() -> None:
     assert OLD not in manifest and static_pod.is_as_written(manifest, [authority])
 
 
-def test_killed_at_every_change_a_rerun_ends_alike() -> None:
+def test_a_rerun_reaches_the_same_state_after_a_kill_at_any_change() -> None:
     clean, recorder = Machine(), Recorder()
     start(clean, plan_start(clean), FailpointCallback(recorder))
     assert len(recorder.places) > 20
@@ -172,14 +172,14 @@ def test_killed_at_every_change_a_rerun_ends_alike() -> None:
 
 
 def essence(host: FakeHost) -> tuple[object, ...]:
-    """Without certificates, whose serial numbers are random."""
+    """Return the machine's state without the certificates, whose serial numbers are random."""
     files = {
         path: file for path, file in host.files.items() if "/pki/" not in path and "kubeboot/" not in path
     }
     return files, host.unit(KUBELET_UNIT).active, host.unit(moved_members.UNIT).active, host.nft
 
 
-def test_nothing_of_the_translation_remains() -> None:
+def test_the_address_translation_is_removed_completely() -> None:
     host = Machine()
     before = set(host.files)
     start(host, plan_start(host))
@@ -188,7 +188,7 @@ def test_nothing_of_the_translation_remains() -> None:
     assert not host.nft and host.unit(moved_members.UNIT).active != "active"
 
 
-def test_without_a_default_route_former_addresses_get_one() -> None:
+def test_without_a_default_route_former_addresses_get_their_own_routes() -> None:
     host = Machine()
     rules = moved_members.find_translations((member(1), member(2), member(3)), ELSEWHERE)
     start(host, plans.plan_translation("cp-1", NEW, rules, "eth1"))
@@ -196,7 +196,7 @@ def test_without_a_default_route_former_addresses_get_one() -> None:
     assert f"ip route replace {FORMER['3']} dev eth1 src {NEW}" in unit
 
 
-def test_other_rules_are_loaded_at_once() -> None:
+def test_changed_rules_are_loaded_immediately() -> None:
     host = Machine()
     start(host, plan_start(host))
     started = host.unit(moved_members.UNIT).pid

@@ -1,4 +1,4 @@
-"""The drop-in that the kubelet writes for systemd-logind does not outlast a reset."""
+"""A reset removes the drop-in that the kubelet writes for systemd-logind."""
 
 from __future__ import annotations
 

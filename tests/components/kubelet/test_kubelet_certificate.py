@@ -1,4 +1,4 @@
-"""The kubelet's client certificate on a control plane: there before the kubelet, then its own affair."""
+"""A control plane kubelet's client certificate: created before it starts, then rotated by the kubelet."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PROFILE = profiles.kubelet_profile("cp-1")
 
 
 def signed(at: datetime.datetime = AT) -> Step:
-    """The step of a control plane."""
+    """Return the step that signs the kubelet's client certificate on a control plane."""
     return kubeconfigs.init_steps(SPEC, NODE, "x:8443", clock=lambda: at)[-1]
 
 
@@ -51,15 +51,15 @@ def done() -> FakeHost:
     return host
 
 
-def test_the_step_converges_and_is_taken_back() -> None:
+def test_the_step_converges_and_is_undone() -> None:
     assert (
         converges(signed(), FakeHost("cp-1"), vals(CA)).summary
         == "create /var/lib/kubelet/pki/kubelet-client-current.pem"
     )
 
 
-def test_it_is_as_the_kubelets_store_expects(done: FakeHost) -> None:
-    """client-go util/certificate: a link with an absolute target, leaf first, then the key, for root only."""
+def test_the_files_have_the_layout_of_the_kubelets_certificate_store(done: FakeHost) -> None:
+    """See client-go util/certificate: an absolute symlink to a root-only file, leaf before key."""
     assert done.symlinks == {CURRENT_LINK: OWN_FILE}
     data = done.files[OWN_FILE].data
     assert data.index(b"BEGIN CERTIFICATE") < data.index(b"BEGIN EC PRIVATE KEY")
@@ -73,14 +73,14 @@ def test_a_second_run_changes_nothing(done: FakeHost) -> None:
 
 
 @pytest.mark.parametrize("target", [ROTATED, ROTATED.removeprefix(f"{STORE}/")])
-def test_what_the_kubelet_rotated_is_accepted(done: FakeHost, target: str) -> None:
-    """A file of its own name, a lifetime that kubeboot did not choose, and a link that may be relative."""
+def test_a_certificate_that_the_kubelet_rotated_is_accepted(done: FakeHost, target: str) -> None:
+    """The kubelet chooses the file name and the lifetime, and its symlink may be relative."""
     done.write(ROTATED, together(leaf(PROFILE, CA, AT + 250 * DAY)), 0o600)
     done.symlink(CURRENT_LINK, target)
     assert check(done, signed(AT + 500 * DAY)) == Ok()
 
 
-def test_an_expired_one_is_replaced(done: FakeHost) -> None:
+def test_an_expired_certificate_is_replaced(done: FakeHost) -> None:
     drift = converges(signed(AT + 366 * DAY), done, vals(CA))
     assert drift.summary == "kubelet-client-current.pem expired on 2027-06-01"
 
@@ -100,7 +100,7 @@ def started(host: FakeHost) -> None:
     host.start("kubelet.service")
 
 
-def test_a_kubelet_that_runs_as_somebody_else_ends_first_and_is_started_later(done: FakeHost) -> None:
+def test_a_running_kubelet_is_stopped_before_its_certificate_is_replaced(done: FakeHost) -> None:
     started(done)
     assert check(done, signed()) == Ok() and done.unit("kubelet.service").active == "active"
     before, other = len(done.changes), vals(authority())
@@ -112,7 +112,7 @@ def test_a_kubelet_that_runs_as_somebody_else_ends_first_and_is_started_later(do
     converges(signed(), done, vals(authority()))
 
 
-def test_a_kubelet_whose_kubeconfig_was_edited_ends_and_one_whose_mode_was_changed_does_not(
+def test_the_kubelet_is_stopped_for_an_edited_kubeconfig_but_not_for_a_changed_mode(
     done: FakeHost,
 ) -> None:
     step = next(
@@ -129,7 +129,7 @@ def test_a_kubelet_whose_kubeconfig_was_edited_ends_and_one_whose_mode_was_chang
     assert done.unit("kubelet.service").active == "inactive"
 
 
-def test_a_link_that_leads_nowhere_is_mended(done: FakeHost) -> None:
+def test_a_dangling_symlink_is_repaired(done: FakeHost) -> None:
     done.symlink(CURRENT_LINK, f"{STORE}/gone.pem")
     before = done.read(OWN_FILE)
     assert (
@@ -147,7 +147,7 @@ def test_a_plain_file_becomes_a_link_to_the_same_certificate(done: FakeHost) -> 
 
 
 @pytest.mark.parametrize("path", [OWN_FILE, ROTATED])
-def test_an_exposed_key_is_closed(done: FakeHost, path: str) -> None:
+def test_the_mode_of_an_exposed_key_is_corrected(done: FakeHost, path: str) -> None:
     done.write(path, done.read(OWN_FILE) or b"", 0o644)
     done.symlink(CURRENT_LINK, path)
     assert "has mode 0644" in converges(signed(), done, vals(CA)).summary
@@ -156,7 +156,9 @@ def test_an_exposed_key_is_closed(done: FakeHost, path: str) -> None:
 
 @pytest.mark.parametrize("after", [False, True])
 @pytest.mark.parametrize("write", [1, 2])
-def test_killed_between_file_and_link_nothing_is_keyed_twice(write: int, after: bool) -> None:
+def test_a_kill_between_the_file_and_the_symlink_does_not_create_a_second_key(
+    write: int, after: bool
+) -> None:
     host = FakeHost("cp-1")
     host.fail_at(write, CommandFailed("killed"), after=after)
     with pytest.raises(CommandFailed):
@@ -168,6 +170,6 @@ def test_killed_between_file_and_link_nothing_is_keyed_twice(write: int, after: 
     assert before in (None, host.read(OWN_FILE))
 
 
-def test_nothing_is_known_before_the_authority(done: FakeHost) -> None:
+def test_the_check_is_deferred_until_the_ca_is_known(done: FakeHost) -> None:
     assert check(done, signed(), Values()) == Later("the cluster CA")
     assert isinstance(check(FakeHost("cp-1"), signed(), Values()), Drift)

@@ -1,4 +1,4 @@
-"""A worker's kubelet certificate: asked for once, with the join token, and signed by the cluster."""
+"""A worker's kubelet certificate is requested once with the join token, and signed by the cluster."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ CA = authority()
 
 
 def sign(api: FakeApi, obj: dict[str, Any]) -> None:
-    """What kube-controller-manager does: approve, and sign for 90 days."""
+    """Approve the request and sign it for 90 days, as kube-controller-manager does."""
     asked = x509.load_pem_x509_csr(base64.b64decode(obj["spec"]["request"]))
     assert asked.is_signature_valid
     profile = profiles.kubelet_profile("w-1")
@@ -76,7 +76,7 @@ def join(host: FakeHost, api: FakeApi) -> None:
             assert look(host, api, step) is None
 
 
-def test_the_request_is_what_the_clusters_signer_approves_by_itself() -> None:
+def test_the_request_qualifies_for_automatic_approval() -> None:
     """pkg/apis/certificates/helpers.go, ValidateKubeletClientCSR."""
     api = cluster()
     worker()[0].apply(Target(FakeHost("w-1"), api), Values())
@@ -87,7 +87,7 @@ def test_the_request_is_what_the_clusters_signer_approves_by_itself() -> None:
     assert list(x509.load_pem_x509_csr(base64.b64decode(spec["request"])).extensions) == []
 
 
-def test_asking_converges_and_is_taken_back() -> None:
+def test_the_request_step_converges_and_is_undone() -> None:
     drift = converges(worker()[0], FakeHost("w-1"), api=cluster())
     assert drift.summary == "request the kubelet's certificate"
 
@@ -100,7 +100,7 @@ def test_a_worker_gets_its_certificate_and_keeps_no_second_key() -> None:
     assert [change.op for change in api.changes] == ["create"]
 
 
-def test_everything_is_taken_back() -> None:
+def test_undoing_both_steps_restores_the_machine() -> None:
     host, api = FakeHost("w-1"), cluster()
     before, changes = host.snapshot(), []
     for step in worker():
@@ -111,7 +111,7 @@ def test_everything_is_taken_back() -> None:
     assert host.snapshot() == before
 
 
-def test_a_second_run_asks_nobody() -> None:
+def test_a_second_run_sends_no_request() -> None:
     host = FakeHost("w-1")
     join(host, cluster())
     asked, stored = worker()
@@ -121,7 +121,7 @@ def test_a_second_run_asks_nobody() -> None:
 
 @pytest.mark.parametrize("after", [False, True])
 @pytest.mark.parametrize("write", range(1, 5))
-def test_killed_anywhere_on_the_machine_the_same_request_is_used(write: int, after: bool) -> None:
+def test_the_same_request_is_reused_after_a_kill_at_any_write(write: int, after: bool) -> None:
     host, api = FakeHost("w-1"), cluster()
     host.fail_at(write, CommandFailed("killed"), after=after)
     with pytest.raises(CommandFailed):
@@ -132,7 +132,7 @@ def test_killed_anywhere_on_the_machine_the_same_request_is_used(write: int, aft
     assert certificate.KEY not in host.files
 
 
-def test_a_lost_answer_to_the_request_does_not_make_a_second_one() -> None:
+def test_a_lost_response_does_not_cause_a_second_request() -> None:
     host, api = FakeHost("w-1"), cluster()
     api.reactions.append(_answer_is_lost)
     with pytest.raises(ApiUnavailable):
@@ -157,7 +157,7 @@ def _answer_is_lost(api: FakeApi, op: str, obj: dict[str, Any]) -> None:
         ),
     ],
 )
-def test_the_wait_says_what_is_missing(status: dict[str, Any], told: str) -> None:
+def test_the_wait_reports_whether_approval_or_signing_is_pending(status: dict[str, Any], told: str) -> None:
     host, api = FakeHost("w-1"), cluster(signs=False)
     asked, stored = worker()
     asked.apply(Target(host, api), Values())
@@ -170,7 +170,7 @@ def test_the_wait_says_what_is_missing(status: dict[str, Any], told: str) -> Non
         stored.apply(Target(host, api), Values())
 
 
-def test_an_api_that_is_away_is_waited_for() -> None:
+def test_the_wait_continues_while_the_api_is_unavailable() -> None:
     host, api = FakeHost("w-1"), cluster(signs=False)
     asked, _ = worker()
     asked.apply(Target(host, api), Values())
@@ -178,7 +178,7 @@ def test_an_api_that_is_away_is_waited_for() -> None:
     assert "booting" in (look(host, api, asked) or "")
 
 
-def test_a_refusal_ends_the_wait_and_the_next_run_asks_anew() -> None:
+def test_a_denial_aborts_the_wait_and_the_next_run_sends_a_new_request() -> None:
     host, api = FakeHost("w-1"), cluster(signs=False)
     asked, _ = worker()
     asked.apply(Target(host, api), Values())
@@ -194,7 +194,7 @@ def test_a_refusal_ends_the_wait_and_the_next_run_asks_anew() -> None:
     assert len(api.objects) == 2
 
 
-def test_a_request_that_was_tidied_away_is_made_again() -> None:
+def test_a_deleted_request_is_recreated_with_the_same_key() -> None:
     host, api = FakeHost("w-1"), cluster(signs=False)
     worker()[0].apply(Target(host, api), Values())
     key = host.read(certificate.KEY)
@@ -205,7 +205,7 @@ def test_a_request_that_was_tidied_away_is_made_again() -> None:
     assert host.read(certificate.KEY) == key
 
 
-def test_a_certificate_of_another_authority_is_not_stored() -> None:
+def test_a_certificate_of_another_ca_is_not_stored() -> None:
     host, api = FakeHost("w-1"), cluster()
     asked, stored = worker(authority().certificate)
     asked.apply(Target(host, api), Values())
@@ -214,12 +214,12 @@ def test_a_certificate_of_another_authority_is_not_stored() -> None:
     assert OWN_FILE not in host.files
 
 
-def test_a_renamed_machine_asks_under_another_name() -> None:
+def test_a_renamed_machine_uses_a_different_request_name() -> None:
     key = build.new_key()
     names = {certificate.request_name(profiles.kubelet_profile(node), key) for node in ("w-1", "w-2", "w-1")}
     assert len(names) == 2
     assert all(name.startswith("node-csr-") and len(name) < 64 for name in names)
 
 
-def test_a_dry_run_on_a_fresh_machine_asks_nobody() -> None:
+def test_a_dry_run_on_a_fresh_machine_sends_no_request() -> None:
     assert all(isinstance(check(FakeHost("w-1"), step), Drift) for step in worker())

@@ -1,4 +1,4 @@
-"""Who presents a certificate of the cluster: kubelets that are real TLS servers on the loopback address."""
+"""Verification of kubelet serving certificates, with real TLS servers on the loopback address."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ W1, W2 = NodeInfo("worker-1", addresses=("10.0.0.21",)), NodeInfo("worker-2", ad
 
 @pytest.fixture
 def host() -> FakeHost:
-    """A control plane that reaches no kubelet."""
+    """Return a control plane that cannot reach any kubelet."""
     made = FakeHost("cp-1")
     made.write(f"{profiles.PKI_DIRECTORY}/ca.crt", CA.certificate)
     return made
@@ -42,7 +42,7 @@ def host() -> FakeHost:
 
 @contextlib.contextmanager
 def answering(host: FakeHost, node: NodeInfo, *names: str, signer: build.KeyPair = CA) -> Iterator[None]:
-    """The Node's kubelet answers with a certificate for these names."""
+    """Serve TLS as the Node's kubelet, with a certificate for these names."""
 
     def dial() -> socket.socket:
         return socket.create_connection(("127.0.0.1", server.port))
@@ -52,12 +52,12 @@ def answering(host: FakeHost, node: NodeInfo, *names: str, signer: build.KeyPair
         yield
 
 
-def test_a_kubelet_with_a_certificate_of_the_cluster(host: FakeHost) -> None:
+def test_a_kubelet_with_a_certificate_of_the_cluster_ca_is_verified(host: FakeHost) -> None:
     with answering(host, W1, "worker-1", "10.0.0.21"):
         assert serving.problems(host, [W1], CA.certificate) == {}
 
 
-def test_kubelets_that_cannot_be_verified(host: FakeHost) -> None:
+def test_kubelets_that_cannot_be_verified_are_reported_with_the_reason(host: FakeHost) -> None:
     other = tls.authority("worker-1-ca@1")
     with answering(host, W1, "worker-1", signer=other), answering(host, W2, "worker-2"):
         found = serving.problems(host, [CP, W1, W2, NodeInfo("new")], CA.certificate)
@@ -68,7 +68,7 @@ def test_kubelets_that_cannot_be_verified(host: FakeHost) -> None:
     assert found["new"] == "it has no address yet"
 
 
-def test_a_kubelet_asks_for_a_certificate_of_another_authority(host: FakeHost) -> None:
+def test_a_kubelet_restarts_without_its_old_certificate_to_request_one_from_a_new_ca(host: FakeHost) -> None:
     new = tls.authority("kubernetes")
     step = serving.RenewServingCertificate(
         id="x", title="", on="worker-1", address="10.0.0.21", authority=new.certificate
@@ -103,7 +103,7 @@ def test_an_older_cluster_verifies_kubelets_once_all_have_certificates(host: Fak
         assert on and "from now on" in from_now
 
 
-def test_nobody_decides_without_an_answer_or_against_the_user(host: FakeHost) -> None:
+def test_verification_is_not_enabled_without_nodes_or_against_the_configuration(host: FakeHost) -> None:
     assert decide(host) == (None, [])
     off = ClusterSpec.model_validate({"api_server": {"verify_kubelets": False}})
     assert decide(host, CP, spec=off) == (False, [])
@@ -112,7 +112,7 @@ def test_nobody_decides_without_an_answer_or_against_the_user(host: FakeHost) ->
 
 
 def own_settings(node: NodeSettings, spec: ClusterSpec | None = None) -> dict[str, object]:
-    """What a machine's drop-in says of its serving certificate."""
+    """Return the serving certificate settings in a machine's kubelet drop-in."""
     spec = spec or ClusterSpec()
     shared = render.dump(config.kubelet_config(spec))
     steps = kubelet_service.steps(spec, node, FakeSource().catalog(), FakeSource(), shared)
@@ -139,7 +139,7 @@ OFF = (("feature-gates", f"AllAlpha=true,{ROTATE}=false"),)
     ],
 )
 @pytest.mark.parametrize("version", ["v1.36.8", "v1.37.3"])
-def test_a_kubelet_asks_for_a_certificate_and_is_verified_only_with_the_gates_for_it(
+def test_certificate_requests_and_verification_depend_on_the_feature_gates(
     gates: dict[str, bool], asks: bool, verified: bool, version: str
 ) -> None:
     for settings in ({"kubelet": {"featureGates": gates}}, {"featureGates": gates}):
@@ -149,12 +149,12 @@ def test_a_kubelet_asks_for_a_certificate_and_is_verified_only_with_the_gates_fo
         assert config.kubelet_config(made).get("serverTLSBootstrap", False) is asks
         assert (made.api_server.verify_kubelets is True) is verified
         always = made.api_server.model_copy(update={"verify_kubelets": True})
-        older = made.model_copy(update={"api_server": always})  # which a cluster has on record
+        older = made.model_copy(update={"api_server": always})  # as stored in an existing cluster
         flags = [argument.name for argument in derived.api_server(older).extra_args]
         assert ("kubelet-certificate-authority" in flags) is verified
 
 
-def test_who_asks_the_cluster_for_its_certificate() -> None:
+def test_server_tls_bootstrap_depends_on_the_role_and_the_kubelet_settings() -> None:
     worker = NodeSettings("w", "10.0.0.21", "worker")
     in_cloud = NodeSettings("w", "10.0.0.21", "worker", kubelet_arguments=(("cloud-provider", "external"),))
     control_plane = NodeSettings("cp", "10.0.0.11", "control_plane")

@@ -1,4 +1,4 @@
-"""Images that were imported while the kubelet pulled them: pods may use them all the same."""
+"""Pods can use an image that was imported while the kubelet was pulling it."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_the_next_run_starts_a_kubelet_that_an_interrupted_run_left_stopped(chan
     assert step().check(target.view, Values()) == Ok()
 
 
-def test_images_of_others_and_those_with_permitted_pods_are_left_alone() -> None:
+def test_foreign_images_and_images_that_pods_may_already_use_are_left_alone() -> None:
     allowed = record(
         PULLED, ID, credentialMapping={"registry.k8s.io/kube-proxy": {"nodePodsAccessible": True}}
     )
@@ -107,7 +107,7 @@ def test_images_of_others_and_those_with_permitted_pods_are_left_alone() -> None
     assert step().check(Target(host, NoApi()).view, Values()) == Ok()
 
 
-def test_without_records_containerd_is_not_asked() -> None:
+def test_without_records_containerd_is_not_queried() -> None:
     host = machine()
     host.images = lambda: pytest.fail("each answer takes a while")  # type: ignore[method-assign]
     assert step().check(Target(host, NoApi()).view, Values()) == Ok()

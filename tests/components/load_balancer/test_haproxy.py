@@ -1,4 +1,4 @@
-"""haproxy.cfg: as the design has it, for a control plane, a worker and IPv6."""
+"""The rendered haproxy.cfg for a control plane, a worker and IPv6."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ def test_a_slow_machine_gives_its_servers_more_time() -> None:
 
 
 @pytest.mark.parametrize("scale", [3, 2.5, 4 / 3])
-def test_the_longer_times_stay_without_the_flag_and_grow_with_it(scale: float) -> None:
+def test_longer_timeouts_are_kept_without_the_flag_and_grow_with_a_larger_scale(scale: float) -> None:
     slow = haproxy.config(SPEC, dataclasses.replace(NODE, timeout_scale=scale))
     assert haproxy.config(SPEC, NODE, slow.encode()) == slow != haproxy.config(SPEC, NODE)
     slower = dataclasses.replace(NODE, timeout_scale=10)
     assert haproxy.config(SPEC, slower, slow.encode()) == haproxy.config(SPEC, slower)
 
 
-def test_a_worker_uses_all_of_them() -> None:
+def test_a_worker_uses_all_api_servers() -> None:
     made = config(WORKER)
     assert [line.split()[-1] for line in lines(made, "server")] == [f"10.0.0.1{n}:6443" for n in (1, 2, 3)]
     assert "allbackups" not in made
@@ -67,18 +67,20 @@ def test_a_worker_uses_all_of_them() -> None:
         (dataclasses.replace(NODE, address="fd00::12"), ":::9443 v4v6"),
     ],
 )
-def test_where_it_listens(node: NodeSettings, bind: str) -> None:
+def test_the_bind_address_depends_on_the_role_and_the_ip_family(node: NodeSettings, bind: str) -> None:
     spec = ClusterSpec(load_balancer=LoadBalancer(port=9443))
     assert lines(config(node, spec), "bind")[0] == f"bind {bind}"
 
 
-def test_only_the_machine_itself_can_ask_for_its_health() -> None:
+def test_the_health_endpoint_listens_only_on_loopback() -> None:
     assert lines(config(NODE), "bind")[1] == "bind 127.0.0.1:8444"
     assert haproxy.pod(SPEC, NODE, "haproxy").port == haproxy.health_port(SPEC) == 8444
 
 
 @pytest.mark.parametrize("node", [NODE, WORKER])
-def test_it_refuses_when_no_server_is_ready_and_verifies_those_that_say_so(node: NodeSettings) -> None:
+def test_haproxy_rejects_connections_without_a_ready_server_and_verifies_health_checks(
+    node: NodeSettings,
+) -> None:
     made = config(node)
     assert "tcp-request connection reject if { nbsrv(apiservers) eq 0 }" in made
     check = lines(made, "default-server")[0]
@@ -88,7 +90,7 @@ def test_it_refuses_when_no_server_is_ready_and_verifies_those_that_say_so(node:
     assert lines(made, "http-check")[0].startswith("http-check send meth GET uri /readyz ")
 
 
-def test_connections_are_limited_and_may_be_silent_for_hours() -> None:
+def test_connections_are_limited_and_may_be_idle_for_hours() -> None:
     made = config(NODE)
     assert lines(made, "maxconn") == ["maxconn 4000"]
     assert lines(made, "fd-hard-limit") == ["fd-hard-limit 8200"]
@@ -108,12 +110,12 @@ def test_only_the_address_of_an_ipv6_server_has_brackets() -> None:
     assert lines(made, "server") == ["server fd00::12:6443 [fd00::12]:6443"]
 
 
-def test_the_order_in_which_backends_are_named_changes_nothing() -> None:
+def test_the_order_of_the_backends_does_not_change_the_config() -> None:
     assert config(WORKER) == config(WORKER, backends=BACKENDS[::-1])
 
 
-def test_the_scheduler_knows_where_it_listens() -> None:
-    """A pod on the host's network that declares the same port goes to none of these machines."""
+def test_the_haproxy_pods_declare_their_ports_for_the_scheduler() -> None:
+    """The scheduler then keeps a host-network pod that declares the same port off these machines."""
     spec = ClusterSpec(load_balancer=LoadBalancer(port=9443))
     for node, address in ((NODE, None), (WORKER, "127.0.0.1")):
         pod = render.load(haproxy.pod(spec, node, "x").render(""))

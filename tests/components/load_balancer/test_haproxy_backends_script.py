@@ -1,4 +1,4 @@
-"""What keeps haproxy's servers current, run by a real sh with a kubectl that says what a test wants."""
+"""The script that updates haproxy's server list, run by a real sh with a fake kubectl."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ pytestmark = pytest.mark.sim
 TEMPLATE = "haproxy/backends.sh.j2"
 BASE = "backend apiservers\n    option httpchk\n"
 ONLY = "    default-server fall 10 inter 5s\n"
-"""Before a server that is the only one."""
+"""The line that precedes a server when there is only one."""
 A, B, C = "10.0.0.11:6443", "10.0.0.12:6443", "10.0.0.13:6443"
 
 
 class Machine:
-    """haproxy's directory, a /proc with its master and worker, and the cluster's answer."""
+    """A haproxy directory, a /proc with haproxy's master and worker, and a fake kubectl response."""
 
     def __init__(self, place: Path, role: str = "backup") -> None:
         self.place, self.role, self.now = place, role, 1000
@@ -97,20 +97,20 @@ def machine(tmp_path: Path) -> Machine:
     return made
 
 
-def test_a_new_api_server_is_used_at_once_behind_the_machines_own(machine: Machine) -> None:
+def test_a_new_api_server_is_added_immediately_as_a_backup_to_the_local_one(machine: Machine) -> None:
     machine.answer("10.0.0.11 10.0.0.12 10.0.0.13 :6443")
     assert machine.run() == [f"{A} {A}", f"{B} {B} backup", f"{C} {C} backup"]
     assert machine.signals == ["-USR2 70"] * 2, "what is there is read first, whoever wrote it"
 
 
-def test_on_a_worker_all_are_alike(tmp_path: Path) -> None:
+def test_on_a_worker_no_server_is_a_backup(tmp_path: Path) -> None:
     machine = Machine(tmp_path, role="")
     machine.servers(f"{A} {A}")
     machine.answer("10.0.0.11 10.0.0.12 :6443")
     assert machine.run() == [f"{A} {A}", f"{B} {B}"]
 
 
-def test_nothing_new_is_written_or_loaded_twice(machine: Machine) -> None:
+def test_an_unchanged_config_is_not_written_or_reloaded_again(machine: Machine) -> None:
     machine.answer("10.0.0.11 10.0.0.12 :6443")
     machine.run()
     before = machine.config.stat().st_mtime_ns
@@ -119,7 +119,7 @@ def test_nothing_new_is_written_or_loaded_twice(machine: Machine) -> None:
     assert machine.signals == ["-USR2 70"]
 
 
-def test_a_config_that_was_mended_is_loaded_though_it_is_the_way_to_the_cluster(machine: Machine) -> None:
+def test_a_repaired_config_is_reloaded_even_while_the_cluster_is_unreachable(machine: Machine) -> None:
     machine.answer("", code=1)
     machine.run()
     assert machine.signals == ["-USR2 70"], "nobody knows what haproxy has read"
@@ -129,14 +129,14 @@ def test_a_config_that_was_mended_is_loaded_though_it_is_the_way_to_the_cluster(
     assert machine.signals == ["-USR2 70"] * 2
 
 
-def test_one_that_is_missing_goes_after_an_hour_of_answers_and_not_before(machine: Machine) -> None:
+def test_a_server_is_removed_only_after_it_has_been_missing_for_an_hour(machine: Machine) -> None:
     machine.answer("10.0.0.11 :6443")
     assert len(machine.run()) == 2
     assert len(machine.run(after=3590)) == 2
     assert machine.run(after=20) == [f"{A} {A}"]
 
 
-def test_one_that_comes_back_starts_its_hour_anew(machine: Machine) -> None:
+def test_a_server_that_returns_resets_its_one_hour_timer(machine: Machine) -> None:
     machine.answer("10.0.0.11 :6443")
     machine.run()
     machine.answer("10.0.0.11 10.0.0.12 :6443")
@@ -146,7 +146,7 @@ def test_one_that_comes_back_starts_its_hour_anew(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize(("text", "code"), [("", 0), ("", 1), (" :", 0), ("nonsense; rm -rf / :6443", 0)])
-def test_a_cluster_that_does_not_answer_changes_nothing(machine: Machine, text: str, code: int) -> None:
+def test_a_cluster_that_does_not_respond_changes_nothing(machine: Machine, text: str, code: int) -> None:
     machine.answer(text, code)
     machine.run()
     assert len(machine.run(after=10_000)) == 2
@@ -159,13 +159,13 @@ def test_every_control_plane_may_be_replaced(machine: Machine) -> None:
     assert machine.run(after=3601) == [f"{C} {C} backup"]
 
 
-def test_ipv6_gets_its_brackets(machine: Machine) -> None:
+def test_an_ipv6_server_address_is_bracketed(machine: Machine) -> None:
     machine.ipv6 = True
     machine.answer("fd00::11 :6443")
     assert "fd00::11:6443 [fd00::11]:6443 backup" in machine.run()
 
 
-def test_without_haproxy_it_is_told_later(machine: Machine) -> None:
+def test_the_reload_is_deferred_until_haproxy_runs(machine: Machine) -> None:
     shutil.rmtree(machine.place / "proc/70")
     shutil.rmtree(machine.place / "proc/71")
     machine.answer("10.0.0.11 10.0.0.12 :6443")
@@ -176,7 +176,7 @@ def test_without_haproxy_it_is_told_later(machine: Machine) -> None:
     assert machine.signals == ["-USR2 80"]
 
 
-def test_a_machine_without_haproxys_base_is_left_alone(tmp_path: Path) -> None:
+def test_a_machine_without_the_haproxy_base_config_is_left_alone(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.servers(f"{A} {A}")
     (tmp_path / "haproxy/haproxy.base.cfg").unlink()
@@ -192,7 +192,7 @@ def test_shellcheck_finds_nothing(ipv6: bool) -> None:
 
 
 @pytest.mark.parametrize(("minutes", "code", "renewed"), [(61, 0, True), (59, 0, False), (61, 1, False)])
-def test_a_balancer_asks_for_its_next_token_every_hour(
+def test_a_load_balancer_renews_its_token_every_hour(
     tmp_path: Path, minutes: int, code: int, renewed: bool
 ) -> None:
     machine = Machine(tmp_path, role="")

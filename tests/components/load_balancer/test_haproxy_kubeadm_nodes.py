@@ -1,4 +1,4 @@
-"""haproxy for nodes that others joined: its objects, its servers, and its script, run by a real sh."""
+"""haproxy for nodes joined by other tools: its objects, its servers, and its script, run by a real sh."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def daemon_set(spec: ClusterSpec = SPEC) -> Object:
     return addon_objects("haproxy", spec, "example.org/haproxy:1")[1]
 
 
-def test_control_planes_come_and_go_each_with_its_own_line() -> None:
+def test_each_control_plane_adds_and_removes_its_own_server_line() -> None:
     api = FakeApi()
     steps = (s for s in addon_steps(SPEC, FIRST, CATALOG, "haproxy") if not isinstance(s, ReplaceHeldPods))
     bring_about(tuple(sorted(steps, key=lambda step: len(step.requires))), api)
@@ -78,7 +78,7 @@ CLUSTER = ClusterFacts(b"", SPEC, render.dump({"kind": "K"}), (("192.0.2.11", 64
 GIVEN = dict.fromkeys(sealed.FILES.values(), b"x")
 
 
-def test_up_tells_of_every_control_plane_and_sees_to_the_objects_and_labels() -> None:
+def test_up_registers_every_control_plane_and_plans_the_objects_and_node_labels() -> None:
     for lead, objects in ((True, 2), (False, 0)):
         made = up.plan_control_plane(SPEC, SECOND, FakeSource(), CLUSTER, GIVEN, lead=lead)
         plan.predecessors(made)
@@ -91,19 +91,19 @@ def test_up_tells_of_every_control_plane_and_sees_to_the_objects_and_labels() ->
     assert mark.labels == (config.LOCAL_LB,)
 
 
-def test_no_pod_before_there_is_a_server() -> None:
+def test_the_daemon_set_is_created_only_after_a_server_is_registered() -> None:
     made = {step.id: step for step in addon_steps(SPEC, FIRST, CATALOG, "haproxy")}
     assert haproxy_kubeadm_nodes.SERVER in made["load-balancer/daemonset-kubeboot-local-lb"].requires
     assert "load-balancer/configmap-kubeboot-local-lb" in made[haproxy_kubeadm_nodes.SERVER].requires
 
 
-def test_a_cluster_that_was_made_without_it_takes_the_line_of_a_control_plane_that_joins() -> None:
+def test_a_joining_control_plane_creates_the_config_map_if_it_is_missing() -> None:
     api = FakeApi()
     bring_about(haproxy_kubeadm_nodes.server_steps(SPEC, FIRST), api)
     assert api.changes == [Change("create", CONFIG_MAP)]
 
 
-def test_a_machine_that_is_no_control_plane_and_a_cluster_without_the_config_have_nothing_to_forget() -> None:
+def test_removing_a_server_does_nothing_for_a_worker_or_without_the_config_map() -> None:
     step = haproxy_kubeadm_nodes.remove_server_step("remove", "worker-1", frozenset())
     with_others = FakeApi()
     bring_about(haproxy_kubeadm_nodes.server_steps(SPEC, FIRST), with_others)
@@ -111,7 +111,7 @@ def test_a_machine_that_is_no_control_plane_and_a_cluster_without_the_config_hav
         assert step.check(Target(FakeHost(), api).view, Values()) == Ok()
 
 
-def test_before_the_api_is_there_it_is_for_later() -> None:
+def test_the_step_is_deferred_while_the_api_is_unavailable() -> None:
     api = FakeApi()
     api.unavailable = "connection refused"
     (step,) = haproxy_kubeadm_nodes.server_steps(SPEC, FIRST)
@@ -119,7 +119,7 @@ def test_before_the_api_is_there_it_is_for_later() -> None:
 
 
 @pytest.mark.parametrize("mode", ["machines", "external"])
-def test_where_kube_proxy_goes_by_the_endpoint_there_is_none(mode: str) -> None:
+def test_there_are_no_steps_when_kube_proxy_uses_the_control_plane_endpoint(mode: str) -> None:
     spec = ClusterSpec(
         load_balancer=LoadBalancer.model_validate({"mode": mode}), control_plane_endpoint="k8s.example.test"
     )
@@ -128,7 +128,7 @@ def test_where_kube_proxy_goes_by_the_endpoint_there_is_none(mode: str) -> None:
     )
 
 
-def test_its_pods_are_where_our_kubelets_are_not() -> None:
+def test_the_daemon_set_runs_only_on_nodes_without_the_static_pod() -> None:
     pod = daemon_set()["spec"]["template"]["spec"]
     (term,) = pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][
         "nodeSelectorTerms"
@@ -143,7 +143,7 @@ def test_its_pods_are_where_our_kubelets_are_not() -> None:
     assert pod["automountServiceAccountToken"] is False
 
 
-def test_it_has_no_more_rights_than_the_static_pod() -> None:
+def test_the_daemon_set_has_no_more_privileges_than_the_static_pod() -> None:
     worker = NodeSettings("worker-1", "192.0.2.21", "worker")
     static = render.load(haproxy.pod(SPEC, worker, "example.org/haproxy:1").render(""))["spec"]
     pod = daemon_set()["spec"]["template"]["spec"]
@@ -155,7 +155,7 @@ def test_it_has_no_more_rights_than_the_static_pod() -> None:
     assert not any("hostPath" in volume for volume in pod["volumes"])
 
 
-def test_its_config_is_that_of_our_workers() -> None:
+def test_the_daemon_set_uses_the_same_config_as_kubeboot_workers() -> None:
     spec = ClusterSpec(load_balancer=LoadBalancer(port=9443))
     config_map = addon_objects("haproxy", spec)[0]
     worker = NodeSettings("worker-1", "192.0.2.21", "worker")
@@ -174,7 +174,7 @@ while :; do sleep 0.02; done
 
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[Path]:
-    """The pod's files, and its process with a haproxy that writes down what it reads."""
+    """Create the pod's files, and run its script with a fake haproxy that logs each config it reads."""
     for name in ("etc", "run", "bin"):
         (tmp_path / name).mkdir()
     (tmp_path / "bin/haproxy").write_text(HAPROXY)
@@ -191,7 +191,7 @@ def place(tmp_path: Path) -> Iterator[Path]:
 
 
 ONE = "base\n    default-server fall 10 inter 5s\n"
-"""An API server that is slow stays in use while there is no other."""
+"""A slow API server stays in use while it is the only one."""
 
 
 def has_read(place: Path, *configs: str) -> None:
@@ -202,7 +202,7 @@ def has_read(place: Path, *configs: str) -> None:
         time.sleep(0.01)
 
 
-def test_haproxy_reads_its_config_again_when_the_servers_are_others(place: Path) -> None:
+def test_haproxy_reloads_its_config_when_the_servers_change(place: Path) -> None:
     has_read(place, ONE + "one\n")
     (place / "etc/cp-2.server").write_text("two\n")
     has_read(place, ONE + "one\n", "base\n\none\ntwo\n")
@@ -210,15 +210,15 @@ def test_haproxy_reads_its_config_again_when_the_servers_are_others(place: Path)
     has_read(place, ONE + "one\n", "base\n\none\ntwo\n", ONE + "two\n")
 
 
-def test_half_a_config_is_never_read(place: Path) -> None:
+def test_a_partial_config_is_never_loaded(place: Path) -> None:
     has_read(place, ONE + "one\n")
     (place / "etc/haproxy.base.cfg").rename(place / "etc/away")
     (place / "etc/cp-2.server").write_text("two\n")
-    time.sleep(0.2)  # some of its looks
+    time.sleep(0.2)  # several of the script's polling intervals
     (place / "etc/away").rename(place / "etc/haproxy.base.cfg")
     has_read(place, ONE + "one\n", "base\n\none\ntwo\n")
 
 
-def test_the_template_is_the_script_itself() -> None:
-    """In the ConfigMap: in a container's command `$$` would be one dollar."""
+def test_the_config_map_contains_the_script_unchanged() -> None:
+    """The script is in the ConfigMap because `$$` would become `$` in a container's command."""
     assert addon_objects("haproxy", SPEC)[0]["data"]["follow.sh"] == SCRIPT.read_text()

@@ -1,4 +1,4 @@
-"""What a balancer may know of its cluster: its token's life, and what it may do with it."""
+"""A load balancer machine's access to its cluster: the lifetime and the permissions of its token."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def token(expires: datetime.datetime, subject: str = rbac.LOAD_BALANCER_USER) ->
 
 
 def issuing(expires: datetime.datetime) -> FakeApi:
-    """An API that answers every request with a token of that life."""
+    """Return an API that answers every TokenRequest with a token that expires at this time."""
 
     def issue(api: FakeApi, op: str, obj: dict[str, Any]) -> None:
         if obj["kind"] == "TokenRequest":
@@ -52,12 +52,12 @@ def steps() -> tuple[Step, ...]:
     return haproxy_machine.steps(ClusterSpec(), NODE, CA, clock=lambda: NOON)
 
 
-def test_both_files_come_and_go() -> None:
+def test_the_token_and_kubeconfig_steps_converge_and_are_undone() -> None:
     for step in steps():
         converges(step, FakeHost(), api=issuing(NOON + datetime.timedelta(days=365)))
 
 
-def test_a_token_that_is_good_is_kept_and_never_shown() -> None:
+def test_a_valid_token_is_kept_and_never_shown() -> None:
     host, good = FakeHost(), token(NOON + datetime.timedelta(minutes=1))
     host.write(haproxy_machine.TOKEN, good.encode(), 0o600)
     step, do = steps()[0], Target(host, FakeApi())
@@ -77,7 +77,7 @@ def test_a_token_that_is_good_is_kept_and_never_shown() -> None:
         token(NOON + datetime.timedelta(1), "system:serviceaccount:kube-system:x"),
     ],
 )
-def test_another_is_asked_for_when_it_is_none_or_has_expired(held: str) -> None:
+def test_a_new_token_is_requested_when_the_stored_one_is_invalid_or_expired(held: str) -> None:
     host = FakeHost()
     host.write(haproxy_machine.TOKEN, held.encode(), 0o600)
     step, do = steps()[0], Target(host, issuing(NOON + datetime.timedelta(1)))
@@ -86,7 +86,7 @@ def test_another_is_asked_for_when_it_is_none_or_has_expired(held: str) -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def test_the_kubeconfig_leads_through_its_own_haproxy_and_holds_no_secret() -> None:
+def test_the_kubeconfig_uses_the_local_haproxy_and_contains_no_secret() -> None:
     host = FakeHost()
     steps()[1].apply(Target(host, FakeApi()), Values())
     found = kubeconfig.decode(host.read(haproxy_machine.KUBECONFIG) or b"")
@@ -94,7 +94,7 @@ def test_the_kubeconfig_leads_through_its_own_haproxy_and_holds_no_secret() -> N
     assert (found.token, found.token_file, found.key) == ("", haproxy_machine.TOKEN, b"")
 
 
-def test_it_may_read_the_endpoints_and_ask_for_its_own_token() -> None:
+def test_the_load_balancer_may_only_read_the_api_endpoints_and_request_its_own_token() -> None:
     rules = [rule for obj in rbac.load_balancer_objects() if obj["kind"] == "Role" for rule in obj["rules"]]
     assert [(rule["resources"], rule["resourceNames"], rule["verbs"]) for rule in rules] == [
         (["endpointslices"], ["kubernetes"], ["get"]),
@@ -104,7 +104,7 @@ def test_it_may_read_the_endpoints_and_ask_for_its_own_token() -> None:
     assert account["automountServiceAccountToken"] is False
 
 
-def test_a_token_request_is_made_below_its_account() -> None:
+def test_a_token_request_is_a_subresource_of_the_service_account() -> None:
     part = kinds.SUBRESOURCES["authentication.k8s.io/v1", "TokenRequest"]
     path = kinds.RESOURCES[part.parent].path("kube-system", rbac.LOAD_BALANCER)
     assert (
@@ -112,5 +112,5 @@ def test_a_token_request_is_made_below_its_account() -> None:
     )
 
 
-def test_a_fit_machine_is_fit_to_be_a_balancer() -> None:
+def test_a_healthy_machine_passes_preflight_as_a_load_balancer() -> None:
     assert seeds.Stage(seeds.fit(), role="load_balancer").findings() == ()

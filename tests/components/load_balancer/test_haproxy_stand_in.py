@@ -1,4 +1,4 @@
-"""A joining machine's kubelet finds a haproxy before it has started its own, and only that one stays."""
+"""A temporary haproxy serves a joining machine's kubelet, and is removed once the static pod listens."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def is_gone(world: World) -> bool:
     return CONTAINER_ID not in world.host.container_table and world.host.stat(LOG) is None
 
 
-def test_it_runs_from_before_the_kubelet_until_the_node_is_ready() -> None:
+def test_the_stand_in_runs_from_before_the_kubelet_starts_until_the_node_is_ready() -> None:
     assert haproxy.MANIFEST in above(JOIN.steps, "kubelet/service")
     assert START in ended_before(haproxy.MANIFEST)
     assert "node/ready" in above(JOIN.steps, POD_LISTENS)
@@ -43,20 +43,20 @@ def test_it_runs_from_before_the_kubelet_until_the_node_is_ready() -> None:
     assert is_gone(world)
 
 
-def test_on_a_control_plane_it_waits_for_all_images_and_etcd_s_kubelet_does_not() -> None:
+def test_on_a_control_plane_the_stand_in_waits_for_all_images_and_the_kubelet_does_not() -> None:
     assert "images/kube-proxy" in above(FURTHER.steps, START)
     assert not {START, "images/kube-proxy"} & above(FURTHER.steps, "kubelet/service")
     assert container_changes(FURTHER.clean[0]) == ["start_container", "end_container"]
 
 
-def test_a_machine_that_has_the_pod_gets_none() -> None:
+def test_a_machine_that_already_has_the_pod_gets_no_stand_in() -> None:
     world = commands.after(JOIN)()
     world.host.stop("kubelet.service")
     assert go(JOIN.steps, world).failures == ()
     assert container_changes(world) == []
 
 
-def test_it_listens_while_the_pod_gets_a_new_image() -> None:
+def test_the_stand_in_listens_while_the_pod_gets_a_new_image() -> None:
     world = commands.after(JOIN)()
     world.host.write(MANIFEST, world.host.read(MANIFEST).replace(b"/haproxy:", b"/older-haproxy:"), 0o600)
     world.host.changes.clear()
@@ -83,7 +83,7 @@ def test_the_old_pod_does_not_count_as_listening() -> None:
     )
 
 
-def test_it_is_stopped_when_the_kubelet_does_not_start() -> None:
+def test_the_stand_in_is_stopped_when_the_kubelet_does_not_start() -> None:
     world = JOIN.make()
     world.host.fail_at(MANIFEST)
     assert [failure.step for failure in go(JOIN.steps, world).failures] == [haproxy.MANIFEST]
@@ -92,19 +92,19 @@ def test_it_is_stopped_when_the_kubelet_does_not_start() -> None:
 
 
 @pytest.mark.parametrize("skipped", [("kubelet", "node"), (haproxy.MANIFEST,)])
-def test_nobody_waits_for_a_pod_that_was_skipped(skipped: tuple[str, ...]) -> None:
+def test_the_run_does_not_wait_for_a_pod_that_was_skipped(skipped: tuple[str, ...]) -> None:
     world = JOIN.make()
     assert go(JOIN.steps.without(skipped), world).failures == ()
     assert is_gone(world)
 
 
-def test_a_machine_that_pulls_its_images_later_joins_without_it() -> None:
+def test_a_machine_that_pulls_its_images_later_joins_without_the_stand_in() -> None:
     world = JOIN.make()
     world.host.fail_at(CONTAINER_ID, CommandFailed("image not found"))
     assert go(JOIN.steps.without(("images",)), world).failures == ()
 
 
-def test_any_other_failure_to_start_it_is_reported() -> None:
+def test_any_other_failure_to_start_the_stand_in_is_reported() -> None:
     world = JOIN.make()
     world.host.fail_at(CONTAINER_ID)
     assert [failure.step for failure in go(JOIN.steps, world).failures] == [START]

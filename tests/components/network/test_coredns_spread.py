@@ -1,4 +1,4 @@
-"""CoreDNS's pods do not stay together on the machine that was the first."""
+"""The CoreDNS pods are spread out instead of all staying on the first machine."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def found(*objects: dict[str, Any]) -> object:
     return STEP.check(clusters.on(FakeApi(*objects)).view, Values())
 
 
-def test_one_of_two_moves_once_there_is_another_machine() -> None:
+def test_one_of_two_pods_is_moved_once_there_is_another_machine() -> None:
     api = FakeApi(node("cp-1"), node("cp-2"), pod("coredns-a"), pod("coredns-b"))
     do = clusters.on(api)
     assert STEP.check(do.view, Values()) == Drift("move coredns-b away from cp-1", "change")
@@ -62,20 +62,20 @@ def test_pods_that_a_graceful_node_shutdown_has_left_do_not_count(phase: str, pl
     assert found(*nodes, pod("coredns-a"), ended) == Ok()
 
 
-def test_machines_that_join_at_once_move_the_same_one() -> None:
+def test_machines_that_join_concurrently_move_only_one_pod() -> None:
     api = FakeApi(node("cp-1"), node("cp-2"), node("cp-3"), pod("coredns-a"), pod("coredns-b"))
     api.put(pod("coredns-b", deletionTimestamp="2026-11-20T00:00:00Z"))
     assert STEP.check(clusters.on(api).view, Values()) == Ok()
 
 
-def test_what_is_spread_or_alone_stays() -> None:
+def test_pods_that_are_already_spread_and_single_pods_are_not_moved() -> None:
     nodes = (node("cp-1"), node("cp-2"))
     assert found(*nodes, pod("coredns-a"), pod("coredns-b", "cp-2")) == Ok()
     assert found(*nodes, pod("coredns-a")) == Ok()
     assert found(*nodes) == Ok()
 
 
-def test_where_nobody_else_takes_them_they_stay() -> None:
+def test_pods_are_not_moved_when_no_other_node_can_run_them() -> None:
     pods = (pod("coredns-a"), pod("coredns-b"))
     assert found(node("cp-1"), *pods) == Ok()
     assert found(node("cp-1"), node("cp-2", "Unknown"), *pods) == Ok()
@@ -102,7 +102,9 @@ def test_a_tainted_node_counts_only_if_the_pods_tolerate_it() -> None:
         ("b cp-1\n", "True", False),
     ],
 )
-def test_a_control_plane_moves_one_after_a_join(tmp_path: Path, pods: str, worker: str, moves: bool) -> None:
+def test_the_approver_script_moves_one_pod_after_a_join(
+    tmp_path: Path, pods: str, worker: str, moves: bool
+) -> None:
     cluster = Cluster(tmp_path)
     for name, text in (("policy", ""), ("pods", pods), ("readiness", f"cp-1 True\nw-1 {worker}\n")):
         (tmp_path / name).write_text(text)

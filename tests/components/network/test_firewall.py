@@ -1,4 +1,4 @@
-"""Firewalls: which ports a role needs, what a machine's chains show, and what the script tells them."""
+"""Firewalls: the ports of each role, the checks of a machine's chains, and the script's commands."""
 
 from __future__ import annotations
 
@@ -57,17 +57,19 @@ LINKS = '{ "cni0", "flannel.1", "flannel-v6.1" }'
         ("load_balancer", ClusterSpec(load_balancer=LoadBalancer(mode="machines")), (8443,)),
     ],
 )
-def test_the_ports_of_a_role(role: Role, spec: ClusterSpec, ports: tuple[int, ...]) -> None:
+def test_each_role_opens_the_ports_that_it_needs(
+    role: Role, spec: ClusterSpec, ports: tuple[int, ...]
+) -> None:
     node = dataclasses.replace(NODE, role=role)
     wanted = tuple(port for port in ports if role != "worker" or port != 8443)
     assert firewall.ports(spec, node) == wanted
 
 
-def test_nothing_is_opened_unasked() -> None:
+def test_nothing_is_opened_by_default() -> None:
     assert firewall.steps(ClusterSpec(), NODE) == ()
 
 
-def test_a_worker_opens_what_the_cluster_or_its_own_command_says() -> None:
+def test_a_worker_opens_its_firewall_if_the_cluster_or_its_own_command_enables_that() -> None:
     asked, plain = ClusterSpec(open_firewall=True), ClusterSpec()
     cluster = ClusterFacts(spec=plain, **_REST)
     assert join.cluster_spec(asked, cluster).open_firewall
@@ -77,11 +79,11 @@ def test_a_worker_opens_what_the_cluster_or_its_own_command_says() -> None:
 
 _REST = {
     field.name: None for field in dataclasses.fields(ClusterFacts) if field.name != "spec"
-}  # what a description does not depend on
+}  # the fields that do not affect the resulting cluster spec
 
 
 def opener(host: FakeHost) -> None:
-    """The unit, as far as it can be seen: a chain of ours beside each that filters."""
+    """Simulate the unit's visible effect: add a kubeboot chain next to each filtering chain."""
     script = host.read(firewall.SCRIPT) or b""
     for chain in firewall.closed_chains(host.chains):
         host.chains.append(Chain(chain.family, chain.table, f"kubeboot-{chain.hook}"))
@@ -104,7 +106,7 @@ def test_every_step_converges_and_is_taken_back() -> None:
         converges(step, FakeHost("cp-1"))
 
 
-def test_chains_are_opened_once_and_again_when_they_are_loaded_anew() -> None:
+def test_chains_are_opened_once_and_again_after_a_firewall_reload() -> None:
     host, step = made()
     target = Target(host, NoApi())
     found = step.check(target.view, Values())
@@ -119,8 +121,8 @@ def test_chains_are_opened_once_and_again_when_they_are_loaded_anew() -> None:
 
 
 @pytest.mark.parametrize(("chain", "is_closed"), [("KUBE-FIREWALL", False), ("INPUT", True)])
-def test_the_kubelets_own_chain_is_no_firewall(chain: str, is_closed: bool) -> None:
-    """It writes that some time after the firewalls were opened."""
+def test_the_kubelets_own_chain_is_not_treated_as_a_firewall(chain: str, is_closed: bool) -> None:
+    """The kubelet writes its chain some time after the firewalls were opened."""
     host, step = made()
     target = Target(host, NoApi())
     step.apply(target, Values())
@@ -129,7 +131,7 @@ def test_the_kubelets_own_chain_is_no_firewall(chain: str, is_closed: bool) -> N
     assert isinstance(step.check(target.view, Values()), Drift) == is_closed
 
 
-def test_another_script_than_was_run_is_drift() -> None:
+def test_a_script_that_differs_from_the_one_last_run_is_drift() -> None:
     host, step = made()
     step.apply(Target(host, NoApi()), Values())
     host.write(firewall.STATE, b"0123  -\n")
@@ -137,7 +139,7 @@ def test_another_script_than_was_run_is_drift() -> None:
     assert isinstance(found, Drift) and found.change == "change"
 
 
-def test_another_way_to_start_the_script_closes_nothing() -> None:
+def test_a_changed_command_line_in_the_unit_does_not_restart_it() -> None:
     host, step = made()
     target = Target(host, NoApi())
     unit = (host.read(firewall.UNIT_FILE) or b"").replace(b"=/bin/sh /", b"=/")
@@ -154,7 +156,7 @@ def test_another_way_to_start_the_script_closes_nothing() -> None:
 
 
 @pytest.mark.parametrize("table", ["kube-proxy", "flannel-ipv4", "firewalld"])
-def test_the_cluster_s_own_tables_are_no_firewall(table: str) -> None:
+def test_the_clusters_own_tables_are_not_treated_as_a_firewall(table: str) -> None:
     assert firewall.closed_chains([Chain("inet", table, "input", "input", "drop")]) == ()
 
 
@@ -164,7 +166,7 @@ def findings(seed: Callable[[seeds.Stage], object]) -> list[str]:
     return [finding.name for finding in stage.findings()]
 
 
-def test_a_finding_goes_when_the_firewall_is_opened_and_comes_back_when_it_is_closed() -> None:
+def test_the_finding_disappears_when_the_firewall_is_opened_and_returns_when_it_is_closed() -> None:
     def opened(stage: seeds.Stage) -> None:
         stage.host.chains += [
             *DROPS,
@@ -189,12 +191,12 @@ def test_a_finding_goes_when_the_firewall_is_opened_and_comes_back_when_it_is_cl
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """A directory with commands in front of the system's own, and a log of what they were told."""
+    """A directory of fake commands that come first on the PATH, and a log of their arguments."""
 
     root: Path
 
     def run(self, verb: str, spec: ClusterSpec = SPEC, node: NodeSettings = NODE) -> list[str]:
-        """What the script's commands were told."""
+        """Run the script, and return the logged calls of the fake commands."""
         script = (
             firewall.script(spec, node).replace("/run/", f"{self.root}/").replace("/etc/", f"{self.root}/")
         )
@@ -210,7 +212,7 @@ class Machine:
         return log.read_text().splitlines()
 
     def command(self, name: str, text: str = "") -> None:
-        """A command that says what it was told, and then does this."""
+        """Install a fake command that logs its arguments and then runs `text`."""
         path = self.root / "bin" / name
         path.parent.mkdir(exist_ok=True)
         path.write_text(f'#!/bin/sh\necho "{name} $*" >>"$LOG"\n{text}\n')
@@ -255,14 +257,16 @@ def machine(tmp_path: Path) -> Machine:
     return made
 
 
-def test_without_a_firewall_nothing_is_opened_and_it_is_noted(machine: Machine) -> None:
+def test_without_a_firewall_nothing_is_opened_and_the_state_file_is_still_written(machine: Machine) -> None:
     assert set(machine.run("open")) == {"nft list chains"}
     assert (machine.root / "kubeboot-firewall").exists()
     machine.run("close")
     assert not (machine.root / "kubeboot-firewall").exists()
 
 
-def test_nftables_chains_get_a_jump_to_ours_and_iptables_own_are_opened_by_iptables(machine: Machine) -> None:
+def test_nftables_chains_get_a_jump_rule_and_iptables_chains_are_opened_with_iptables(
+    machine: Machine,
+) -> None:
     (machine.root / "chains").write_text(CHAINS)
     machine.command("iptables-nft", 'case "$*" in *" -D "*|*" -F "*) exit 1 ;; esac')
     told = machine.run("open")
@@ -287,7 +291,7 @@ def test_a_chain_that_iptables_does_not_know_is_opened_by_nft(machine: Machine) 
     assert not [line for line in told if line.startswith("iptables-nft") and " -S " not in line]
 
 
-def test_what_was_put_in_is_taken_out(machine: Machine) -> None:
+def test_close_removes_the_rules_and_chains_that_open_added(machine: Machine) -> None:
     (machine.root / "chains").write_text(CHAINS)
     machine.command("iptables-nft", 'case "$*" in *-D*) [ ! -e "$ROOT/gone" ] && : >"$ROOT/gone" ;; esac')
     told = machine.run("close")
@@ -309,7 +313,7 @@ def test_legacy_tables_that_nft_does_not_show_are_opened_too(machine: Machine) -
     assert "iptables-legacy -w -I INPUT -j KUBEBOOT-INPUT" in told
 
 
-def test_firewalld_gets_policies_of_its_own_and_loses_them(machine: Machine) -> None:
+def test_firewalld_policies_are_added_on_open_and_removed_on_close(machine: Machine) -> None:
     policies = machine.root / "firewalld" / "policies"
     policies.mkdir(parents=True)
     machine.command("firewall-cmd")
@@ -321,7 +325,7 @@ def test_firewalld_gets_policies_of_its_own_and_loses_them(machine: Machine) -> 
     assert list(policies.iterdir()) == []
 
 
-def test_vrrp_and_ipv6_pods_are_let_through_where_they_are(machine: Machine) -> None:
+def test_vrrp_and_ipv6_pod_traffic_are_allowed_when_configured(machine: Machine) -> None:
     spec = ClusterSpec(
         open_firewall=True,
         load_balancer=LoadBalancer(virtual_ip=VirtualIp(address="192.0.2.100")),
@@ -338,7 +342,7 @@ def test_vrrp_and_ipv6_pods_are_let_through_where_they_are(machine: Machine) -> 
 
 
 PORTS = "TCP 9100\nTCP \nUDP 7946\nTCP 7946\n"
-"""Of a Node's pods, as kubectl prints them: one has no port on its machine."""
+"""The ports of a Node's pods, as kubectl prints them. One of them has no host port."""
 
 
 def test_the_ports_of_addons_are_opened_while_their_pods_run(machine: Machine) -> None:
@@ -360,7 +364,7 @@ def test_the_ports_of_addons_are_opened_while_their_pods_run(machine: Machine) -
     assert not [line for line in machine.run("open") if "7946" in line]
 
 
-def test_the_ports_of_addons_stay_open_while_the_cluster_does_not_answer(machine: Machine) -> None:
+def test_the_ports_of_addons_stay_open_while_the_cluster_does_not_respond(machine: Machine) -> None:
     (machine.root / "chains").write_text(CHAINS.replace("ip filter", "ip old"))
     machine.command("kubectl", 'echo "TCP 9100"')
     machine.command("systemctl")
@@ -385,6 +389,6 @@ def test_iptables_and_firewalld_open_the_ports_of_addons_too(machine: Machine) -
     assert '<port port="7946" protocol="udp"/>' in (policies / "kubeboot.xml").read_text()
 
 
-def test_only_machines_with_pods_follow_the_addons() -> None:
+def test_only_machines_with_pods_track_the_ports_of_addons() -> None:
     units = {role: len(firewall.steps(SPEC, dataclasses.replace(NODE, role=role))) for role in ROLES}
     assert units == {"control_plane": 9, "worker": 9, "etcd": 5, "load_balancer": 5}

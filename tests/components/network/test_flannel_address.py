@@ -1,4 +1,4 @@
-"""flannel on a machine that has got another address."""
+"""flannel on a machine whose address has changed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.fakes.host import FakeHost
 pytestmark = pytest.mark.sim
 
 
-def test_flannel_is_started_again_when_the_address_that_it_uses_is_gone() -> None:
+def test_flannel_is_restarted_when_the_address_that_it_uses_no_longer_exists() -> None:
     host, node = FakeHost(), NodeSettings("worker-1", "192.0.2.92", "worker")
     (step,) = flannel.address_steps(ClusterSpec(), node)
     target = Target(host, NoApi())

@@ -1,4 +1,4 @@
-"""What lets the first machine's pods start before flannel runs."""
+"""The files that let the first machine's pods start before flannel runs."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_pods_do_not_start_before_kube_proxy() -> None:
     assert "proxy/ready" in step.requires
 
 
-def test_what_flannel_has_written_stays() -> None:
+def test_a_subnet_file_written_by_flannel_is_kept() -> None:
     host, [step] = machine(), opened()
     host.write(cni_config.SUBNET_FILE, b"FLANNEL_MTU=1400\n")
     step.apply(Target(host, api()), Values())
@@ -74,7 +74,7 @@ def test_what_flannel_has_written_stays() -> None:
 
 
 @pytest.mark.parametrize("cluster", [FakeApi(), FakeApi(a_node())])
-def test_without_a_range_it_is_too_early(cluster: FakeApi) -> None:
+def test_the_step_is_deferred_until_the_node_has_a_pod_cidr(cluster: FakeApi) -> None:
     [step] = opened()
     assert isinstance(step.check(View(machine(), cluster), Values()), Later)
     cluster.unavailable = "refused"
@@ -82,14 +82,14 @@ def test_without_a_range_it_is_too_early(cluster: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("subnet", ["fd00::/48", "10.244.0.0/16,fd00::/48"])
-def test_elsewhere_flannel_s_own_word_is_waited_for(subnet: str) -> None:
+def test_there_is_no_step_with_ipv6_or_without_a_known_interface(subnet: str) -> None:
     spec = SPEC.model_copy(update={"networking": SPEC.networking.model_copy(update={"pod_subnet": subnet})})
     assert opened(spec) == []
     assert opened(SPEC, dataclasses.replace(NODE, interface="")) == []
 
 
 def test_the_kubelet_finds_its_manifests_when_it_starts() -> None:
-    """Without the directory it looks again only 20 seconds later."""
+    """If the manifest directory is missing, the kubelet checks again only after 20 seconds."""
     node = dataclasses.replace(NODE, nameservers=())
     order = predecessors(init.plan(SPEC, node, FakeSource(), ()))
     before = {step_id for _, step_id in order["cp-1", "kubelet/service"]}

@@ -1,4 +1,4 @@
-"""The steps that keep flannel's CNI configuration and the MTU right on a running machine."""
+"""The steps that keep flannel's CNI configuration and the MTU correct on a running machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""flannel's publish.sh, run by a real shell on directories of the test."""
+"""flannel's publish.sh, run by a real shell on temporary directories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CHAINED = '{"plugins":[{"type":"flannel"},{"type":"istio-cni"}]}'
 
 @pytest.fixture
 def script(tmp_path: pathlib.Path) -> str:
-    """With every absolute path below the test's directory."""
+    """Return the script with every absolute path moved below the test's directory."""
     for name in ("run/flannel", "etc/cni/net.d", "etc/kube-flannel"):
         (tmp_path / name).mkdir(parents=True)
     (tmp_path / "etc/kube-flannel/cni-conf.json").write_text(CONFIG)

@@ -1,4 +1,4 @@
-"""flannel after a cluster has got IPv6."""
+"""flannel after IPv6 has been added to a cluster."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def route(network: str) -> str:
     return f"{digits} 40 {'0' * 32} 00 {digits} 00000400 00000001 00000000 00000003 flannel-v6.1\n"
 
 
-def test_flannel_starts_again_while_it_lacks_the_range_of_another_node() -> None:
+def test_flannel_is_restarted_while_it_lacks_the_ipv6_range_of_a_node() -> None:
     host = FakeHost()
     step = LearnIpv6Ranges(id="ipv6/routes", title="", on="w-1", node="w-1")
     target = Target(host, FakeApi(node("w-1", 1), node("w-2", 2), node("off", 3, has_ipv6=False)))
@@ -52,7 +52,7 @@ def test_flannel_starts_again_while_it_lacks_the_range_of_another_node() -> None
     assert step.check(target.view, Values()) == Ok()
 
 
-def test_flannel_starts_again_only_when_all_others_have_ipv6() -> None:
+def test_flannel_is_restarted_only_when_all_other_nodes_have_ipv6() -> None:
     view = Target(FakeHost(), FakeApi(node("w-1", 1), node("w-2", 2, has_ipv6=False))).view
     assert AnnouncesIpv6().unmet_reason(view, Values()) == "flannel has no IPv6 address on w-2"
     view.api.put(node("w-2", 2))  # type: ignore[attr-defined]

@@ -1,4 +1,4 @@
-"""kube-network-policies: what the plan says about it, how it is removed, and what doctor sees."""
+"""kube-network-policies: its description in the plan, its removal, and the findings of doctor."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def daemon_set() -> dict[str, Any]:
     return dict(addon_objects(NAME, ClusterSpec())[-1])
 
 
-def test_it_comes_after_dns_and_nobody_waits_for_it() -> None:
+def test_the_daemon_set_is_applied_after_dns_and_has_no_readiness_wait() -> None:
     assert steps()[f"daemonset-{NAME}"].after == {"dns/answers"}
     assert not any("ready" in name for name in steps())
 
@@ -68,13 +68,13 @@ def test_the_plan_names_policies_that_take_effect() -> None:
     assert "kubectl get networkpolicies -A" in said and "--network-policies=false" in said
 
 
-def test_a_change_of_it_names_no_policies() -> None:
+def test_changing_an_existing_daemon_set_lists_no_policies() -> None:
     older = daemon_set()
     older["spec"] = {**older["spec"], "minReadySeconds": 5, "updateStrategy": {"type": "OnDelete"}}
     assert drift(FakeApi(older, policy("p"))).startswith("change DaemonSet")
 
 
-def test_one_that_somebody_else_installed_stays() -> None:
+def test_a_daemon_set_that_kubeboot_did_not_install_is_left_alone() -> None:
     foreign = daemon_set()
     foreign["metadata"] = {"name": NAME, "namespace": "kube-system"}
     view = View(FakeHost(), FakeApi(foreign))
@@ -82,7 +82,7 @@ def test_one_that_somebody_else_installed_stays() -> None:
     assert steps(OFF)["removed"].check(view, Values()) == Ok()
 
 
-def test_switched_off_it_is_removed() -> None:
+def test_disabling_enforcement_removes_the_addon() -> None:
     api = FakeApi(*addon_objects(NAME, ClusterSpec()))
     assert set(steps(OFF)) == {"removed"}
     removal = steps(OFF)["removed"]
@@ -98,7 +98,7 @@ def test_switched_off_it_is_removed() -> None:
 
 
 @pytest.mark.parametrize(("role", "count"), [("control_plane", 1), ("worker", 1), ("etcd", 0)])
-def test_switched_off_no_machine_keeps_rules_that_nobody_answers(role: Role, count: int) -> None:
+def test_disabling_enforcement_removes_rules_whose_queue_has_no_listener(role: Role, count: int) -> None:
     node = dataclasses.replace(NODE, role=role)
     assert network_policies.machine_steps(ClusterSpec(), node) == ()
     found = network_policies.machine_steps(OFF, node)
@@ -115,7 +115,7 @@ def test_switched_off_no_machine_keeps_rules_that_nobody_answers(role: Role, cou
         assert host.nft_tables() == ()
 
 
-def test_a_bundle_of_an_earlier_version_has_no_image_of_it() -> None:
+def test_the_addon_is_skipped_with_an_older_bundle_that_lacks_its_image() -> None:
     catalog = FakeSource().catalog()
     older = dataclasses.replace(catalog, images=tuple(i for i in catalog.images if i.component != NAME))
     assert addons.addon_steps(ADDONS[NAME], ClusterSpec(), NODE, older) == ()
@@ -134,7 +134,7 @@ def test_a_bundle_of_an_earlier_version_has_no_image_of_it() -> None:
         (False, True, False, "cannot accept or open new connections"),
     ],
 )
-def test_doctor_sees_one_that_does_not_work(runs: bool, rules: bool, answers: bool, said: str) -> None:
+def test_doctor_reports_broken_policy_enforcement(runs: bool, rules: bool, answers: bool, said: str) -> None:
     patient = well()
     host = host_of(patient)
     if runs:
@@ -152,7 +152,7 @@ def test_doctor_sees_one_that_does_not_work(runs: bool, rules: bool, answers: bo
 PAGE = Path(__file__).parents[3] / "docs" / "security.md"
 
 
-def test_the_policy_of_the_page_lets_in_the_machines_of_all_nodes_and_no_pod(tmp_path: Path) -> None:
+def test_the_documented_policy_admits_the_hosts_of_all_nodes_and_no_pod(tmp_path: Path) -> None:
     """flannel.1 has the first address of each Node's range, and API servers connect from there."""
     found = re.search(r"^kubectl apply -f - <<END\n.*?^END$", PAGE.read_text(), re.DOTALL | re.MULTILINE)
     assert found is not None

@@ -1,4 +1,4 @@
-"""A Node's object is replaced by one with ranges of both IP families, whatever interrupts that."""
+"""A Node object is replaced by one with pod CIDRs of both IP families, even after an interruption."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def owned(version: str, kind: str, name: str, owner: dict[str, Any], **meta: Any
 
 
 class Scene:
-    """A worker with a static pod, and the control plane's unit, which does what kubectl does."""
+    """A worker with a static pod, and a control plane whose unit simulates the kubectl calls."""
 
     def __init__(self) -> None:
         self.api = FakeApi(node("cp-1", "10.244.0.0/24", "fd00:244::/64"))
@@ -62,7 +62,7 @@ class Scene:
         self.step = AddRange(id="ipv6/range-w-1", title="", on="cp-1", node="w-1", ranges=RANGES)
 
     def replace(self, host: FakeHost) -> None:
-        """What still belongs to the old object goes with it."""
+        """Replace the Node object, and delete the objects that the old one still owns."""
         old = self.api.get("v1", "Node", "w-1")
         uid = old["metadata"]["uid"] if old else None
         assert old is None or old["metadata"]["annotations"] == {MANAGED: "false"}, "flannel would cut it off"
@@ -76,7 +76,7 @@ class Scene:
         return dict(self.api.get("v1", "Node", "w-1") or {})
 
     def sound(self) -> None:
-        """The Node has both ranges and its labels, and nothing is left over or lost."""
+        """Assert that the Node has both ranges and its labels, and that nothing is left over or lost."""
         new = self.found()
         assert new["spec"]["podCIDRs"] == ["10.244.3.0/24", "fd00:244:0:3::/64"]
         assert new["metadata"]["labels"] == {"disk": "ssd"}
@@ -88,7 +88,7 @@ class Scene:
         assert self.host.stat(PENDING) is None and self.host.stat(UNIT_FILE) is None
 
 
-def test_a_node_keeps_its_range_and_what_belongs_to_it() -> None:
+def test_a_node_keeps_its_range_and_the_objects_that_it_owns() -> None:
     scene = Scene()
     found = scene.step.check(scene.target.view, Values())
     assert isinstance(found, Drift)
@@ -101,7 +101,7 @@ def test_a_node_keeps_its_range_and_what_belongs_to_it() -> None:
 
 @pytest.mark.parametrize("at", range(1, 7))
 @pytest.mark.parametrize("after", [False, True])
-def test_it_goes_on_wherever_it_was_interrupted(at: int, after: bool) -> None:
+def test_the_replacement_resumes_after_an_interruption_at_any_point(at: int, after: bool) -> None:
     scene = Scene()
     scene.host.fail_at(at, after=after)
     with pytest.raises(CommandFailed):
@@ -112,8 +112,8 @@ def test_it_goes_on_wherever_it_was_interrupted(at: int, after: bool) -> None:
     scene.sound()
 
 
-def test_a_node_that_has_registered_anew_gets_its_old_range_back() -> None:
-    """The control plane lost its power between the two requests, and the kubelet was faster."""
+def test_a_node_that_has_registered_again_gets_its_old_range_back() -> None:
+    """The control plane lost power between the two requests, and the kubelet registered first."""
     scene = Scene()
     scene.host.on_start[UNIT] = lambda host: scene.api.objects.pop(("v1", "Node", "", "w-1"), None) and None
     scene.step.apply(scene.target, Values())
@@ -125,7 +125,7 @@ def test_a_node_that_has_registered_anew_gets_its_old_range_back() -> None:
     scene.sound()
 
 
-def test_the_next_node_waits_until_services_have_the_pods_of_this_one() -> None:
+def test_the_step_waits_until_the_nodes_pods_are_back_in_the_endpoint_slices() -> None:
     scene, waited = Scene(), []
     slices = {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {"name": "web"}}
     found = {**slices, "endpoints": [{"nodeName": "w-1"}, {"nodeName": "w-2"}]}
@@ -146,13 +146,13 @@ def test_the_next_node_waits_until_services_have_the_pods_of_this_one() -> None:
     scene.sound()
 
 
-def test_a_missing_node_is_nothing_to_replace() -> None:
+def test_the_step_is_deferred_while_the_node_is_missing() -> None:
     scene = Scene()
     del scene.api.objects[("v1", "Node", "", "w-1")]
     assert scene.step.check(scene.target.view, Values()) == Later("the Node w-1")
 
 
-def test_a_range_has_the_number_of_the_nodes_ipv4_range_unless_that_is_taken() -> None:
+def test_the_ipv6_range_has_the_index_of_the_nodes_ipv4_range_unless_that_is_taken() -> None:
     own = node("w-1", "10.244.3.0/24")
     assert RANGES.choose(own, [own]) == "fd00:244:0:3::/64"
     assert RANGES.choose(own, [node("a", "10.244.7.0/24", "fd00:244:0:3::/64")]) == "fd00:244::/64"

@@ -1,4 +1,4 @@
-"""Packet rules that a firewall has removed: the step that sees it, and the script that brings them back."""
+"""Packet rules removed by a firewall: the step that detects this, and the script that restores them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ POD = "/kubepods.slice/kubepods-pod1.slice/cri-containerd-1.scope"
 
 
 def running(spec: ClusterSpec = ClusterSpec()) -> tuple[FakeHost, Step]:  # noqa: B008 - frozen
-    """A machine whose pods run, and the step that keeps their rules."""
+    """Return a machine with running pods, and the step that maintains their rules."""
     host = FakeHost("worker-1")
     *written, service = packet_rules.steps(spec, NODE)
     for step in written:
@@ -43,7 +43,7 @@ def running(spec: ClusterSpec = ClusterSpec()) -> tuple[FakeHost, Step]:  # noqa
     return host, service
 
 
-def test_a_machine_whose_rules_are_there_needs_nothing() -> None:
+def test_a_machine_with_all_its_rules_needs_no_change() -> None:
     host, service = running()
     assert service.check(Target(host, NoApi()).view, Values()) == Ok()
 
@@ -64,14 +64,14 @@ def test_rules_that_were_flushed_are_found_and_restored_by_the_same_command() ->
     assert service.settle.unmet_reason(target.view, Values()) is None
 
 
-def test_who_writes_no_table_has_lost_none() -> None:
+def test_no_table_is_expected_from_a_component_that_writes_none() -> None:
     spec = ClusterSpec(kube_proxy={"mode": "iptables"}, network_policies=NetworkPolicies(enforced=False))
     host, service = running(spec)
     host.nft[:] = [("ip", "flannel-ipv4")]
     assert service.check(Target(host, NoApi()).view, Values()) == Ok()
 
 
-def test_another_cluster_s_process_in_a_container_here_is_none_of_ours() -> None:
+def test_processes_of_another_cluster_in_a_container_on_the_machine_are_ignored() -> None:
     host, service = running()
     host.nft.clear()
     for pid, process in host.process_table.items():
@@ -97,7 +97,7 @@ RULES = "table ip kube-proxy\ntable ip flannel-ipv4\ntable inet kube-network-pol
 
 @dataclasses.dataclass
 class Machine:
-    """A directory with an nft, and the script, which runs in it."""
+    """A directory with a fake nft, and the script that runs in that directory."""
 
     root: Path
     script: subprocess.Popen[bytes] | None = None
@@ -113,13 +113,13 @@ class Machine:
             )
 
     def program(self, name: str) -> subprocess.Popen[bytes]:
-        """A process of this name, such as no other test has."""
+        """Start a process with this name, which must be unique among all tests."""
         shutil.copy("/bin/sleep", self.root / name)
         self.programs.append(subprocess.Popen([str(self.root / name), "60"]))
         return self.programs[-1]
 
     def flush(self, left: str = "") -> None:
-        """As nftables.service does when it stops."""
+        """Flush the tables, as nftables.service does when it stops."""
         (self.root / "tables").write_text(left)
         with (self.root / "events").open("a") as events:
             events.write("delete table ip kube-proxy\n")
@@ -128,7 +128,7 @@ class Machine:
         return (self.root / "said").read_text()
 
     def told(self) -> str:
-        """What systemctl was told."""
+        """Return the logged arguments of systemctl."""
         path = self.root / "told"
         return path.read_text() if path.exists() else ""
 
@@ -157,7 +157,9 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
         program.wait()
 
 
-def test_a_process_whose_table_is_flushed_is_ended_and_the_firewall_is_opened_again(machine: Machine) -> None:
+def test_a_process_whose_table_is_flushed_is_terminated_and_the_firewall_is_reopened(
+    machine: Machine,
+) -> None:
     loser, other = machine.program("kb-proxy-1"), machine.program("kb-flannel-1")
     machine.start("kb-proxy-1:kube-proxy", "kb-flannel-1:flannel-ipv4")
     time.sleep(0.3)
@@ -169,14 +171,14 @@ def test_a_process_whose_table_is_flushed_is_ended_and_the_firewall_is_opened_ag
     assert machine.said() == "restarting kb-proxy-1: its packet rules were removed\n"
 
 
-def test_rules_that_were_flushed_before_it_started_are_restored_too(machine: Machine) -> None:
+def test_rules_that_were_flushed_before_the_script_started_are_restored_too(machine: Machine) -> None:
     loser = machine.program("kb-proxy-2")
     machine.flush()
     machine.start("kb-proxy-2:kube-proxy")
     until(lambda: loser.poll() is not None)
 
 
-def test_who_has_never_written_a_table_is_ended_once(machine: Machine) -> None:
+def test_a_program_that_has_never_written_its_table_is_terminated_only_once(machine: Machine) -> None:
     first = machine.program("kb-proxy-3")
     machine.flush()
     machine.start("kb-proxy-3:kube-proxy")
@@ -191,7 +193,9 @@ def test_who_has_never_written_a_table_is_ended_once(machine: Machine) -> None:
     until(lambda: second.poll() is not None)
 
 
-def test_who_waits_long_for_the_api_server_before_it_writes_a_table_is_left_alone(machine: Machine) -> None:
+def test_a_process_that_waits_for_the_api_server_before_writing_its_table_is_left_alone(
+    machine: Machine,
+) -> None:
     machine.flush()
     machine.start("kb-proxy-5:kube-proxy")
     time.sleep(0.3)

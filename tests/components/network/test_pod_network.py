@@ -1,4 +1,4 @@
-"""A machine whose Node is another one than before: it registers again, its pods get new addresses."""
+"""After a machine's Node is deleted or replaced, it registers again and its pods get new addresses."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def a_node(pod_range: str = "") -> dict[str, Any]:
 
 
 def machine(*, uptime: int = 7000) -> FakeHost:
-    """Its kubelet began ten seconds after the boot; its pods have addresses of 10.244.1.0/24."""
+    """Return a machine whose kubelet started ten seconds after boot, with pods in 10.244.1.0/24."""
     host = FakeHost("w-1")
     host.systemd.units[KUBELET_UNIT] = Unit(KUBELET_UNIT, loaded=True, active="active", pid=7)
     host.files |= {
@@ -61,7 +61,7 @@ def registered() -> Step:
     return next(step for step in steps if step.id == "node/registered")
 
 
-def test_a_kubelet_whose_node_was_deleted_is_started_again() -> None:
+def test_a_kubelet_whose_node_was_deleted_is_restarted() -> None:
     host, api = machine(), FakeApi()
     host.on_start[KUBELET_UNIT] = lambda host: api.put(a_node()) and None
     found = registered().check(Target(host, api).view, Values())
@@ -84,12 +84,12 @@ def test_a_kubelet_that_has_just_started_is_left_to_register() -> None:
 @pytest.mark.parametrize(
     ("pod_range", "is_foreign"), [("10.244.1.0/24", False), ("10.244.3.0/24", True), ("", False)]
 )
-def test_pods_have_addresses_of_their_nodes_range(pod_range: str, is_foreign: bool) -> None:
+def test_pod_addresses_outside_the_nodes_range_are_drift(pod_range: str, is_foreign: bool) -> None:
     host = machine()
     assert pod_network.foreign_range(host, a_node(pod_range)) == ("10.244.1.0/24" if is_foreign else None)
     found = registered().check(Target(host, FakeApi(a_node(pod_range))).view, Values())
     assert isinstance(found, Drift) is is_foreign and (is_foreign or found == Ok())
 
 
-def test_a_new_machine_has_no_pods_yet() -> None:
+def test_a_new_machine_without_pods_has_no_foreign_range() -> None:
     assert pod_network.foreign_range(FakeHost("w-1"), a_node("10.244.1.0/24")) is None

@@ -1,4 +1,4 @@
-"""A way to services on machines without a default route."""
+"""The route to the Service CIDR on machines without a default route."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ pytestmark = pytest.mark.sim
 NODE = NodeSettings("cp-1", "192.168.56.11", "control_plane", interface="eth1", has_default_route=False)
 
 
-def test_a_default_route_is_enough() -> None:
+def test_no_route_is_added_on_a_machine_with_a_default_route() -> None:
     assert kernel.service_route_steps(ClusterSpec(), dataclasses.replace(NODE, has_default_route=True)) == ()
 
 
-def test_the_unit_makes_and_removes_the_route() -> None:
+def test_the_unit_adds_and_removes_the_route() -> None:
     write, start = kernel.service_route_steps(ClusterSpec(), NODE)
     host = FakeHost("cp-1")
     converges(write, host)
@@ -35,7 +35,7 @@ def test_the_unit_makes_and_removes_the_route() -> None:
     converges(start, host)
 
 
-def test_a_route_that_went_with_its_link_is_made_again() -> None:
+def test_a_route_that_disappeared_with_its_link_is_added_again() -> None:
     write, start = kernel.service_route_steps(ClusterSpec(), NODE)
     host = FakeHost("cp-1")
     do = Target(host, NoApi())

@@ -52,7 +52,7 @@ def test_a_moved_location_blocks_the_whole_machine(path: str, old: str, new: str
     assert error.message.startswith(path) and "to /data, and" in error.message
 
 
-def test_the_run_goes_on_once_the_setting_is_in_a_drop_in() -> None:
+def test_the_run_succeeds_once_the_setting_is_in_a_drop_in() -> None:
     world = edited(*ROOT)
     world.host.write(f"{containerd.DROP_IN_DIR}/50-local.toml", b'root = "/data/"\n')
     assert go(INIT.steps, world).failures == ()

@@ -1,4 +1,4 @@
-"""Draining a machine in memory: what goes, what stays, who forbids it, and a machine that dies meanwhile."""
+"""Draining an in-memory machine: which pods are evicted, what blocks that, and failure of the machine."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def evicted(api: FakeApi) -> list[str]:
     return [change.subject for change in api.changes if change.op == "evict"]
 
 
-def test_what_others_may_run_is_evicted_and_nothing_else() -> None:
+def test_only_pods_that_can_run_elsewhere_are_evicted() -> None:
     api = FakeApi(
         clusters.a_node(),
         pod("web", **OF_SET),
@@ -76,21 +76,21 @@ def test_what_others_may_run_is_evicted_and_nothing_else() -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def test_a_pod_that_nobody_starts_again_is_named_before() -> None:
+def test_the_check_warns_about_a_pod_without_a_controller() -> None:
     found = draining().check(clusters.on(FakeApi(clusters.a_node(), pod("lonely"))).view, Values())
     assert isinstance(found, Drift) and found.summary.endswith(
         "these have no controller to recreate them: here/lonely"
     )
 
 
-def test_a_budget_is_waited_for() -> None:
+def test_the_drain_waits_for_a_disruption_budget() -> None:
     api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
     api.protected["here/web"] = BUDGET
     draining(lambda _: api.protected.clear()).apply(clusters.on(api), Values())
     assert evicted(api) == ["Pod here/web"]
 
 
-def test_what_holds_a_pod_for_too_long_is_said_in_the_apis_words() -> None:
+def test_a_drain_timeout_shows_the_apis_reason_for_refusing_the_eviction() -> None:
     api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
     api.protected["here/web"] = BUDGET
     with pytest.raises(errors.TimedOut) as caught:
@@ -100,7 +100,7 @@ def test_what_holds_a_pod_for_too_long_is_said_in_the_apis_words() -> None:
     assert "cp-1 is not drained after 11s: here/web" in caught.value.message
 
 
-def test_a_pod_that_does_not_end_is_asked_once_and_named() -> None:
+def test_a_pod_that_does_not_terminate_is_evicted_once_and_reported() -> None:
     api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
     api.ending = True
     with pytest.raises(errors.TimedOut) as caught:
@@ -109,7 +109,7 @@ def test_a_pod_that_does_not_end_is_asked_once_and_named() -> None:
     assert caught.value.output == "here/web: is still terminating"
 
 
-def test_a_machine_that_dies_meanwhile_is_not_waited_for() -> None:
+def test_the_drain_stops_waiting_when_the_machine_dies() -> None:
     api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
     api.ending = True
     step = draining(lambda _: api.put(clusters.a_node(ready="Unknown")) and None)
@@ -123,7 +123,7 @@ def test_a_dead_machine_is_neither_cordoned_nor_drained(step: Step) -> None:
     assert step.check(clusters.on(api).view, Values()) == Ok()
 
 
-def test_nothing_new_comes_to_a_cordoned_machine() -> None:
+def test_the_cordon_step_converges() -> None:
     api = FakeApi(clusters.a_node())
     step, do = on(Cordon), clusters.on(api)
     assert isinstance(step.check(do.view, Values()), Drift)
@@ -141,7 +141,7 @@ def attachment(node: str) -> dict[str, Any]:
     }
 
 
-def test_volumes_of_a_dead_machine_are_given_free() -> None:
+def test_volumes_of_a_dead_machine_are_released_with_the_out_of_service_taint() -> None:
     api = FakeApi(clusters.a_node(ready="Unknown"), attachment("cp-1"), attachment("cp-2"))
     step, do = on(DetachVolumes), clusters.on(api)
     assert isinstance(step.check(do.view, Values()), Drift)
@@ -165,8 +165,8 @@ def claimed(name: str) -> dict[str, Any]:
     }
 
 
-def test_a_living_machine_is_waited_for_while_it_unmounts() -> None:
-    """What a DaemonSet's pod has mounted stays."""
+def test_the_step_waits_for_a_running_machine_to_unmount_its_volumes() -> None:
+    """A volume that a DaemonSet's pod has mounted stays attached."""
     kept, gone = attachment("cp-1"), attachment("cp-1")
     kept["metadata"], kept["spec"]["source"] = {"name": "csi-log"}, {"persistentVolumeName": "log"}
     gone["spec"]["source"] = {"persistentVolumeName": "db"}
@@ -184,7 +184,7 @@ def test_a_living_machine_is_waited_for_while_it_unmounts() -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def test_a_kubelet_that_is_not_ready_still_ends_pods() -> None:
+def test_a_not_ready_node_whose_kubelet_still_reports_is_drained_normally() -> None:
     api = FakeApi(clusters.a_node(ready="False"), pod("web", **OF_SET), attachment("cp-1"))
     assert isinstance(on(Cordon).check(clusters.on(api).view, Values()), Drift)
     draining().apply(clusters.on(api), Values())
@@ -194,7 +194,7 @@ def test_a_kubelet_that_is_not_ready_still_ends_pods() -> None:
     assert node is not None and not node["spec"].get("taints"), "its containers run: no volume is torn away"
 
 
-def test_data_that_ends_with_a_pod_is_named_before() -> None:
+def test_the_check_warns_about_the_loss_of_empty_dir_data() -> None:
     web = pod("web", **OF_SET)
     web["spec"]["volumes"] = [{"name": "cache", "emptyDir": {}}]
     found = draining().check(clusters.on(FakeApi(clusters.a_node(), web)).view, Values())
@@ -208,13 +208,13 @@ def budget(name: str) -> dict[str, Any]:
 
 
 class Refusing(FakeApi):
-    """No eviction will ever succeed."""
+    """An API server that refuses every eviction."""
 
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
         raise ApiError("the API server says: this pod has more than one PodDisruptionBudget", status=500)
 
 
-def test_two_budgets_of_a_pod_are_named() -> None:
+def test_the_error_names_both_disruption_budgets_that_match_a_pod() -> None:
     api = Refusing(
         clusters.a_node(), pod("web", labels={"app": "web"}, **OF_SET), budget("web"), budget("all")
     )
@@ -226,8 +226,8 @@ def test_two_budgets_of_a_pod_are_named() -> None:
     assert "kubectl -n here delete pdb web" in str(caught.value.hint) and caught.value.reason == "KB_DRAIN"
 
 
-def test_what_will_never_be_evicted_is_told_in_the_apis_words() -> None:
-    """As with a kubelet's credentials, which cannot read budgets."""
+def test_a_permanent_eviction_failure_is_reported_with_the_apis_message() -> None:
+    """This occurs with a kubelet's credentials, which cannot read PodDisruptionBudgets."""
 
     class Private(Refusing):
         def list(self, api_version: str, kind: str, *more: Any, **fields: Any) -> Any:
@@ -242,7 +242,7 @@ def test_what_will_never_be_evicted_is_told_in_the_apis_words() -> None:
 
 
 @pytest.mark.parametrize("own", [True, False])
-def test_a_drain_that_fails_leaves_no_cordon_of_its_own(own: bool) -> None:
+def test_a_failed_drain_removes_only_its_own_cordon(own: bool) -> None:
     api = Refusing(clusters.a_node(), pod("web", **OF_SET))
     if not own:
         api.patch_merge("v1", "Node", "cp-1", {"spec": {"unschedulable": True}})
@@ -254,8 +254,8 @@ def test_a_drain_that_fails_leaves_no_cordon_of_its_own(own: bool) -> None:
     assert node is not None and bool(node["spec"].get("unschedulable")) is not own
 
 
-def test_pods_that_come_later_stay() -> None:
-    """What tolerates everything is scheduled to the cordoned Node again, which is the emptiest."""
+def test_pods_scheduled_after_the_drain_started_are_not_evicted() -> None:
+    """A pod that tolerates all taints is rescheduled to the cordoned Node, which is the emptiest."""
     api = FakeApi(clusters.a_node(), pod("operator-1", **OF_SET))
 
     def replace(api: FakeApi, op: str, gone: dict[str, Any]) -> None:
@@ -268,8 +268,8 @@ def test_pods_that_come_later_stay() -> None:
     assert evicted(api) == ["Pod here/operator-1"]
 
 
-def test_a_pod_has_its_own_time_to_end() -> None:
-    """A database may need longer than budgets have."""
+def test_the_drain_waits_for_a_pods_termination_grace_period() -> None:
+    """A database may need longer than the time allowed for disruption budgets."""
     database = pod("db", **OF_SET)
     database["spec"]["terminationGracePeriodSeconds"] = 600
     api = FakeApi(clusters.a_node(), database)
@@ -287,14 +287,14 @@ def test_a_pod_has_its_own_time_to_end() -> None:
     assert len(pauses) == 500
 
 
-def test_a_pod_that_is_killed_and_does_not_end_is_given_up() -> None:
+def test_the_drain_times_out_for_a_pod_that_outlives_its_grace_period() -> None:
     api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
     api.ending = True
     with pytest.raises(errors.TimedOut, match=r"cp-1 is not drained after 6\ds"):
         draining().apply(clusters.on(api), Values())
 
 
-def test_who_holds_a_pod_that_does_not_end_is_named() -> None:
+def test_the_error_names_the_finalizers_of_a_terminating_pod() -> None:
     api = FakeApi(clusters.a_node(), pod("web", finalizers=["example.org/backup"], **OF_SET))
     api.ending = True
     with pytest.raises(errors.TimedOut) as caught:
@@ -304,8 +304,8 @@ def test_who_holds_a_pod_that_does_not_end_is_named() -> None:
     )
 
 
-def test_a_pod_that_only_its_finalizers_keep_is_forgotten() -> None:
-    """As a Job's: its controller counts it first, a second or more after it was deleted."""
+def test_a_pod_that_only_its_finalizers_keep_counts_as_deleted() -> None:
+    """For example, the Job controller first counts a pod, a second or more after its deletion."""
 
     class Finalized(FakeApi):
         def delete(self, api_version: str, kind: str, name: str, namespace: str | None = None,
@@ -321,12 +321,12 @@ def test_a_pod_that_only_its_finalizers_keep_is_forgotten() -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def test_a_pod_that_was_to_end_in_its_own_time_is_deleted_at_once() -> None:
+def test_a_pod_in_its_grace_period_is_still_force_deleted() -> None:
     late = {"deletionTimestamp": "2026-11-20T00:00:00Z", "deletionGracePeriodSeconds": 30}
     assert isinstance(on(DeletePods).check(clusters.on(FakeApi(pod("web", **late))).view, Values()), Drift)
 
 
-def test_what_is_left_of_it_is_forgotten_at_once() -> None:
+def test_the_remaining_pods_of_the_node_are_force_deleted() -> None:
     api = FakeApi(pod("proxy", **OF_DAEMON), pod("elsewhere", node="cp-2"))
     step, do = on(DeletePods), clusters.on(api)
     assert isinstance(step.check(do.view, Values()), Drift)
@@ -335,7 +335,7 @@ def test_what_is_left_of_it_is_forgotten_at_once() -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def test_by_force_nobody_is_asked() -> None:
+def test_a_forced_removal_skips_the_cordon_drain_and_volume_steps() -> None:
     going = leave.LeavingMachine("cp-1", MachineIdentity("cp-1"), "192.0.2.12", b"")
     forced = {s.id for s in leave.plan_removal("cp-2", going, None).steps}
     asked = {s.id for s in leave.plan_removal("cp-2", going, 300.0).steps}

@@ -1,4 +1,4 @@
-"""Volumes that only the machine has that is to go: as local-path and CSI drivers describe them."""
+"""Volumes that exist only on the machine being removed, as local-path and CSI drivers describe them."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def volume(key: str | None, *values: str, phase: str = "Bound", terms: str = "ma
     ],
     ids=["by host", "by name", "alone in its zone", "of two", "of another", "zone", "shared", "unused"],
 )
-def test_a_machine_with_the_only_copy_stays(found: Any, is_alone: bool) -> None:
+def test_a_machine_with_the_only_copy_of_a_volume_is_not_removed(found: Any, is_alone: bool) -> None:
     api = FakeApi(a_node("worker-1"), a_node("worker-2"), a_node("worker-3"), found)
     step = RequireNoLocalVolumes(id="remove/x", title="", on="@cluster", node="worker-1")
     check = step.check(clusters.on(api).view, Values())
@@ -61,14 +61,14 @@ def test_a_machine_with_the_only_copy_stays(found: Any, is_alone: bool) -> None:
         assert "`kubectl -n shop delete pvc data-db-0`" in str(check.hint)
 
 
-def test_one_that_is_gone_may_be_removed_and_its_volumes_are_known() -> None:
+def test_a_dead_machine_may_be_removed_and_its_claims_are_listed() -> None:
     api = FakeApi(a_node("worker-1", ready="Unknown"), a_node("worker-2"), volume(HOST, "worker-1"))
     step = RequireNoLocalVolumes(id="remove/x", title="", on="@cluster", node="worker-1")
     assert step.check(clusters.on(api).view, Values()) == Ok()
     assert local_volumes.claims_on(api, "worker-1") == ["shop/data-db-0"]
 
 
-def test_nothing_of_a_removal_happens_before_this_is_known() -> None:
+def test_a_removal_checks_for_local_volumes_before_any_change() -> None:
     identity = leave.MachineIdentity("worker-1")
     leaving = leave.LeavingMachine("worker-1", identity, "192.0.2.11", b"")
     steps = {step.id: step for step in leave.plan_removal("cp-1", leaving, 10.0).steps}

@@ -1,4 +1,4 @@
-"""Addons that use each other's kinds, and what stays of an addon as it does under Helm."""
+"""Addons that use each other's kinds, and objects that are kept after removal, as with Helm."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ INSTALLATION = an_object("example.org/v1", "Installation", "default")
 
 
 class StrictApi(FakeApi):
-    """It knows only the kinds and namespaces that exist, and ignores the namespace of a custom object."""
+    """An API that accepts only existing kinds and namespaces, and ignores a custom object's namespace."""
 
     def dry_run(self, obj: Object) -> Object:
         namespace = obj["metadata"].get("namespace")
@@ -73,7 +73,7 @@ def plan_of(spec: ClusterSpec) -> Plan:
         (an_object("v1", "Secret", "a", IN_SHOP, wrong=1), ".a: expected string, .b: unknown"),
     ],
 )
-def test_what_cannot_be_applied_is_refused_before_any_change(obj: Object, words: str) -> None:
+def test_an_object_that_cannot_be_applied_is_refused_before_any_change(obj: Object, words: str) -> None:
     api = a_cluster(StrictApi(an_object("v1", "Secret", "any", {"namespace": "kube-system"})))
     assert words in str(enable(api, "shop", spec_of(shop=[NAMESPACE, obj])).failures)
     assert api.changes == []
@@ -111,7 +111,7 @@ def test_addons_that_need_each_other_in_any_way_are_applied_and_removed(seed: in
     assert api.snapshot() == before
 
 
-def test_custom_objects_go_before_their_operator_and_keep_their_kind() -> None:
+def test_custom_objects_are_deleted_before_their_operator_and_keep_their_crd_in_use() -> None:
     api = a_cluster(StrictApi())
     spec = spec_of(
         kinds=[a_definition("Installation")], shop=[NAMESPACE, INSTALLATION, a_deployment(meta=IN_SHOP)]
@@ -160,7 +160,7 @@ def test_no_config_map_has_the_content_of_a_secret() -> None:
     assert api.snapshot() == before
 
 
-def test_a_record_that_gzip_cannot_make_small_enough() -> None:
+def test_a_record_too_large_for_gzip_still_fits_and_round_trips() -> None:
     text = random.Random(1).randbytes(40_000).hex() * 26  # noqa: S311
     record = addon_records.Record("shop", {}, (), AddonTemplate(description=MINE, objects=text))
     assert record.size_problem() is None

@@ -1,4 +1,4 @@
-"""kube-proxy, flannel and CoreDNS against upstream's manifests: each difference has its reason."""
+"""kube-proxy, flannel and CoreDNS are compared with upstream, and each difference needs a reason."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def titled(found: tuple[Object, ...] | list[Any]) -> dict[str, Object]:
 
 
 @pytest.mark.parametrize("name", OURS)
-def test_as_upstream_has_it(name: str) -> None:
+def test_the_objects_match_upstream_except_for_explained_differences(name: str) -> None:
     theirs = render.load_all((GOLDEN / UPSTREAM[name]).read_text())
     found = manifest_diff.differences(titled(theirs), titled(OURS[name]))
     manifest_diff.explained(found, REASONS[name])
@@ -104,7 +104,7 @@ def workloads() -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 
 @pytest.mark.parametrize(("name", "pod"), list(workloads()))
-def test_no_container_has_more_rights_than_named(name: str, pod: Mapping[str, Any]) -> None:
+def test_no_container_has_more_privileges_than_listed(name: str, pod: Mapping[str, Any]) -> None:
     wanted = {
         "kube-proxy": ["NET_ADMIN"],
         "flannel": ["NET_ADMIN", "NET_RAW"],
@@ -137,7 +137,7 @@ def _leaves(value: object) -> Iterator[object]:
 
 @pytest.mark.parametrize("name", OURS)
 def test_objects_are_as_the_api_server_stores_them(name: str) -> None:
-    """Else a second run would find a difference that is none."""
+    """Otherwise a second run would report a spurious difference."""
     for obj in OURS[name]:
         for leaf in _leaves(obj):
             assert leaf, f"{obj['kind']}: an empty map or list is not stored"
@@ -171,14 +171,14 @@ def test_kube_proxy_changes_no_sysctl_and_opens_no_port_on_other_addresses() -> 
     }
 
 
-def test_kube_proxy_on_ipv6() -> None:
+def test_kube_proxy_binds_to_ipv6_addresses_in_an_ipv6_cluster() -> None:
     spec = ClusterSpec(networking=Networking(pod_subnet="fd00:10::/56", service_subnet="fd00:20::/112"))
     made = render.load(data("kube-proxy", "config.conf", spec))
     assert (made["bindAddress"], made["healthzBindAddress"]) == ("::", "[::]:10256")
     assert (made["clusterCIDR"], made["metricsBindAddress"]) == ("fd00:10::/56", "[::1]:10249")
 
 
-def test_everybody_on_a_machine_asks_its_own_haproxy() -> None:
+def test_kube_proxy_and_flannel_connect_through_the_local_haproxy() -> None:
     spec = ClusterSpec(load_balancer=LoadBalancer(port=9443))
     kubeconfig = render.load(data("kube-proxy", "kubeconfig.conf", spec))
     assert kubeconfig["clusters"][0]["cluster"]["server"] == "https://127.0.0.1:9443"
@@ -241,7 +241,7 @@ def all_steps() -> tuple[Step, ...]:
     return addon_steps(SPEC, NODE, CATALOG, *IMAGES)
 
 
-def test_the_ids_that_others_depend_on() -> None:
+def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
     rooms: dict[str, set[str]] = {}
     for step in all_steps():
         room, _, rest = step.id.partition("/")
@@ -265,7 +265,7 @@ def test_the_ids_that_others_depend_on() -> None:
     }  # fmt: skip
 
 
-def test_the_order_between_them() -> None:
+def test_the_addon_steps_run_after_their_dependencies() -> None:
     given = (
         "control-plane/ready", "control-plane/kube-controller-manager", "control-plane/kube-scheduler",
         "control-plane/description", "node/registered", "cluster/namespace-kube-system", "images/pause",

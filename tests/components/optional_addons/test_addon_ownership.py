@@ -1,4 +1,4 @@
-"""Addons beside what others have in the cluster: it stays, and is named before anything is changed."""
+"""Addons next to objects of other owners, which are kept, and reported before anything is changed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.sim
 
 
 def put(api: FakeApi, kind: str, name: str, namespace: str = "", **more: Any) -> tuple[str, str, str, str]:
-    """An object that somebody else has made; its key in FakeApi."""
+    """Add an object that kubeboot did not create, and return its key in FakeApi."""
     version = "apps/v1" if kind in ("DaemonSet", "Deployment", "StatefulSet") else "v1"
     meta = {"name": name, **({"namespace": namespace} if namespace else {}), **more.pop("metadata", {})}
     api.put({"apiVersion": version, "kind": kind, "metadata": meta, **more})
@@ -42,7 +42,7 @@ def stays(api: FakeApi, name: str, *, volumes: bool = False) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("delete_volumes", [False, True])
-def test_grafana_in_the_namespace_of_the_monitoring_stays(delete_volumes: bool) -> None:
+def test_a_users_grafana_in_the_monitoring_namespace_is_kept(delete_volumes: bool) -> None:
     api = a_cluster()
     enable(api, "local-path")
     enable(api, "victoria-metrics")
@@ -61,7 +61,7 @@ def test_grafana_in_the_namespace_of_the_monitoring_stays(delete_volumes: bool) 
     assert not [key for key in api.objects if "monitoring" in key[2:]]
 
 
-def test_a_namespace_without_claims_stays_for_others_too() -> None:
+def test_a_namespace_without_claims_is_also_kept_for_foreign_objects() -> None:
     api = a_cluster()
     enable(api, "headlamp")
     settings = put(api, "ConfigMap", "plugins", "headlamp")
@@ -69,7 +69,7 @@ def test_a_namespace_without_claims_stays_for_others_too() -> None:
     assert settings in api.objects
 
 
-def test_what_kubernetes_and_the_addons_own_objects_make_does_not_keep_a_namespace() -> None:
+def test_objects_created_by_kubernetes_or_owned_by_the_addon_do_not_keep_a_namespace() -> None:
     api = a_cluster()
     enable(api, "headlamp")
     put(api, "ConfigMap", "kube-root-ca.crt", "headlamp")
@@ -85,7 +85,7 @@ def test_what_kubernetes_and_the_addons_own_objects_make_does_not_keep_a_namespa
     assert not [key for key in api.objects if "headlamp" in key[2:]]
 
 
-def test_the_last_of_two_addons_takes_their_namespace_along() -> None:
+def test_a_shared_namespace_is_removed_with_the_last_addon_that_uses_it() -> None:
     api = a_cluster()
     before = api.snapshot()
     spec = own()
@@ -115,7 +115,7 @@ spec:
 """
 
 
-def test_the_claims_of_a_stateful_set_are_the_addons() -> None:
+def test_the_claims_of_a_stateful_set_belong_to_the_addon() -> None:
     api = a_cluster()
     before = api.snapshot()
     enable(api, "mine", own(f"{OBJECTS}---\n{STATEFUL}"))
@@ -130,11 +130,11 @@ def test_the_claims_of_a_stateful_set_are_the_addons() -> None:
     assert api.snapshot() == before
 
 
-# Objects that others have made.
+# Objects that kubeboot did not create.
 
 
 def blocked(api: FakeApi, name: str, **options: Any) -> str:
-    """What `addon enable` says before it changes anything."""
+    """Return the refusal that `addon enable` reports before any change, or an empty string."""
     described = own().model_copy(update={"addons": {name: options}})
     plan = plans.plan_enable("cp-1", "cp-1", addons.available(described)[name], described, None)
     [step] = [step for step in plan.steps if isinstance(step, RequireApplicable)]
@@ -151,7 +151,7 @@ KUBE_PROMETHEUS = (
 )
 
 
-def test_what_others_have_made_is_named_and_neither_replaced_nor_removed() -> None:
+def test_foreign_objects_are_reported_and_neither_replaced_nor_removed() -> None:
     api = a_cluster()
     put(api, "Namespace", "monitoring")
     for kind, name in KUBE_PROMETHEUS:
@@ -166,7 +166,7 @@ def test_what_others_have_made_is_named_and_neither_replaced_nor_removed() -> No
     assert api.snapshot() == before
 
 
-def test_a_namespace_that_somebody_made_is_used_and_stays_as_it_is() -> None:
+def test_an_existing_foreign_namespace_is_used_and_left_unchanged() -> None:
     api = a_cluster()
     key = put(api, "Namespace", "headlamp", metadata={"labels": {"team": "web"}})
     before = api.snapshot()
@@ -176,7 +176,7 @@ def test_a_namespace_that_somebody_made_is_used_and_stays_as_it_is() -> None:
     assert api.snapshot() == before
 
 
-def test_a_label_that_the_addon_needs_on_somebodys_namespace_is_asked_for() -> None:
+def test_a_missing_label_on_a_foreign_namespace_blocks_the_addon_with_a_hint() -> None:
     api = a_cluster()
     put(api, "Namespace", "logging")
     words = blocked(api, "victoria-logs")
@@ -208,7 +208,7 @@ BY_KUBEBOOT = managed("kubeboot", "Apply", f"f:{LABEL}")
         (managed("kube-controller-manager", "Update", ".", "f:app"), False),
     ],
 )
-def test_what_an_earlier_version_has_taken_over_stays(others: Object, is_kept: bool) -> None:
+def test_foreign_objects_that_an_earlier_version_took_over_are_kept(others: Object, is_kept: bool) -> None:
     api = a_cluster()
     enable(api, "mine", own())
     namespace, deployment = ("v1", "Namespace", "", "mine"), ("apps/v1", "Deployment", "mine", "web")
@@ -219,8 +219,8 @@ def test_what_an_earlier_version_has_taken_over_stays(others: Object, is_kept: b
     assert addon_records.read(api, "mine") is None
 
 
-def test_a_failed_enable_of_an_earlier_version_is_taken_back_without_the_objects_of_others() -> None:
-    """It had recorded all names before it looked."""
+def test_undoing_a_failed_enable_of_an_earlier_version_keeps_foreign_objects() -> None:
+    """The earlier version recorded all object names before it checked for existing objects."""
     api = a_cluster()
     theirs = [put(api, kind, name, "monitoring") for kind, name in KUBE_PROMETHEUS]
     before = api.snapshot()
@@ -230,11 +230,11 @@ def test_a_failed_enable_of_an_earlier_version_is_taken_back_without_the_objects
     assert api.snapshot() == before
 
 
-# What the API server refuses.
+# Changes that the API server refuses.
 
 
 class Strict(FakeApi):
-    """An API server that lets no claim grow."""
+    """An API server that refuses to resize any PersistentVolumeClaim."""
 
     def dry_run(self, obj: Object) -> Object:
         live = self.get(
@@ -293,7 +293,7 @@ def test_local_path_is_the_default_class_only_where_there_is_none(ceph: str, loc
 
 
 class Provisioner(FakeApi):
-    """Deletes released volumes whose policy says so, a moment after it was changed."""
+    """An API that deletes a released volume shortly after its reclaim policy becomes Delete."""
 
     def list(self, *query: Any, **options: Any) -> Sequence[Any]:
         found = super().list(*query, **options)
@@ -318,7 +318,7 @@ def test_a_claim_of_the_same_name_on_another_class_stays() -> None:
 def test_a_custom_kind_that_the_api_server_is_removing_has_no_objects(
     status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its objects cannot be listed any more, while its definition is still there."""
+    """The objects of the kind can no longer be listed, although its CRD still exists."""
     api = a_cluster()
     enable(api, "gateway")
     definition = next(obj for obj in api.objects.values() if obj["kind"] == ownership.CRD[1])

@@ -1,4 +1,4 @@
-"""Whether an addon's workload is rolled out: by its new pods, not by old ones that still run."""
+"""The rollout of an addon's workload is judged by its new pods, not by old ones that still run."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ QUESTION = Question(ask="Does it answer?", path="/answer")
 
 
 def problem(kind: str, status: dict[str, int | str], *others: dict[str, Any], **spec: Any) -> str | None:
-    """What is said of a workload; its status has been brought up to date by its controller."""
+    """Return the problem reported for a workload whose controller has updated its status."""
     meta = {"name": "web", "namespace": "mine", "generation": 2}
     workload = {"apiVersion": "apps/v1", "kind": kind, "metadata": meta, "spec": spec}
     api = FakeApi({**workload, "status": {"observedGeneration": 2, **status}}, *others)
@@ -23,7 +23,7 @@ def problem(kind: str, status: dict[str, int | str], *others: dict[str, Any], **
     return AddonWorks("mine", QUESTION, (ObjectKey("apps/v1", kind, "web", "mine"),)).problem(api)
 
 
-def test_a_machine_that_is_off_needs_no_pod() -> None:
+def test_a_powered_off_machine_needs_no_pod() -> None:
     silent = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
     node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "worker-1"}, "status": silent}
     counts = {"desiredNumberScheduled": 3, "updatedNumberScheduled": 3, "numberAvailable": 2}
@@ -74,9 +74,9 @@ def test_a_machine_that_is_off_needs_no_pod() -> None:
         ),
     ],
 )
-def test_a_rollout_is_complete_when_kubectl_says_so(
+def test_a_rollout_is_complete_by_the_same_rules_as_in_kubectl(
     kind: str, status: dict[str, int | str], spec: dict[str, Any], words: str
 ) -> None:
-    """As `kubectl rollout status` (polymorphichelpers/rollout_status.go)."""
+    """The rules are those of `kubectl rollout status` (polymorphichelpers/rollout_status.go)."""
     found = problem(kind, status, **spec)
     assert words in (found or "") and bool(words) == (found is not None)

@@ -1,4 +1,4 @@
-"""The add-ons' steps against an API in memory, and the wait for DNS against a small name server."""
+"""The addon steps against an in-memory API, and the wait for DNS against a small name server."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def look(*servers: Callable[[], socket.socket]) -> str | None:
     ("taints", "held"),
     [((), False), ((addons.UNINITIALIZED,), True), (("node-role.kubernetes.io/control-plane",), False)],
 )
-def test_dns_is_not_waited_for_while_every_node_waits_for_its_cloud(
+def test_the_dns_wait_is_skipped_while_every_node_waits_for_its_cloud_provider(
     taints: tuple[str, ...], held: bool
 ) -> None:
     api = FakeApi()
@@ -78,10 +78,10 @@ def test_dns_is_not_waited_for_while_every_node_waits_for_its_cloud(
         ((), (), False),
     ],
 )
-def test_dns_is_not_waited_for_while_all_its_pods_are_on_machines_that_are_away(
+def test_the_dns_wait_is_skipped_while_all_dns_pods_are_on_other_unready_nodes(
     places: tuple[str | None, ...], ready: tuple[str, ...], held: bool
 ) -> None:
-    """A control plane that has moved is corrected first: the others do not find it before."""
+    """A control plane whose address changed is updated first: until then, other nodes cannot reach it."""
     api = FakeApi()
     for name in ("cp-1", "cp-2", "worker-1"):
         conditions = [{"type": "Ready", "status": str(name in ready)}]
@@ -97,7 +97,7 @@ def test_dns_is_not_waited_for_while_all_its_pods_are_on_machines_that_are_away(
 
 
 def server(reply: bytes) -> Callable[[], socket.socket]:
-    """Reads one question and answers it, whatever it is."""
+    """Return a dialer for a server that reads one query and sends this reply, whatever the query."""
 
     def dial() -> socket.socket:
         ours, theirs = socket.socketpair()
@@ -117,11 +117,11 @@ def refused() -> socket.socket:
     raise errors.Unreachable("administratively prohibited")
 
 
-def test_dns_answers() -> None:
+def test_the_dns_wait_succeeds_on_a_correct_answer() -> None:
     assert look(server(answer("10.96.0.1"))) is None
 
 
-def test_one_question_that_is_lost_is_asked_again() -> None:
+def test_a_lost_query_is_retried() -> None:
     answers = server(answer("10.96.0.1"))
     asked: list[int] = []
 
@@ -144,12 +144,14 @@ def test_one_question_that_is_lost_is_asked_again() -> None:
         ((server(answer()),), "resolves to nothing"),
     ],
 )
-def test_why_dns_does_not_answer(servers: tuple[Callable[[], socket.socket], ...], words: str) -> None:
+def test_the_dns_wait_reports_why_it_failed(
+    servers: tuple[Callable[[], socket.socket], ...], words: str
+) -> None:
     last = look(*servers)
     assert last is not None and words in last
 
 
-def test_after_the_deadline_the_pods_are_told_of() -> None:
+def test_the_timeout_explanation_describes_the_coredns_pods() -> None:
     waiting = {
         "name": "coredns",
         "state": {"waiting": {"reason": "CrashLoopBackOff", "message": "Loop detected"}},
@@ -165,7 +167,7 @@ def test_after_the_deadline_the_pods_are_told_of() -> None:
     ]
 
 
-def test_an_api_that_is_gone_meanwhile_is_told_of_too() -> None:
+def test_the_timeout_explanation_reports_missing_pods_and_an_unavailable_api() -> None:
     api = FakeApi()
     assert CONDITION.explain(View(FakeHost(), api)) == "there is no CoreDNS pod"
     api.unavailable = "connection refused"

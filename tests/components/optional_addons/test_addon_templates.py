@@ -1,4 +1,4 @@
-"""What kubeboot's own addons are made of, where a wrong value shows only after days or on other machines."""
+"""Values in kubeboot's own addons whose errors would appear only after days or on other machines."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def load(name: str, **options: Any) -> tuple[Object, ...]:
 
 
 def flags(name: str, workload: str, **options: Any) -> dict[str, str]:
-    """The arguments of a workload's first container."""
+    """Return the arguments of a workload's first container."""
     [found] = [
         obj for obj in load(name, **options) if _is_workload(obj) and obj["metadata"]["name"] == workload
     ]
@@ -37,7 +37,7 @@ def _is_workload(obj: Object) -> bool:
 
 
 def test_metallbs_custom_kinds_have_upstreams_defaults() -> None:
-    """Those in config/crd/bases of v0.16.2; MetalLB's code relies on them."""
+    """The defaults are those in config/crd/bases of v0.16.2; MetalLB's code relies on them."""
     found = {
         (obj["spec"]["names"]["kind"], version["name"]): {
             name: field["default"]
@@ -57,8 +57,8 @@ def test_metallbs_custom_kinds_have_upstreams_defaults() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(addons.shipped()))
-def test_a_new_pod_finds_a_place_where_every_node_has_an_old_one(name: str) -> None:
-    """It may not run beside an old one, which ends only if a pod may be unavailable meanwhile."""
+def test_a_rolling_update_can_proceed_when_every_node_has_an_old_pod(name: str) -> None:
+    """A new pod may not share a node with an old one, which terminates only if one may be unavailable."""
     for obj in load(name):
         if obj["kind"] == "Deployment" and "affinity" in obj["spec"]["template"]["spec"]:
             assert obj["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"] == 1
@@ -70,17 +70,17 @@ def test_the_log_store_stays_below_the_size_of_its_volume() -> None:
 
 
 @pytest.mark.parametrize("name", ["victoria-logs", "victoria-metrics"])
-def test_a_store_takes_no_more_data_while_its_disk_has_some_space_left(name: str) -> None:
-    """Less than the tenth at which the alerts fire: without new data they could not."""
+def test_a_store_stops_accepting_data_before_its_disk_is_full(name: str) -> None:
+    """The limit is below the 10% at which the alerts fire, because they need new data to fire."""
     assert int(flags(name, name, size="10Gi")["-storage.minFreeDiskSpaceBytes"]) == GIB // 2
 
 
-def test_the_buffer_of_the_agents_beside_etcd_has_a_limit() -> None:
+def test_the_disk_buffer_of_log_agents_that_run_next_to_etcd_is_limited() -> None:
     assert flags("victoria-logs", "vlagent")["-remoteWrite.maxDiskUsagePerURL"] == "1GB"
 
 
-def test_what_envoy_asks_contour_is_no_request_from_outside() -> None:
-    """A connection between them that broke would otherwise be an error of a service, with an alert."""
+def test_envoys_requests_to_contour_are_not_counted_as_external_requests() -> None:
+    """Otherwise a broken connection between the two would count as a service error and raise an alert."""
     [scrape] = (obj["data"]["scrape.yml"] for obj in load("victoria-metrics") if obj["kind"] == "ConfigMap")
     jobs = {job["job_name"]: job for job in yaml.safe_load(scrape)["scrape_configs"]}
     [rule] = jobs["annotated"]["metric_relabel_configs"]
@@ -88,7 +88,7 @@ def test_what_envoy_asks_contour_is_no_request_from_outside() -> None:
     assert [name for name in names if not re.fullmatch(rule["regex"], name)] == ["default_web_80", ""]
 
 
-def test_a_size_that_is_none_is_named() -> None:
+def test_an_invalid_size_is_reported() -> None:
     with pytest.raises(errors.ConfigInvalid, match="`10 gigs` is not a quantity"):
         load("victoria-logs", size="10 gigs")
 
@@ -105,7 +105,7 @@ def test_private_keys_stay_on_the_loopback_address() -> None:
     assert "account" not in {mount["name"] for mount in envoy["volumeMounts"]}
 
 
-def test_a_certificate_gets_its_listener_and_the_right_to_be_read() -> None:
+def test_a_certificate_gets_a_listener_and_a_reference_grant() -> None:
     given = {"*.example.org": "shop/tls", "shop.example.com": "shop/tls"}
     listeners = gateway("Gateway", certificates=given)["spec"]["listeners"]
     assert [each.get("hostname") for each in listeners] == [None, None, *given]
@@ -119,12 +119,12 @@ def test_a_secret_without_a_namespace_is_in_the_default_one() -> None:
     assert listener["tls"]["certificateRefs"] == [{"namespace": "default", "name": "web"}]
 
 
-def test_nodes_are_chosen_by_labels_as_people_write_them() -> None:
+def test_the_nodes_option_accepts_unquoted_label_values() -> None:
     pod = gateway("DaemonSet", nodes={"example.com/edge": True, "zone": "a"})["spec"]["template"]["spec"]
     assert pod["nodeSelector"] == {"kubernetes.io/os": "linux", "example.com/edge": "true", "zone": "a"}
 
 
-def test_an_acme_server_is_asked_where_there_is_an_address_for_it() -> None:
+def test_an_acme_issuer_is_created_only_when_an_email_address_is_given() -> None:
     def issuers(**options: str) -> dict[str, Object]:
         found = load("cert-manager", **options)
         return {obj["metadata"]["name"]: obj["spec"] for obj in found if obj["kind"] == "ClusterIssuer"}

@@ -24,7 +24,7 @@ def definition(version: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("version", "is_used"), [("v1.3.0", True), ("v1.10.0-rc.1", True), ("v1.1.0", False), ("", False)]
 )
-def test_they_are_used_as_they_are_if_they_are_new_enough(version: str, is_used: bool) -> None:
+def test_existing_crds_are_used_unchanged_if_they_are_new_enough(version: str, is_used: bool) -> None:
     view, own = View(FakeHost(), FakeApi(definition(version))), definition("v1.6.3")
     step = apply.RequireApplicable(id="addons/try", title="", on=CLUSTER, addon="gateway", objects=(own,))
     result = step.check(view, Values())

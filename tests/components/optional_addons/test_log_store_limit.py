@@ -1,4 +1,4 @@
-"""The script that keeps the log store below its size, run by a real sh with a store that is played."""
+"""The script that keeps the log store below its size limit, run by a real sh with a fake store."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ echo >>{place}/rounds
 
 
 def run(place: Path, days: dict[str, int], *marks: str) -> tuple[list[str], list[str]]:
-    """The days that are left after some rounds, with MiB for each before, and what the script wrote."""
+    """Run a few rounds of the script, and return the remaining days and the script's output.
+
+    `days` gives the initial size of each day in MiB.
+    """
     [store] = [
         obj
         for obj in objects.load(addons.shipped()["victoria-logs"], ClusterSpec(), {})
@@ -66,7 +69,7 @@ def test_today_is_deleted_too_if_it_alone_is_too_large(tmp_path: Path) -> None:
     assert run(tmp_path, {"20261222": 12})[0] == []
 
 
-def test_what_fits_stays(tmp_path: Path) -> None:
+def test_nothing_is_deleted_below_the_limit(tmp_path: Path) -> None:
     assert run(tmp_path, {"20261221": 4, "20261222": 4}) == (["20261221", "20261222"], [])
 
 

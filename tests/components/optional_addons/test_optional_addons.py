@@ -1,4 +1,4 @@
-"""Addons in a cluster in memory: enabled, killed, enabled again, changed, and gone without a trace."""
+"""Addons in an in-memory cluster: enabled, interrupted, enabled again, changed and fully removed."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def objects(api: FakeApi) -> set[str]:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_an_addon_of_kubeboot_comes_and_goes_without_a_trace(name: str) -> None:
+def test_a_built_in_addon_is_enabled_and_then_removed_completely(name: str) -> None:
     api = a_cluster()
     before = api.snapshot()
     options = {"addresses": ["192.0.2.10-192.0.2.20"]} if name == "metallb" else {}
@@ -48,7 +48,7 @@ def test_an_addon_of_kubeboot_comes_and_goes_without_a_trace(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_an_addon_of_kubeboot_uses_all_of_its_images_and_verifies_kubelets(name: str) -> None:
+def test_a_built_in_addon_uses_all_its_images_and_options_and_verifies_kubelets(name: str) -> None:
     addon = addons.shipped()[name]
     for key in addon.description.images:
         assert f"images.{key}" in addon.template
@@ -70,14 +70,14 @@ def test_only_containers_that_use_d_bus_run_without_an_apparmor_profile(name: st
 
 
 def alerts(spec: ClusterSpec) -> dict[str, dict[str, Any]]:
-    """The alerting rules of the monitoring addon, by name."""
+    """Return the alerting rules of the monitoring addon, by name."""
     made = enabled_addons.load(addons.shipped()["victoria-metrics"], spec, {})
     rules = "".join(obj["data"]["alerts.yml"] for obj in made if "alerts.yml" in obj.get("data", {}))
     return {rule["alert"]: rule for group in yaml.safe_load(rules)["groups"] for rule in group["rules"]}
 
 
 @pytest.mark.parametrize(("schedule", "days"), [("0 */12 * * *", 1.5), ("0 3 * * 0", 8)])
-def test_the_alert_for_old_snapshots_knows_their_schedule(schedule: str, days: float) -> None:
+def test_the_alert_for_old_snapshots_follows_their_schedule(schedule: str, days: float) -> None:
     spec = ClusterSpec(etcd=Etcd(snapshots=Snapshots(schedule=schedule)))
     assert alerts(spec)["SnapshotOld"]["expr"].endswith(f"> {round(days * 86400)}")
 
@@ -98,7 +98,7 @@ def test_an_alert_names_the_alerts_that_cannot_fire_without_systemd_s_metrics() 
         ("fd00:244::/56", True, "[$(HOST_IP)]:9100"),
     ],
 )
-def test_servers_of_addons_that_know_ipv4_alone_by_default_are_told_of_ipv6(
+def test_addon_servers_that_default_to_ipv4_are_configured_for_ipv6(
     ranges: str, has_ipv6: bool, exporter: str
 ) -> None:
     spec = ClusterSpec(networking=Networking(pod_subnet=ranges))
@@ -113,7 +113,7 @@ def test_servers_of_addons_that_know_ipv4_alone_by_default_are_told_of_ipv6(
     assert f"--web.listen-address={exporter}" in text["victoria-metrics"]
 
 
-def test_a_run_that_fails_at_any_write_is_continued_by_the_next() -> None:
+def test_a_run_that_fails_at_any_write_is_resumed_by_the_next() -> None:
     api = a_cluster()
     enable(api, "mine", own())
     writes, made = len(api.changes), objects(api)
@@ -135,7 +135,7 @@ def test_a_run_that_fails_at_any_write_is_continued_by_the_next() -> None:
         assert api.snapshot() == before, number
 
 
-def test_a_run_that_fails_can_be_taken_back() -> None:
+def test_a_failed_enable_is_undone_by_disable() -> None:
     api = a_cluster()
     before = api.snapshot()
     api.fail_at("APIService v1.mine.example.org")
@@ -144,7 +144,7 @@ def test_a_run_that_fails_can_be_taken_back() -> None:
     assert api.snapshot() == before
 
 
-def test_what_a_new_version_no_longer_has_is_removed() -> None:
+def test_objects_that_a_new_version_no_longer_has_are_removed() -> None:
     api = a_cluster()
     enable(api, "mine", own())
     smaller = OBJECTS.rpartition("---\n")[0]
@@ -181,7 +181,7 @@ def test_a_job_runs_once_and_again_when_it_has_changed() -> None:
     assert job is not None and job["spec"]["template"]["spec"]["containers"][0]["args"] == [2]
 
 
-def test_the_api_service_goes_first_and_the_namespace_last() -> None:
+def test_the_api_service_is_deleted_first_and_the_namespace_last() -> None:
     api = a_cluster()
     enable(api, "mine", own())
     api.changes.clear()
@@ -194,7 +194,7 @@ def test_the_api_service_goes_first_and_the_namespace_last() -> None:
     ]
 
 
-def test_the_cluster_knows_its_addons_and_the_users_own() -> None:
+def test_the_cluster_records_its_addons_and_the_users_templates() -> None:
     api = a_cluster()
     enable(api, "mine", own(), replicas=2)
     spec = addon_records.with_enabled(ClusterSpec(), api)
@@ -203,8 +203,8 @@ def test_the_cluster_knows_its_addons_and_the_users_own() -> None:
     assert spec.addon_templates == own().addon_templates
 
 
-def test_a_template_that_is_larger_than_an_object_of_the_api_is_kept_packed() -> None:
-    """As of charts with many custom kinds."""
+def test_a_template_larger_than_an_api_object_is_stored_compressed() -> None:
+    """Charts with many CRDs produce such templates."""
     api, spec = a_cluster(), own(OBJECTS + "# more\n" * 200_000)
     assert enable(api, "mine", spec).failures == ()
     assert enable(api, "mine", spec).changed == 0
@@ -213,7 +213,7 @@ def test_a_template_that_is_larger_than_an_object_of_the_api_is_kept_packed() ->
     assert addon_records.with_enabled(ClusterSpec(), api).addon_templates == spec.addon_templates
 
 
-def test_an_addon_that_does_not_answer_has_failed() -> None:
+def test_enabling_fails_when_the_addons_health_check_fails() -> None:
     api = a_cluster()
     api.answers["/answer"] = {"items": []}
     [failure] = enable(api, "mine", own()).failures
@@ -280,7 +280,7 @@ def a_volume(api: FakeApi, namespace: str = "default", policy: str = "Retain") -
 
 
 def provision(api: FakeApi, op: str, obj: dict[str, Any]) -> None:
-    """The provisioner: a volume whose claim is deleted goes, if its policy says so."""
+    """Simulate the provisioner: delete a volume with its claim, if its reclaim policy is Delete."""
     key = ("v1", "PersistentVolume", "", "pv")
     if (op, obj["kind"]) == ("delete", "PersistentVolumeClaim"):
         assert api.objects[key]["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
@@ -288,7 +288,7 @@ def provision(api: FakeApi, op: str, obj: dict[str, Any]) -> None:
         del api.objects[key]
 
 
-def test_volumes_stay_unless_asked_for() -> None:
+def test_volumes_are_kept_unless_their_deletion_is_requested() -> None:
     api = a_cluster()
     api.reactions.append(provision)
     enable(api, "local-path")
@@ -300,7 +300,7 @@ def test_volumes_stay_unless_asked_for() -> None:
     assert not [key for key in api.objects if key[1].startswith("Persistent")]
 
 
-def test_an_addons_own_volume_stays_with_its_namespace_until_asked_for() -> None:
+def test_an_addons_own_volume_and_namespace_are_kept_until_deletion_is_requested() -> None:
     api = a_cluster()
     before = api.snapshot()
     claim = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data, namespace: mine}\n"

@@ -18,7 +18,7 @@ FILE = re.compile(r"^`(addons/\S+)`\n\n```\n(.*?)^```", re.DOTALL | re.MULTILINE
 
 
 def write_files(directory: pathlib.Path) -> pathlib.Path:
-    """The files that the page shows, each below its path."""
+    """Write the files that the page shows to their paths below `directory`."""
     files = FILE.findall(PAGE.read_text())
     assert [path for path, _ in files] == ["addons/hello/addon.yaml", "addons/hello/objects.yaml.j2"]
     for path, text in files:
@@ -34,7 +34,7 @@ def load(directory: pathlib.Path, addons: str) -> ClusterSpec:
     return loader.load(Sources(files=[str(path)])).spec
 
 
-def test_the_addon_of_the_page_is_enabled_and_disabled(tmp_path: pathlib.Path) -> None:
+def test_the_documented_addon_is_enabled_and_disabled(tmp_path: pathlib.Path) -> None:
     write_files(tmp_path)
     spec = load(tmp_path, "{hello: {greeting: welcome}}")
     api = a_cluster()
@@ -58,7 +58,7 @@ def test_the_addon_of_the_page_is_enabled_and_disabled(tmp_path: pathlib.Path) -
         ("objects.yaml.j2", "", "\xff", "is not UTF-8"),
     ],
 )
-def test_a_mistake_in_a_file_is_named(
+def test_a_mistake_in_a_file_is_reported(
     tmp_path: pathlib.Path, file: str, old: str, new: str, words: str
 ) -> None:
     path = write_files(tmp_path) / "hello" / file

@@ -1,4 +1,4 @@
-"""What each stage of a change puts on a control plane, and what is renewed for it."""
+"""The files that each stage of a CA or key rotation writes on a control plane, and what it renews."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def install(subject: str, use: rotation_steps.Use) -> rotation_steps.InstallShar
 
 
 @pytest.mark.parametrize("subject", rotation_steps.SUBJECTS)
-def test_the_files_of_each_stage_and_back_to_those_of_before(subject: str) -> None:
+def test_each_stage_writes_its_files_and_a_rollback_restores_the_originals(subject: str) -> None:
     both, host = pairs(subject), FakeHost()
     before = rotation_steps.shared_content(subject, both.use(new=False, both=False))
     for path, data in before.items():
@@ -75,7 +75,7 @@ def test_the_files_of_each_stage_and_back_to_those_of_before(subject: str) -> No
     assert all(stat.mode == 0o600 for stat in map(host.stat, before) if stat)
 
 
-def test_the_first_key_signs_and_both_are_known() -> None:
+def test_the_new_key_signs_and_both_public_keys_are_accepted() -> None:
     both = pairs("sa")
     content = rotation_steps.shared_content("sa", both.use(new=True, both=True))
     public, private = content[f"{profiles.PKI_DIRECTORY}/sa.pub"], content[f"{profiles.PKI_DIRECTORY}/sa.key"]
@@ -112,7 +112,7 @@ def test_resources_that_were_added_by_hand_are_encrypted_by_the_new_key_too() ->
     assert rotation_steps.encryption_key_name(new) != rotation_steps.encryption_key_name(old)
 
 
-def test_a_certificate_by_the_old_authority_gets_a_new_key_and_a_new_signature() -> None:
+def test_a_certificate_of_the_old_ca_gets_a_new_key_and_a_new_signature() -> None:
     both, host = pairs("front-proxy-ca"), FakeHost()
     target, path = Target(host, NoApi()), f"{profiles.PKI_DIRECTORY}/front-proxy-client"
     found = []
@@ -134,7 +134,7 @@ def test_a_certificate_by_the_old_authority_gets_a_new_key_and_a_new_signature()
     assert inspect.is_issued_by(found[2][0] or b"", both.new.certificate)
 
 
-def test_both_pairs_are_kept_until_the_end() -> None:
+def test_both_pairs_are_kept_until_the_rotation_finishes() -> None:
     both, host = pairs("encryption"), FakeHost()
     record = Rotation(
         "encryption", rotation_steps.fingerprint(both.old), rotation_steps.fingerprint(both.new)
@@ -150,7 +150,7 @@ def test_both_pairs_are_kept_until_the_end() -> None:
     assert host.read(kept) == both.old.key and rotation_steps.read_pairs(host, record) is None
 
 
-def test_the_record_is_in_the_cluster_and_old_uploads_are_not() -> None:
+def test_the_rotation_is_recorded_in_the_cluster_and_old_uploads_are_deleted() -> None:
     meta = {"name": "kubeboot-config", "namespace": "kube-system", "annotations": {"a": "b"}}
     upload = {"name": uploaded_certs.NAME, "namespace": "kube-system"}
     api = FakeApi(
@@ -169,11 +169,11 @@ def test_the_record_is_in_the_cluster_and_old_uploads_are_not() -> None:
 @pytest.mark.parametrize(
     "text", ["", "x", "[]", '{"subject": "sa"}', '{"subject":"a","old":"","new":"","stage":"z"}']
 )
-def test_a_record_that_nobody_here_wrote_is_none(text: str) -> None:
+def test_a_malformed_rotation_record_is_ignored(text: str) -> None:
     assert Rotation.decode({"metadata": {"annotations": {Rotation.ANNOTATION: text}}}) is None
 
 
-# What the old one has signed or encrypted.
+# Data that the old key has signed or encrypted.
 
 
 def token(key_id: str) -> bytes:
@@ -219,14 +219,14 @@ def test_tokens_in_secrets_are_signed_again_by_the_controller_manager() -> None:
     assert tokens.SecretTokensSigned("k2").unmet_reason(target.view, Values()) is None
 
 
-def test_a_load_balancer_gets_a_token_by_the_new_key() -> None:
+def test_a_load_balancer_needs_a_token_signed_by_the_new_key() -> None:
     host = FakeHost()
     host.write(haproxy_machine.TOKEN, token("k1"), 0o600)
     step = tokens.RenewBalancerToken(**ON, days=1, key_id="k2")
     assert isinstance(step.check(Target(host, NoApi()).view, Values()), Drift)
 
 
-def test_a_key_that_a_server_names_is_the_one_of_the_file() -> None:
+def test_key_ids_are_derived_from_key_files_and_read_from_tokens() -> None:
     pair = rotation_steps.new_pair("sa", SPEC)
     assert len(rotation_steps.key_id(pair.certificate)) == 43
     assert tokens.key_of(token("x")) == "x" and tokens.key_of(b"no token") == ""
@@ -234,7 +234,7 @@ def test_a_key_that_a_server_names_is_the_one_of_the_file() -> None:
 
 
 def trusts(authority: bytes, certificate: str, key: str) -> bool:
-    """Whether a client that knows only this authority accepts a server with these files."""
+    """Return whether a client that trusts only this CA accepts a server with these files."""
     serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     serving.load_cert_chain(certificate, key)
     asking = ssl.create_default_context(cadata=authority.decode())
@@ -252,7 +252,7 @@ def trusts(authority: bytes, certificate: str, key: str) -> bool:
     return bool(sent)
 
 
-def test_whoever_knows_one_authority_trusts_the_api_server_even_after_the_change(tmp_path: Path) -> None:
+def test_a_client_with_either_ca_trusts_the_api_server_even_after_the_rotation(tmp_path: Path) -> None:
     both, host = pairs("ca"), FakeHost()
     target, whole_plan = Target(host, NoApi()), whole("control_plane")
     certificate, key = (f"{profiles.PKI_DIRECTORY}/apiserver.{end}" for end in ("crt", "key"))

@@ -1,4 +1,4 @@
-"""Secrets are encrypted again, and the old key is needed as long as etcd does not show all of them."""
+"""Secrets are re-encrypted, and the old key stays necessary until all of them are verified in etcd."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MARK = f"k8s:enc:secretbox:v1:{rotation_steps.encryption_key_name(NEW)}:"
 
 
 class Cluster:
-    """API servers that keep their objects below `prefix`, and write with the new key."""
+    """Fake API servers that store their objects below `prefix` and encrypt with the new key."""
 
     def __init__(self, prefix: str = "registry") -> None:
         self.api, self.etcd, self.prefix = FakeApi(), FakeEtcd(), prefix
@@ -63,7 +63,7 @@ class Cluster:
 
 
 @pytest.mark.parametrize("prefix", ["registry", "prod", "shared/etcd"])
-def test_every_secret_gets_the_new_key_wherever_the_api_servers_keep_it(prefix: str) -> None:
+def test_every_secret_is_re_encrypted_under_any_etcd_prefix(prefix: str) -> None:
     cluster = Cluster(prefix)
     for name, mark in (
         ("a", "k8s:enc:secretbox:v1:old:"),
@@ -78,7 +78,7 @@ def test_every_secret_gets_the_new_key_wherever_the_api_servers_keep_it(prefix: 
     assert cluster.check() == Ok()
 
 
-def test_a_secret_that_is_deleted_meanwhile_is_no_failure() -> None:
+def test_a_concurrently_deleted_secret_is_not_a_failure() -> None:
     cluster = Cluster()
     cluster.add("gone", "k8s:enc:secretbox:v1:old:")
     cluster.api.objects.clear()
@@ -86,7 +86,7 @@ def test_a_secret_that_is_deleted_meanwhile_is_no_failure() -> None:
     assert cluster.api.changes == []
 
 
-def test_a_secret_that_etcd_does_not_show_may_need_the_old_key() -> None:
+def test_a_secret_that_is_not_found_in_etcd_blocks_the_rotation() -> None:
     cluster = Cluster()
     cluster.add("a", MARK)
     cluster.add("b", MARK)

@@ -1,4 +1,4 @@
-"""containerd's unit, paths and client are named in its own modules alone."""
+"""Only the containerd modules refer to containerd's unit, paths and client."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PACKAGE = Path(kubeboot.__file__).parent
 OWN = re.compile(r"(?<![-.\w])containerd\.service|/(run|etc|opt|var/lib)/containerd|\bctr -n|containerd-shim")
 
 
-def test_other_modules_name_nothing_of_containerds() -> None:
+def test_other_modules_do_not_refer_to_containerd_internals() -> None:
     naming = {
         str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if OWN.search(path.read_text())
     }

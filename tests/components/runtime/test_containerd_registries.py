@@ -1,4 +1,4 @@
-"""containerd's mirrors and the kubelet's credentials: what is written, and that containerd understands it."""
+"""containerd's mirrors and the kubelet's credentials: the files that are written, and their format."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ def test_a_registry_can_be_replaced() -> None:
     assert found == {"server": "https://r.example/v2/ghcr", "override_path": True}
 
 
-def test_a_path_is_written_as_toml_has_it() -> None:
+def test_a_path_is_escaped_correctly_for_toml() -> None:
     made = containerd.hosts_toml(Registry(host="r.example", ca_file='/etc/🔑/"our"/ca.pem'))
     assert tomllib.loads(made) == {"ca": '/etc/🔑/"our"/ca.pem'}
 
 
 @pytest.mark.parametrize("host", ["docker.io", "_default", "registry.example.org:5000"])
-def test_a_registrys_file_is_written_and_taken_back(host: str) -> None:
+def test_a_registrys_file_is_written_and_undone(host: str) -> None:
     spec = ClusterSpec(registries=(Registry(host=host, mirrors=("https://m.example",)),))
     (step,) = containerd.registry_steps(spec, a_node())
     assert ":" not in step.id
@@ -77,7 +77,7 @@ def credentials() -> containerd.EnsureCredentials:
     return step
 
 
-def test_credentials_are_copied_for_root_alone_and_never_shown() -> None:
+def test_credentials_are_copied_readable_only_by_root_and_never_shown() -> None:
     machine = a_host()
     machine.write(ORIGIN, LOGIN, 0o600)
     found = converges(credentials(), machine)
@@ -99,7 +99,7 @@ def test_new_credentials_replace_the_old_ones() -> None:
     assert stat is not None and stat.mode == 0o600
 
 
-def test_credentials_whose_origin_is_gone_stay() -> None:
+def test_credentials_are_kept_when_their_source_file_is_missing() -> None:
     machine = a_host()
     machine.write(containerd.KUBELET_CREDENTIALS, LOGIN, 0o600)
     assert credentials().check(View(machine, NoApi()), Values()) == Ok()
@@ -108,7 +108,7 @@ def test_credentials_whose_origin_is_gone_stay() -> None:
 @pytest.mark.parametrize(
     "data", [None, b"", b"[]", b"{}", b'{"auths": {"r": {"auth": "?"}}}', b'{"auths": 7}']
 )
-def test_credentials_that_are_none_are_refused_without_showing_them(data: bytes | None) -> None:
+def test_missing_or_invalid_credentials_are_refused_without_showing_them(data: bytes | None) -> None:
     machine = a_host()
     if data is not None:
         machine.write(ORIGIN, data, 0o600)

@@ -1,4 +1,4 @@
-"""Machines whose container runtime belongs to their owner."""
+"""Machines whose container runtime is managed by their owner and not by kubeboot."""
 
 from __future__ import annotations
 
@@ -98,14 +98,14 @@ def test_images_are_pulled_and_bundles_are_loaded_into_docker(
     assert [change.op for change in host.changes] == [operation] and check(step, host) == Ok()
 
 
-def test_a_pull_has_the_login_of_its_registry() -> None:
+def test_a_pull_uses_the_credentials_of_its_registry() -> None:
     host = machine("cri-o")
     host.write("/root/logins.json", b'{"auths": {"r.io/team": {"username": "u", "password": "p"}}}')
     apply(image_step(is_offline=False), host)
     assert host.changes[-1].subject == f"{NAME} u:p"
 
 
-def test_after_a_failed_pull_only_docker_has_another_way() -> None:
+def test_after_a_failed_pull_only_docker_has_a_fallback() -> None:
     docker, other, step = machine("docker"), machine("cri-o"), image_step(is_offline=False)
     for host in (docker, other):
         host.fail_at(NAME, CommandFailed("no route"))
@@ -128,7 +128,7 @@ def test_a_machine_keeps_its_runtime_in_any_spelling_and_refuses_another() -> No
             derive(recorded, wanted)
 
 
-def test_only_kubelets_that_know_the_gate_and_use_docker_lose_websockets() -> None:
+def test_websockets_are_disabled_only_for_docker_kubelets_that_have_the_feature_gate() -> None:
     def gates(socket: str, version: str, **chosen: bool) -> object:
         node = NodeSettings("w-1", "192.0.2.21", "worker", cri_socket=socket)
         return node_config(node, {"featureGates": chosen}, version).get("featureGates")
@@ -151,7 +151,7 @@ def test_doctor_leaves_a_stopped_runtime_to_its_preflight_check() -> None:
     assert find(machine("docker")) == ["Drift-images/a", "Drift-runtime/service"]
 
 
-def test_a_reset_needs_a_stopped_runtime_but_not_an_uninstalled_one() -> None:
+def test_a_reset_is_blocked_by_a_stopped_runtime_but_not_by_an_uninstalled_one() -> None:
     host, steps = FakeHost(), {step.id: step for step in cleanup.steps("cp-1", cri_socket=SOCKET)}
     assert steps.keys().isdisjoint({"sweep/containerd", "sweep/images", "sweep/shims"})
     assert check(steps["sweep/pods"], host) == Ok()
@@ -161,7 +161,7 @@ def test_a_reset_needs_a_stopped_runtime_but_not_an_uninstalled_one() -> None:
 
 @pytest.mark.sim
 @pytest.mark.parametrize("kind", [TwoControlPlanes, DedicatedMachines])
-def test_no_role_gets_anything_of_containerd_and_each_remembers_its_socket(kind: type[Site]) -> None:
+def test_no_role_installs_containerd_and_each_machine_stores_its_socket(kind: type[Site]) -> None:
     site = kind()
     hosts = [world.host for world in site.worlds.values()]
     for host in hosts:

@@ -1,4 +1,4 @@
-"""Rolling updates that machines without power hold up, on a cluster in memory."""
+"""Rolling updates that are blocked by powered-off machines, in an in-memory cluster."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ def pod(on: str, generation: str = "1", ready: str = "True") -> dict[str, Any]:
 
 
 def api(limit: int | str = "25%", wanted: int = 3, strategy: str = "RollingUpdate") -> FakeApi:
-    """worker-1 is off, and its new pod waits there; cp-1 and cp-2 still run the old ones."""
+    """Return a cluster where worker-1 is off with a pending new pod, and cp-1 and cp-2 run old pods."""
     nodes = (node("cp-1"), node("cp-2"), node("worker-1", "Unknown"))
     pods = (pod("cp-1"), pod("cp-2"), pod("worker-1", "2", "False"))
     return FakeApi(*nodes, *pods, daemon_set(limit, wanted, strategy))
 
 
 def step(cluster: FakeApi, *, works: bool = True) -> ReplaceHeldPods:
-    """Its pauses are the time in which the controller makes the next pod."""
+    """Return the step. During its pauses, a simulated controller creates the next pod."""
     clock = iter(range(10_000))
 
     def pause(_: float) -> None:
@@ -99,7 +99,9 @@ def test_a_template_that_does_not_work_stops_at_the_first_node() -> None:
     ],
     ids=["two may be missing", "two of three", "two of five", "people replace them", "no DaemonSet"],
 )
-def test_what_the_controller_can_do_or_may_not_is_left_to_it(cluster: FakeApi) -> None:
+def test_the_step_does_nothing_if_the_controller_can_proceed_or_must_not_replace_pods(
+    cluster: FakeApi,
+) -> None:
     assert step(cluster).check(clusters.on(cluster).view, Values()) == Ok()
 
 

@@ -1,4 +1,4 @@
-"""The steps that only an upgrade has, on machines and clusters in memory."""
+"""The steps that are specific to upgrades, on in-memory machines and clusters."""
 
 from __future__ import annotations
 
@@ -62,16 +62,16 @@ def kubelet() -> Binary:
 
 
 def machine() -> FakeHost:
-    """A machine with an older kubelet."""
+    """Return a machine with an older kubelet."""
     host = FakeHost()
     host.files["/usr/local/bin/kubelet"] = File(OLD, 0o755)
     return host
 
 
-# What the cluster says of an upgrade.
+# The upgrade record in the cluster.
 
 
-def test_the_record_is_read_by_everybody_who_reads_the_configuration() -> None:
+def test_the_upgrade_record_is_stored_on_the_kubeboot_config_map() -> None:
     api = FakeApi(CONFIG_MAP)
     step = RecordChange(record=RECORD, **ON)
     assert isinstance(step.check(clusters.on(api).view, Values()), Drift)
@@ -80,7 +80,7 @@ def test_the_record_is_read_by_everybody_who_reads_the_configuration() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "no JSON", "[1]", '{"source": "v1.36.8"}', '"x"'])
-def test_what_another_program_wrote_there_is_no_upgrade(text: str) -> None:
+def test_a_malformed_annotation_is_not_an_upgrade_record(text: str) -> None:
     meta = {**CONFIG_MAP["metadata"], "annotations": {Upgrade.ANNOTATION: text}}  # type: ignore[dict-item]
     assert Upgrade.decode({**CONFIG_MAP, "metadata": meta}) is None
 
@@ -88,7 +88,7 @@ def test_what_another_program_wrote_there_is_no_upgrade(text: str) -> None:
 # Executables and images.
 
 
-def test_both_executables_are_beside_the_one_in_use() -> None:
+def test_the_old_and_new_executables_are_staged_without_replacing_the_one_in_use() -> None:
     host = machine()
     step = upgrade_steps.StageBinaries(binaries=(kubelet(),), source=FakeSource(), **ON)
     converges(step, host)
@@ -98,7 +98,7 @@ def test_both_executables_are_beside_the_one_in_use() -> None:
     assert step.check(Target(host, FakeApi()).view, Values()) == Ok()
 
 
-def test_only_what_the_way_back_needs_remains() -> None:
+def test_only_the_executables_needed_for_a_rollback_remain() -> None:
     host = machine()
     upgrade_steps.StageBinaries(binaries=(kubelet(),), source=FakeSource(), **ON).apply(
         Target(host, FakeApi()), Values()
@@ -108,7 +108,7 @@ def test_only_what_the_way_back_needs_remains() -> None:
     assert host.listdir(STAGED_DIR) == (digest(OLD),)
 
 
-def test_an_executable_that_does_not_work_is_replaced_by_the_one_before() -> None:
+def test_an_executable_that_does_not_work_is_rolled_back() -> None:
     host = machine()
     upgrade_steps.StageBinaries(binaries=(kubelet(),), source=FakeSource(), **ON).apply(
         Target(host, FakeApi()), Values()
@@ -138,7 +138,7 @@ def test_old_images_may_be_deleted_and_others_stay_pinned() -> None:
     assert [image.name for image in host.images() if image.pinned] == [names[1], names[2]]
 
 
-def test_the_catalog_of_a_machine_names_what_it_had_before() -> None:
+def test_the_installed_catalog_lists_the_machines_previous_images_and_executables() -> None:
     host, wanted = machine(), FakeSource().catalog()
     old = "registry.k8s.io/etcd:0.9"
     for name in (old, "registry.k8s.io/etcd:1.0", "registry.k8s.io/pause:1.0"):
@@ -148,7 +148,7 @@ def test_the_catalog_of_a_machine_names_what_it_had_before() -> None:
     assert found.binary("kubelet").sha256 == digest(OLD) and found.kubernetes_version == "v1.36.8"
 
 
-def test_an_image_that_an_earlier_upgrade_has_left_is_no_way_back() -> None:
+def test_an_image_left_by_an_earlier_upgrade_is_not_a_rollback_target() -> None:
     host, wanted = machine(), FakeSource().catalog()
     same, left = wanted.image("etcd").name, "registry.k8s.io/etcd:0.1"
     host.image_table = {left: Image(left, "sha256:1"), same: Image(same, "sha256:2", pinned=True)}
@@ -173,8 +173,8 @@ def test_only_a_node_that_the_upgrade_cordoned_is_uncordoned() -> None:
     assert not (api.get("v1", "Node", "cp-1") or {})["spec"].get("unschedulable")
 
 
-def test_a_machine_that_was_off_takes_no_pods_until_it_has_the_version() -> None:
-    """Neither a drain that fails nor another upgrade changes that; the way back does."""
+def test_a_machine_that_was_off_stays_cordoned_until_it_has_the_new_version() -> None:
+    """A failed drain or another upgrade does not uncordon the Node, but a rollback does."""
     node = clusters.a_node()
     node["status"]["nodeInfo"]["kubeletVersion"] = "v1.36.8"
     api = FakeApi(node)
@@ -189,7 +189,7 @@ def test_a_machine_that_was_off_takes_no_pods_until_it_has_the_version() -> None
     assert not (api.get("v1", "Node", "cp-1") or {})["spec"].get("unschedulable")
 
 
-def test_a_cordon_of_others_is_left_to_them() -> None:
+def test_a_cordon_that_kubeboot_did_not_set_is_left_alone() -> None:
     api = FakeApi({**clusters.a_node(), "spec": {"unschedulable": True}})
     hold = upgrade_steps.HoldPods(node="cp-1", version="v1.37.3", **ON)
     assert hold.check(clusters.on(api).view, Values()) == Ok()
@@ -207,7 +207,7 @@ def daemon_set(name: str, updated: int, available: int, namespace: str = "kube-s
 
 
 def test_only_kubeboots_own_daemon_sets_are_waited_for() -> None:
-    """With updateStrategy OnDelete pods are replaced when somebody deletes them, or never."""
+    """With updateStrategy OnDelete, pods are replaced only when they are deleted, which may be never."""
     api = FakeApi(clusters.a_node(), daemon_set("kube-proxy", 0, 1), daemon_set("gpu-plugin", 0, 1))
     view, rolled_out = clusters.on(api).view, upgrade_steps.DaemonSetsRolledOut()
     assert rolled_out.unmet_reason(view, Values()) == "kube-system/kube-proxy: 0 of 1 pods are replaced"
@@ -235,7 +235,7 @@ def daemon_pod(owner: str, ready: str) -> dict[str, Any]:
     }
 
 
-def test_a_node_does_not_wait_for_pods_of_others() -> None:
+def test_a_node_does_not_wait_for_pods_of_foreign_daemon_sets() -> None:
     node = clusters.a_node()
     node["status"]["nodeInfo"]["kubeletVersion"] = "v1.37.3"
     api = FakeApi(node, daemon_pod("kube-proxy", "False"), daemon_pod("gpu-plugin", "False"))
@@ -246,7 +246,7 @@ def test_a_node_does_not_wait_for_pods_of_others() -> None:
     assert upgrade_steps.describe_other_pods(api, "cp-1") == "kube-system/gpu-plugin-1"
 
 
-# An API server's pause.
+# Pausing an API server.
 
 
 def etcd_pod(image: str) -> EnsureStaticPod:
@@ -267,7 +267,7 @@ def running() -> FakeHost:
     return host
 
 
-def test_the_manifest_is_away_while_something_is_replaced_and_comes_back_as_it_was() -> None:
+def test_the_api_server_manifest_is_moved_away_during_a_replacement_and_restored_unchanged() -> None:
     host = running()
     target = Target(host, FakeApi())
     api_server_pause.StopApiServer(replaced=(NEW,), **ON).apply(target, Values())
@@ -277,7 +277,7 @@ def test_the_manifest_is_away_while_something_is_replaced_and_comes_back_as_it_w
     assert host.read(MANIFEST) == b"the API server" and resume.check(target.view, Values()) == Ok()
 
 
-def test_a_manifest_that_was_written_meanwhile_stays() -> None:
+def test_a_manifest_that_was_written_during_the_pause_is_kept() -> None:
     host = running()
     target = Target(host, FakeApi())
     api_server_pause.StopApiServer(replaced=(NEW,), **ON).apply(target, Values())
@@ -286,14 +286,14 @@ def test_a_manifest_that_was_written_meanwhile_stays() -> None:
     assert host.read(MANIFEST) == b"a newer one" and host.stat(PARKED) is None
 
 
-def test_nothing_pauses_if_the_replacement_is_there() -> None:
+def test_the_api_server_is_not_paused_if_the_replacement_is_already_installed() -> None:
     host = running()
     write(host, NEW)
     step = api_server_pause.StopApiServer(replaced=(NEW,), **ON)
     assert step.check(Target(host, FakeApi()).view, Values()) == Ok()
 
 
-def test_an_api_server_that_only_waits_for_watches_is_ended() -> None:
+def test_an_api_server_that_only_waits_for_watches_is_terminated() -> None:
     host = running()
     del host.files[MANIFEST]
     host.process_table = {
@@ -312,7 +312,9 @@ def test_an_api_server_that_only_waits_for_watches_is_ended() -> None:
 
 
 @pytest.mark.parametrize("kubelet_stays", [True, False])
-def test_the_next_api_server_comes_when_the_kubelet_has_forgotten_the_last(kubelet_stays: bool) -> None:
+def test_the_next_api_server_starts_after_the_kubelet_has_cleaned_up_the_previous_one(
+    kubelet_stays: bool,
+) -> None:
     host, paused = running(), []
     directory = "/var/lib/kubelet/pods/0123456789abcdef/containers/kube-apiserver"
     host.dirs["/var/lib/kubelet/pods/0123456789abcdef"] = Dir()
@@ -328,7 +330,7 @@ def test_the_next_api_server_comes_when_the_kubelet_has_forgotten_the_last(kubel
     assert len(paused) == (4 if kubelet_stays else 0) and (directory in host.files) is not kubelet_stays
 
 
-def test_nothing_runs_twice_beside_a_new_kubelet() -> None:
+def test_static_pods_are_stopped_so_that_none_runs_twice_under_a_new_kubelet() -> None:
     host = running()
     host.process_table = {
         1: Process(1, "etcd", STATIC_POD),
@@ -346,8 +348,11 @@ def test_nothing_runs_twice_beside_a_new_kubelet() -> None:
     assert [*host.process_table] == [3, 4, 5]
 
 
-def test_nothing_runs_twice_when_the_earlier_kubelet_returns() -> None:
-    """Static pods end again before it starts: those with its ids would wait for minutes for their ports."""
+def test_no_static_pod_runs_twice_after_a_kubelet_rollback() -> None:
+    """Static pods are stopped again before the earlier kubelet starts.
+
+    Otherwise the pods with that kubelet's IDs would wait for minutes for their ports.
+    """
     host = running()
     host.systemd.units["kubelet.service"] = Unit("kubelet.service", loaded=True, active="active")
     host.process_table = {1: Process(1, "etcd", STATIC_POD)}
@@ -365,7 +370,7 @@ def test_nothing_runs_twice_when_the_earlier_kubelet_returns() -> None:
     assert host.unit("kubelet.service").active == "active" and running_at_start == []
 
 
-def test_pods_stay_when_the_kubelet_is_new_already() -> None:
+def test_static_pods_keep_running_when_the_kubelet_is_already_upgraded() -> None:
     host = running()
     host.files[KUBELET.binary.path] = File(b"new")
     host.process_table[1] = Process(1, "etcd", STATIC_POD)
@@ -410,7 +415,7 @@ def move_leader(*others: Replaced) -> etcd_version.MoveLeader:
     return etcd_version.MoveLeader(replaced=(KUBELET, *others), **ON)
 
 
-def test_the_leader_hands_over_before_it_restarts() -> None:
+def test_the_leader_transfers_leadership_before_it_restarts() -> None:
     etcd = FakeEtcd(member(1), member(2), member(3))
     etcd.down = {"cp-2"}
     target = Target(FakeHost(), FakeApi(), etcd)
@@ -419,12 +424,12 @@ def test_the_leader_hands_over_before_it_restarts() -> None:
     assert etcd.leader == "cp-3" and step.check(target.view, Values()) == Ok()
 
 
-def test_a_single_member_keeps_its_lead() -> None:
+def test_a_single_member_keeps_leadership() -> None:
     target = Target(FakeHost(), FakeApi(), FakeEtcd(member(1)))
     assert move_leader().check(target.view, Values()) == Ok()
 
 
-def test_a_leader_that_nothing_restarts_keeps_its_lead() -> None:
+def test_a_leader_that_is_not_restarted_keeps_leadership() -> None:
     host = FakeHost()
     host.files[KUBELET.binary.path] = File(b"new")
     etcd = FakeEtcd(member(1), member(2))
@@ -433,7 +438,7 @@ def test_a_leader_that_nothing_restarts_keeps_its_lead() -> None:
     assert isinstance(move_leader(NEW).check(both.view, Values()), Drift)
 
 
-def test_data_of_a_newer_minor_is_written_back_first() -> None:
+def test_the_storage_version_of_a_newer_minor_is_downgraded_first() -> None:
     etcd = FakeEtcd(member(1), member(2))
     target = Target(FakeHost(), FakeApi(), etcd)
     step = etcd_version.DowngradeStorage(condition=etcd_version.StorageVersion("3.6.16"), **ON)
@@ -442,7 +447,7 @@ def test_data_of_a_newer_minor_is_written_back_first() -> None:
     assert etcd.changes == ["downgrade to 3.6"] and step.check(target.view, Values()) == Ok()
 
 
-def test_a_member_counts_when_it_answers_with_its_new_version() -> None:
+def test_a_member_counts_as_upgraded_when_it_reports_its_new_version() -> None:
     etcd = FakeEtcd(member(1))
     host = FakeHost()
     view = Target(host, FakeApi(), etcd).view
