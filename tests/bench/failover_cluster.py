@@ -1,4 +1,4 @@
-"""A highly available cluster on the lab's machines: made from nothing, looked at, and let come to rest."""
+"""Create a highly available cluster on lab machines, inspect it, and wait until it is healthy."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ SHARED_DISK = (
     "--ignore-preflight-errors",
     "EtcdDisk,DiskPressure-var-lib-kubelet,DiskPressure-var-lib-containerd",
 )
-"""Machines on one disk: too slow for etcd while they are made, and as full as others make it."""
+"""The machines share one disk, which is too slow for etcd during setup and which others may fill."""
 FULL_DISK = b"""apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
 kubelet:
   imageGCHighThresholdPercent: 100
   evictionHard: {memory.available: 100Mi, nodefs.available: 1%, imagefs.available: 1%}
 """
-"""The kubelets are not to evict for what others put on that disk."""
+"""Keep the kubelets from evicting pods because of other data on the shared disk."""
 STATS = """
 for s in /var/lib/kubelet/pods/*/volumes/kubernetes.io~empty-dir/run/admin.sock; do
   echo 'show stat' | socat - "UNIX:$s" && exit
@@ -43,12 +43,12 @@ Unready = (
     OSError, ValueError, TypeError, KeyError, http.client.HTTPException, subprocess.SubprocessError,
     machines.Failed,
 )  # fmt: skip
-"""What asking a cluster that is not there yet comes to."""
+"""The exceptions that a query raises while the cluster is not up yet."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Command:
-    """A kubeboot command that made a part of the cluster."""
+    """A kubeboot command that created a part of the cluster."""
 
     machine: str
     began: float
@@ -69,7 +69,7 @@ class Cluster:
         return cls(lab, members, machines.of(lab))
 
     def machine(self, name: str) -> Machine:
-        """As it runs now."""
+        """Return the machine with its current root directory, which changes after a reboot."""
         return machines.as_it_runs(self.known[name])
 
     @property
@@ -81,12 +81,12 @@ class Cluster:
         return tuple(name for name in self.members if name.startswith("worker-"))
 
     def api(self, name: str) -> observe.Api:
-        """The API server of one control plane, past every balancer."""
+        """Return a client for the API server of one control plane, bypassing all load balancers."""
         return observe.Api(self.machine(name))
 
 
 def make(lab: str, members: tuple[str, ...]) -> tuple[Cluster, list[Command]]:
-    """init on the first control plane, then everything else joins at once."""
+    """Run init on the first control plane, then join all other machines in parallel."""
     made = Cluster.of(lab, members)
     found = made.known
     found["cp-1"].write("/root/cluster.yaml", FULL_DISK)
@@ -103,7 +103,7 @@ def make(lab: str, members: tuple[str, ...]) -> tuple[Cluster, list[Command]]:
 
 
 def ran(machine: Machine, argv: list[str]) -> tuple[Command, dict[str, Any]]:
-    """A command, timed, with the result that it prints."""
+    """Run a command, and return its timing and the result that it prints."""
     began = time.monotonic()
     lines = machine.run(*argv, "-o", "json", *SHARED_DISK).splitlines()
     took = time.monotonic() - began
@@ -111,7 +111,7 @@ def ran(machine: Machine, argv: list[str]) -> tuple[Command, dict[str, Any]]:
 
 
 def credentials(machine: Machine, room: Path) -> None:
-    """The administrator's, as ca.pem, certificate.pem and key.pem."""
+    """Write the admin credentials to `room` as ca.pem, certificate.pem and key.pem."""
     config = yaml.safe_load(machine.read(observe.ADMIN) or b"")
     cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
     parts = {
@@ -126,7 +126,7 @@ def credentials(machine: Machine, room: Path) -> None:
 
 
 def leader(cluster: Cluster) -> str:
-    """The control plane whose etcd leads."""
+    """Return the name of the control plane that runs the etcd leader."""
     identity = ("--cert", f"{PKI}/healthcheck-client.crt", "--key", f"{PKI}/healthcheck-client.key")
     argv = ("curl", "-sS", "--max-time", "5", "--cacert", f"{PKI}/ca.crt", *identity, "-d", "{}")
     for name in cluster.control_planes:
@@ -138,7 +138,7 @@ def leader(cluster: Cluster) -> str:
 
 
 def rest(cluster: Cluster, *touched: str) -> float:
-    """Wait until nothing of an event is left; a restarted kubelet has forgotten its back-off."""
+    """Restart the kubelets of `touched` to clear their back-off, then wait for a healthy cluster."""
     began = time.monotonic()
     for name in touched:
         await_(partial(forgot, cluster, name), REST, f"{name} to have booted")
@@ -147,12 +147,12 @@ def rest(cluster: Cluster, *touched: str) -> float:
 
 
 def forgot(cluster: Cluster, name: str) -> None:
-    """Its kubelet knows of no failure any more; Failed while systemd does not answer yet."""
+    """Restart the kubelet to clear its back-off. Raise Failed if systemd does not respond yet."""
     cluster.machine(name).run("systemctl", "restart", "kubelet.service")
 
 
 def await_(look: Callable[[], str | None], seconds: float, what: str, pause: float = 0.5) -> None:
-    """Look until there is nothing to object to; Failed with the last objection."""
+    """Poll `look` until it returns None. On timeout, raise Failed with the last problem."""
     end = time.monotonic() + seconds
     while True:
         try:
@@ -167,7 +167,7 @@ def await_(look: Callable[[], str | None], seconds: float, what: str, pause: flo
 
 
 def unrest(cluster: Cluster) -> str | None:
-    """What is not as it should be: an API server, a Node, a pod, a server of some haproxy."""
+    """Describe the unhealthy API servers, Nodes, pods and haproxy backend servers, or return None."""
     for name in cluster.control_planes:
         status, _ = observe.Api(cluster.machine(name)).ask("GET", "/api/v1/namespaces/default")
         if status != 200:
@@ -181,16 +181,16 @@ def unrest(cluster: Cluster) -> str | None:
 
 
 def is_ready(obj: Mapping[str, Any]) -> bool:
-    """A Node or a pod."""
+    """Return whether a Node or a pod is Ready."""
     return any(c["type"] == "Ready" and c["status"] == "True" for c in obj["status"].get("conditions", ()))
 
 
 def servers_down(machine: Machine) -> list[str]:
-    """What a machine's haproxy does not reach."""
+    """Return the API servers that a machine's haproxy does not report as UP."""
     return [server for server, state in servers(machine.run("sh", "-c", STATS)).items() if state != "UP"]
 
 
 def servers(told: str) -> dict[str, str]:
-    """By what STATS prints: each API server's address, and whether haproxy sends to it."""
+    """Parse the output of STATS into haproxy's state for each API server address."""
     rows = [line.split(",") for line in told.splitlines()]
     return {row[1]: row[17] for row in rows if row[0] == "apiservers" and row[1] != "BACKEND"}

@@ -1,4 +1,4 @@
-"""All machines lose power at once, and come back in one order or another."""
+"""Cold start: all machines lose power at once, and are powered on in varying order."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ DNS, NAME = "10.96.0.10", "kubernetes.default.svc.cluster.local"
 
 
 def trial(cluster: Cluster, number: int, say: Callable[[str], None]) -> Measured:
-    """Power for every machine, the order turning with `number`; seconds after the last of them has it."""
+    """Power-cycle all machines, and measure the recovery time from the last power-on.
+
+    `number` rotates the order in which the machines are powered on.
+    """
     members = [cluster.machine(name) for name in cluster.members]
     with ThreadPoolExecutor(len(members)) as pool:
         list(pool.map(failover_events.power_off, members))
@@ -46,7 +49,7 @@ def trial(cluster: Cluster, number: int, say: Callable[[str], None]) -> Measured
 
 
 def asleep(cluster: Cluster, since: datetime.datetime) -> str | None:
-    """Who has not reported since then, or is not Ready; and whether names are answered on a worker."""
+    """Describe the Nodes that have not reported Ready since `since`, or else a DNS failure on a worker."""
     status, nodes = cluster.api(cluster.control_planes[0]).ask("GET", "/api/v1/nodes")
     if status != 200:
         return f"API: {status}"
@@ -55,14 +58,14 @@ def asleep(cluster: Cluster, since: datetime.datetime) -> str | None:
 
 
 def reported(node: Any, since: datetime.datetime) -> bool:
-    """Ready, and not only because nobody has noticed yet that it is gone."""
+    """Return whether the Node is Ready with a heartbeat no older than `since`, so the status is not stale."""
     ready = next(c for c in node["status"]["conditions"] if c["type"] == "Ready")
     heard = datetime.datetime.fromisoformat(ready["lastHeartbeatTime"])
     return ready["status"] == "True" and heard >= since.replace(microsecond=0)
 
 
 def nameless(machine: Machine) -> str | None:
-    """What a question of that machine to the cluster's DNS comes to."""
+    """Query the cluster DNS from the machine, and return the error, or None on success."""
     argv = ("nsenter", f"--net={machines.network(machine)}", sys.executable, "-c", ASK, DNS, NAME)
     done = subprocess.run(
         argv, capture_output=True, text=True, cwd=Path(__file__).parents[2], timeout=60, check=False

@@ -1,4 +1,4 @@
-"""What is done to a machine, how that is taken back, and how long writes may then stand still."""
+"""The injected failures, how each is reverted, and how long each may interrupt writes."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ table inet blackout {
   chain out { type filter hook output priority -400; policy accept; oif != "lo" drop; }
 }
 """
-"""No packet comes or goes, an RST at the end of a process neither."""
+"""Drop all incoming and outgoing packets, including the RST that is sent when a process exits."""
 
 FREEZES = 5
-"""Attempts."""
+"""The number of attempts to freeze a machine."""
 
 Target = Literal["leader", "follower", "control plane", "worker"]
 Act = Callable[[Machine], None]
@@ -28,7 +28,11 @@ Act = Callable[[Machine], None]
 
 @dataclasses.dataclass(frozen=True)
 class Event:
-    """`bar`: seconds between two acknowledged writes. `count`: how often, by tests/run --chaos."""
+    """A kind of failure.
+
+    `bar` is the limit in seconds between two acknowledged writes. `count` is the number of trials that
+    tests/run --chaos runs.
+    """
 
     name: str
     target: Target
@@ -37,12 +41,12 @@ class Event:
     strike: Act
     mend: Act
     window: float = 10.0
-    """Seconds of writes after the strike."""
+    """Seconds of writes after the failure is injected."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Measured:
-    """One event that happened: how long it took (seconds), its bar, and every way in which it missed that."""
+    """The result of one trial: its duration in seconds, its limit, and every violation that was found."""
 
     name: str
     on: str
@@ -52,17 +56,17 @@ class Measured:
     lost: int = 0
     haproxy_mib: float = 0.0
     gaps: Mapping[str, float] = dataclasses.field(default_factory=dict)
-    """The longest gap with a connection for each write, and on one that is kept."""
+    """The longest gap between writes for each mode: a connection per write, or a persistent one."""
 
 
 def late(name: str, on: str, seconds: float, bar: float) -> Measured:
-    """Something that is to happen within `bar`."""
+    """Return the result of an event that must finish within `bar` seconds."""
     problems = () if seconds <= bar else (f"took {seconds:.1f} s, the bar is {bar:.0f} s",)
     return Measured(name, on, seconds, bar, problems)
 
 
 def cut(machine: Machine) -> None:
-    """Nothing is heard of it any more."""
+    """Disconnect the machine from the network."""
     machine.run("nft", "-f", "-", stdin=DROP)
 
 
@@ -71,7 +75,7 @@ def reconnect(machine: Machine) -> None:
 
 
 def power_off(machine: Machine) -> None:
-    """The network first, so that no dying process says good-bye; then everything at once."""
+    """Cut the network first, so that no dying process can close its connections, then kill the machine."""
     cut(machine)
     machine_docker.end(["docker", "kill"], [machine.container])
 
@@ -81,7 +85,7 @@ def power_on(machine: Machine) -> None:
 
 
 def freeze(machine: Machine) -> None:
-    """The kernel's freezer gives up when too much happens at once; nothing is frozen then."""
+    """Freeze the machine, with retries: under load the kernel's freezer gives up and freezes nothing."""
     for left in reversed(range(FREEZES)):
         try:
             return docker("pause", machine)
@@ -96,7 +100,7 @@ def thaw(machine: Machine) -> None:
 
 
 def signal(name: str, process: str) -> Act:
-    """What sends a signal to every process of that program."""
+    """Return an action that sends a signal to every process of the given program."""
 
     def act(machine: Machine) -> None:
         machine.run("pkill", f"-{name}", "-f", f"^([^ ]*/)?{process} ")
@@ -105,7 +109,7 @@ def signal(name: str, process: str) -> Act:
 
 
 def nothing(machine: Machine) -> None:
-    """The kubelet starts again what was killed."""
+    """Do nothing, because the kubelet restarts the killed process."""
 
 
 def docker(verb: str, machine: Machine) -> None:

@@ -1,4 +1,4 @@
-"""kube-controller-manager's and kube-scheduler's leaders die at once, and a Deployment grows all the same."""
+"""Kill the kube-controller-manager and kube-scheduler leaders at once; a Deployment must still scale."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.bench.failover_events import Measured
 COMPONENTS = ("kube-controller-manager", "kube-scheduler")
 LEADER_BAR = 20.0
 SCALED_BAR = 30.0
-"""A new leader, and then a pod's start."""
+"""The time for a leader election plus the start of a pod."""
 WITHIN = 120.0
 REPLICAS = 3
 PATH = "/apis/apps/v1/namespaces/default/deployments"
@@ -44,7 +44,7 @@ DEPLOYMENT = {
 
 
 def trial(cluster: Cluster, number: int, say: Callable[[str], None]) -> list[Measured]:
-    """Kill both, let the Deployment grow, and leave a cluster at rest."""
+    """Kill both leaders, scale the Deployment up, and wait until the cluster is healthy again."""
     api = cluster.api(cluster.control_planes[number % len(cluster.control_planes)])
     api.ask("POST", PATH, DEPLOYMENT)
     failover_cluster.await_(lambda: ready(api.ask("GET", f"{PATH}/{NAME}")[1], 1), WITHIN, "one replica")
@@ -69,13 +69,13 @@ def trial(cluster: Cluster, number: int, say: Callable[[str], None]) -> list[Mea
 
 
 def holder(api: Any, name: str) -> str:
-    """Who leads, as machine_uuid."""
+    """Return the holder of the component's Lease, as machine_uuid."""
     lease = api.ask("GET", f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}")[1]
     return str(lease["spec"]["holderIdentity"])
 
 
 def changed(api: Any, name: str, before: str, began: float) -> float:
-    """Seconds until somebody else leads."""
+    """Wait until the Lease has a new holder, and return the seconds since `began`."""
 
     def look() -> str | None:
         return None if holder(api, name) not in ("", before) else f"still {before}"
@@ -85,7 +85,7 @@ def changed(api: Any, name: str, before: str, began: float) -> float:
 
 
 def grow(api: Any) -> None:
-    """More replicas, by the API alone: nobody has to lead for that."""
+    """Raise the replica count. This needs only the API server, and no elected leader."""
     _, scale = api.ask("GET", f"{PATH}/{NAME}/scale")
     status, said = api.ask(
         "PUT", f"{PATH}/{NAME}/scale", {**scale, "spec": {**scale["spec"], "replicas": REPLICAS}}
@@ -95,6 +95,6 @@ def grow(api: Any) -> None:
 
 
 def ready(deployment: Any, count: int) -> str | None:
-    """What it lacks of so many replicas."""
+    """Return None if exactly `count` replicas are ready, or else a message with the ready count."""
     found = deployment["status"].get("readyReplicas", 0)
     return None if found == count else f"{found} of {count} ready"

@@ -1,4 +1,4 @@
-"""The program: a cluster of 3+2 from nothing, events on it, medians and worst against their bars."""
+"""Create a 3+2 cluster, inject failures, and compare the median and worst times with their limits."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from tests.bench.failover_events import EVENTS, Event, Measured
 from tests.bench.machines import say
 
 POLES = 4
-"""Steps of a command that are named."""
+"""The number of slowest steps that the report lists for each command."""
 MEMBERS = ("cp-1", "cp-2", "cp-3", "worker-1", "worker-2")
 OTHERS: dict[str, tuple[int, Callable[[Cluster, int], list[Measured]]]] = {
     "leaders-killed": (3, lambda cluster, n: failover_leaders.trial(cluster, n, say)),
     "all-power-cycled": (5, lambda cluster, n: [failover_cold.trial(cluster, n, say)]),
 }
-"""Those that are not about writes: how often, and how."""
+"""The trials that do not measure writes, each with its default count and its function."""
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when every bar was held."""
+    """Run the benchmark, and return 0 if every limit was met."""
     given = arguments(argv)
     with machines.booted(2, "failover", control_planes=3) as booted:
         lab = booted["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
@@ -52,7 +52,7 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def trials(cluster: Cluster, names: Sequence[str], samples: int | None, minutes: float) -> Iterator[Measured]:
-    """Every event as often as asked for, in rounds of one each, while there is time."""
+    """Run each event the requested number of times, in rounds of one each, until the time is up."""
     end = time.monotonic() + 60 * minutes
     for run in rounds(cluster, names, samples):
         if time.monotonic() > end:
@@ -63,7 +63,7 @@ def trials(cluster: Cluster, names: Sequence[str], samples: int | None, minutes:
 def rounds(
     cluster: Cluster, names: Sequence[str], samples: int | None
 ) -> Iterator[Callable[[], list[Measured]]]:
-    """What one trial after the other is."""
+    """Yield a function for each trial, in the order in which the trials run."""
     counts = {event.name: event.count for event in EVENTS} | {
         name: count for name, (count, _) in OTHERS.items()
     }
@@ -82,7 +82,7 @@ def one(cluster: Cluster, event: Event, number: int) -> list[Measured]:
 
 
 def report(found: Sequence[Measured], commands: Sequence[Command]) -> None:
-    """For people, on stdout."""
+    """Print a human-readable report to stdout."""
     for line in made(commands):
         print(line)
     print(f"{'event':32} {'held':>6} {'median':>9} {'worst':>9} {'bar':>6}  medians by connection")
@@ -97,14 +97,14 @@ def report(found: Sequence[Measured], commands: Sequence[Command]) -> None:
 
 
 def modes(those: Sequence[Measured]) -> str:
-    """The median gap with a connection for each write, and on a kept one."""
+    """Format the median gap for each mode: a connection per write, or a persistent one."""
     return ", ".join(
         f"{mode} {statistics.median(one.gaps[mode] for one in those):.2f} s" for mode in those[0].gaps
     )
 
 
 def made(commands: Sequence[Command]) -> list[str]:
-    """How long the cluster took, what took longest of each command, and the longest pole."""
+    """Describe the cluster's setup time, each command's slowest steps, and the last join's slowest step."""
     init, *joins = commands
     last = max(joins, key=lambda join: join.began + join.seconds)
     pole, seconds = longest(last)[0]
@@ -116,7 +116,7 @@ def made(commands: Sequence[Command]) -> list[str]:
 
 
 def longest(command: Command) -> list[tuple[str, float]]:
-    """Its steps and their seconds, the longest first."""
+    """Return the command's steps with their durations in seconds, slowest first."""
     took = [(name, float(row["seconds"])) for name, row in command.steps.items()]
     return sorted(took, key=lambda step: -step[1])
 
@@ -133,7 +133,7 @@ def by_name(found: Sequence[Measured]) -> dict[str, list[Measured]]:
 
 
 def summary(found: Sequence[Measured], commands: Sequence[Command]) -> dict[str, Any]:
-    """Everything on one line."""
+    """Return all results for the one-line JSON summary."""
     return {
         "made_seconds": round(total(commands), 1),
         "commands": {c.machine: round(c.seconds, 1) for c in commands},

@@ -1,4 +1,4 @@
-"""Writes from several places while something happens to a machine, and what became of them."""
+"""Write from several places while a failure is injected, and check which writes were stored."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from tests.bench.failover_cluster import Cluster
 PROBER = Path(prober.__file__)
 PORT = 8443
 BEFORE = 2.0
-"""Seconds of writes before anything happens."""
+"""Seconds of writes before the failure is injected."""
 READ_BACK = 60.0
-"""Seconds for all that was written, on a cluster that has just lost a machine."""
+"""The timeout in seconds for reading all writes back from a cluster that has just lost a machine."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Place:
-    """From where, whether with a connection for each write or with one for all, and through which haproxy."""
+    """Where a prober writes from: its machine, its connection mode, and the address of its haproxy."""
 
     machine: str
     mode: str
@@ -39,7 +39,7 @@ class Place:
 
 @dataclasses.dataclass(frozen=True)
 class Write:
-    """Moments are seconds after the strike; `wrong` is None for one that was acknowledged."""
+    """One write. Times are seconds after the failure; `wrong` is None if the write was acknowledged."""
 
     number: int
     sent: float
@@ -49,7 +49,7 @@ class Write:
 
 @dataclasses.dataclass(frozen=True)
 class Seen:
-    """What one prober saw, and what the cluster has of it."""
+    """The writes of one prober, and which of them the cluster has stored."""
 
     place: Place
     writes: tuple[Write, ...]
@@ -62,7 +62,7 @@ class Seen:
 
     @property
     def gap(self) -> float:
-        """The longest time between two acknowledged writes; the beginning and the end count as one each."""
+        """Return the longest time between acknowledged writes; the probe's start and end count as writes."""
         moments = [*(write.ended for write in self.acknowledged), self.ended]
         if not self.acknowledged:
             return float("inf")
@@ -70,7 +70,7 @@ class Seen:
 
     @property
     def lost(self) -> list[int]:
-        """Acknowledged, and not there."""
+        """Return the numbers of the writes that were acknowledged but not stored."""
         return [write.number for write in self.acknowledged if write.number not in self.kept]
 
     @property
@@ -79,14 +79,14 @@ class Seen:
 
     @property
     def landed(self) -> int:
-        """How many were not acknowledged, and are there all the same."""
+        """Return the number of writes that were stored although they were not acknowledged."""
         return sum(write.number in self.kept for write in self.failed)
 
 
 def during(
     cluster: Cluster, places: tuple[Place, ...], strike: Callable[[], object], window: float, reader: str
 ) -> tuple[Seen, ...]:
-    """Write from all places, strike, go on for `window` seconds; then read back through `reader`."""
+    """Write from all places until `window` seconds after the failure, then read back through `reader`."""
     cluster.api(reader).ask("POST", "/api/v1/namespaces", {"metadata": {"name": prober.NAMESPACE}})
     with tempfile.TemporaryDirectory() as name:
         room = Path(name)
@@ -107,7 +107,7 @@ def during(
 
 @contextlib.contextmanager
 def _probing(cluster: Cluster, place: Place, room: Path) -> Iterator[Path]:
-    """The prober runs on this computer, in the machine's network: no processor time goes into entering it."""
+    """Run the prober on this host in the machine's network namespace, so entering it costs no CPU time."""
     out = room / f"{_run(place)}.jsonl"
     argv = (
         "nsenter", f"--net={machines.network(cluster.machine(place.machine))}", sys.executable, str(PROBER),
@@ -135,7 +135,7 @@ def _rows(out: Path, struck: float) -> tuple[Write, ...]:
 
 
 def _kept(cluster: Cluster, reader: str, run: str) -> frozenset[int]:
-    """What is there, from etcd's quorum; then it is cleared away."""
+    """Read the numbers of the stored writes with a quorum read, then delete their ConfigMaps."""
     api, path = (
         cluster.api(reader),
         f"/api/v1/namespaces/{prober.NAMESPACE}/configmaps?labelSelector=run={run}",

@@ -1,4 +1,4 @@
-"""One event on a cluster at rest: struck, measured, taken back, judged."""
+"""One trial on a healthy cluster: inject a failure, measure, revert the failure, and check the limits."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from tests.bench.failover_probe import Place, Seen
 from tests.bench.prober import MODES
 
 MEMORY = "ps -C haproxy -o pss= | awk '{ sum += $1 } END { print sum / 1024; exit !sum }'"
-"""Each reload leaves a process to its open connections. A sum of RSS would count shared pages for each."""
+"""Each reload keeps an old process for its open connections. Summing RSS would overcount shared pages."""
 MEMORY_BAR = 64.0
-"""MiB of all haproxy processes of a machine."""
+"""The limit in MiB for all haproxy processes of a machine together."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Trial:
-    """How an event went."""
+    """The outcome of one injected failure."""
 
     event: Event
     struck: str
@@ -36,13 +36,13 @@ class Trial:
 
     @property
     def _bound(self) -> tuple[Seen, ...]:
-        """Those whom the bar is for: with haproxy that of its machine, else everybody."""
+        """Return the probers to which the limit applies: the affected machine's for haproxy, else all."""
         own = tuple(seen for seen in self.seen if seen.place.machine == self.struck)
         return own or self.seen
 
     @property
     def problems(self) -> list[str]:
-        """Every bar that is missed."""
+        """Return a message for every violated limit."""
         own = [
             f"{seen.place}: {seen.gap:.2f} s without an acknowledged write, the bar is {self.event.bar:.0f} s"
             for seen in self._bound
@@ -67,7 +67,7 @@ class Trial:
 
 
 def trial(cluster: Cluster, event: Event, number: int, say: Callable[[str], None]) -> Measured:
-    """Strike once, and leave a cluster at rest. `number` turns through the machines that could be it."""
+    """Inject one failure and wait for recovery. `number` rotates through the possible target machines."""
     failover_cluster.rest(cluster)
     struck = target(cluster, event, number)
     survivor = next(name for name in reversed(cluster.control_planes) if name != struck)
@@ -86,7 +86,7 @@ def trial(cluster: Cluster, event: Event, number: int, say: Callable[[str], None
 
 
 def target(cluster: Cluster, event: Event, number: int) -> str:
-    """Whom the event hits."""
+    """Return the name of the machine on which to inject the failure."""
     if event.target == "worker":
         return cluster.workers[0]
     if event.target == "control plane":

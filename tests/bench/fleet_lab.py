@@ -1,4 +1,4 @@
-"""A fleet of real machines: nothing to do, beside a playbook of the same things; and one machine more."""
+"""On lab machines, time a no-op run against an equivalent playbook, and time adding one worker."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ INVENTORY = TOP / "inventories" / "lab"
 
 
 def measure(workers: int, samples: int) -> dict[str, Any]:
-    """One control plane and so many workers."""
+    """Run the benchmark with one control plane and `workers` workers."""
     with machines.booted(workers, "fleet") as lab:
         name = lab["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
         whole = kubeboot(name, "up", *failover_cluster.SHARED_DISK)
@@ -50,7 +50,7 @@ def measure(workers: int, samples: int) -> dict[str, Any]:
 
 
 def kubeboot(lab: str, *argv: str) -> float:
-    """A command as a person runs it at a workstation; its seconds."""
+    """Run a kubeboot command as a user would on a workstation, and return its duration in seconds."""
     environment = machines.workstation(KUBEBOOT_LAB=lab)
     command = (sys.executable, "-m", "kubeboot", *argv, "-i", str(INVENTORY))
     began = time.monotonic()
@@ -69,7 +69,7 @@ def _played(name: str, lab: Mapping[str, Machine]) -> fleet_playbook.Played:
 
 
 def _added(name: str, workers: int, samples: int) -> dict[str, Any]:
-    """One worker more, by `up` and by a local join in turns; in between its machine is reset."""
+    """Add one worker alternately with `up` and with a local join, and reset its machine in between."""
     lab = _grown(name, workers + 1)
     lead, newcomer = lab["cp-1"], lab[f"worker-{workers + 1}"]
     others = [machine for machine in lab.values() if machine not in (lead, newcomer)]
@@ -104,14 +104,14 @@ def _grown(name: str, workers: int) -> dict[str, Machine]:
 
 
 def _state(machine: Machine) -> frozenset[tuple[str, int, int]]:
-    """What is kubeboot's on a machine, and when each thing was last written."""
+    """Return the paths that kubeboot manages on a machine, each with its mtime and ctime."""
     found = (machine.root / path.lstrip("/") for path in fleet_playbook.paths(machine))
     stats = ((str(at), at.lstat()) for at in found if at.exists() or at.is_symlink())
     return frozenset((path, stat.st_mtime_ns, stat.st_ctime_ns) for path, stat in stats)
 
 
 def told(found: Mapping[str, Any]) -> str:
-    """For people."""
+    """Format the results as human-readable text."""
     added = found["added"]
     return (
         f"{found['machines']} machines with nothing to do: plan {found['plan']} s, up {found['up']} s;"

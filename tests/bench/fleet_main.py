@@ -1,4 +1,4 @@
-"""A fleet with nothing to do beside ansible-core, one machine more, and a thousand simulated machines."""
+"""Benchmark a no-op run against ansible-core, adding one machine, and a thousand simulated machines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.bench import fleet_lab, fleet_simulated
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when every bar holds that was measured."""
+    """Run the benchmark, and return 0 if every measured limit was met."""
     parser = argparse.ArgumentParser(prog="tests/bench/fleet", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, default=3, help="how often each thing is measured")
     parser.add_argument("--workers", type=int, default=9, help="machines of the lab beside the control plane")

@@ -1,7 +1,7 @@
-"""What kubeboot has put on machines, as a playbook of ansible-core: the same files, links, units and sysctls.
+"""An ansible-core playbook that manages the same files, links, units and sysctls as kubeboot.
 
-It is as fast as its author can make it: no facts, pipelining, kept connections, all machines at once, one
-task for each kind of thing, and one command for all sysctls.
+The playbook is tuned for speed: no fact gathering, pipelining, persistent connections, all machines in
+parallel, one task for each kind of resource, and one command for all sysctls.
 """
 
 from __future__ import annotations
@@ -55,14 +55,14 @@ _CHANGED = re.compile(r"^(\S+)\s+: ok=(\d+)\s+changed=(\d+)\s+unreachable=(\d+)\
 
 @dataclasses.dataclass(frozen=True)
 class Played:
-    """Seconds of the whole playbook, and how many things it looked at on all machines."""
+    """The playbook's duration in seconds, and the number of resources that it checked on all machines."""
 
     seconds: float
     things: int
 
 
 def play(lab: Mapping[str, Machine], inventory: Mapping[str, Any], folder: Path) -> Played:
-    """Run it where nothing is to be done; Failed when it finds something."""
+    """Run the playbook on up-to-date machines. Raise Failed if it fails or changes anything."""
     described = {name: describe(machine, folder / "files") for name, machine in lab.items()}
     hosts = {name: inventory["_meta"]["hostvars"][name] | {"kb": described[name]} for name in lab}
     script = folder / "inventory"
@@ -89,7 +89,10 @@ def play(lab: Mapping[str, Machine], inventory: Mapping[str, Any], folder: Path)
 
 
 def describe(machine: Machine, store: Path) -> dict[str, Any]:
-    """By the machine's journal, and by what is there now; files' bytes are kept once, by their sums."""
+    """Describe the current state of the resources in the machine's journal.
+
+    File contents are copied to `store` once, named by their checksums.
+    """
     store.mkdir(exist_ok=True)
     undos = list(_undos(machine))
     there = {path: machine.root / path.lstrip("/") for path in paths(machine)}
@@ -107,7 +110,7 @@ def describe(machine: Machine, store: Path) -> dict[str, Any]:
 
 
 def paths(machine: Machine) -> list[str]:
-    """Files and links that kubeboot has written."""
+    """Return the paths of the files and links that kubeboot has written."""
     kinds = (undo.RemovePath, undo.RestoreFile, undo.RestoreLink)
     return sorted({found.path for found in _undos(machine) if isinstance(found, kinds)})
 
@@ -118,7 +121,7 @@ def _undos(machine: Machine) -> Iterator[undo.Undo]:
 
 
 def _unit(machine: Machine, name: str) -> dict[str, Any]:
-    """As it is; one that cannot be enabled has no say in that."""
+    """Describe the unit's current state. Omit `enabled` for a unit that cannot be enabled."""
     active = machine.run("systemctl", "is-active", name, check=False).strip() == "active"
     enabled = machine.run("systemctl", "is-enabled", name, check=False).strip()
     boot = {"enabled": enabled == "enabled"} if enabled in ("enabled", "disabled") else {}

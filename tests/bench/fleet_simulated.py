@@ -1,4 +1,4 @@
-"""A plan for a thousand machines that answer late, with and without dead ones among them."""
+"""Time `kubeboot plan` for a thousand slow simulated machines, with and without unreachable ones."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PROCESSES = 3
 
 @dataclasses.dataclass(frozen=True)
 class Planned:
-    """Seconds of the whole command and of its processors, bytes at most, and connections at most."""
+    """The command's wall-clock and CPU seconds, its peak memory in bytes, and its peak connection count."""
 
     seconds: float
     cpu: float
@@ -34,7 +34,10 @@ class Planned:
 
 
 def measure(size: int, dead: int, latest: float) -> dict[str, Any]:
-    """All of them alive; then some dead, but no control plane. Answers are `latest` s late at most."""
+    """Plan with all machines reachable, then with `dead` unreachable ones, none of them a control plane.
+
+    Responses are delayed by at most `latest` seconds.
+    """
     gone = frozenset(random.Random(1).sample(range(4, size + 1), dead))  # noqa: S311 - no secret
     alive, some = plan(size, frozenset(), latest), plan(size, gone, latest)
     wanted = Counter({"drift": size - dead, "unreachable": dead})
@@ -59,7 +62,7 @@ def measure(size: int, dead: int, latest: float) -> dict[str, Any]:
 
 
 def plan(size: int, dead: frozenset[int], latest: float) -> Planned:
-    """One `kubeboot plan`, as a person would run it, against servers in other processes."""
+    """Run `kubeboot plan` once, as a user would, against servers in other processes."""
     with tempfile.TemporaryDirectory() as folder, swarm.running(Path(folder), latest, PROCESSES) as servers:
         path, out = servers.cluster(size, dead), Path(folder) / "events"
         command = [sys.executable, "-m", "kubeboot", "plan", "--config", str(path), "-o", "json"]
@@ -83,14 +86,14 @@ def plan(size: int, dead: frozenset[int], latest: float) -> Planned:
 
 
 def _states(out: Path) -> dict[str, int]:
-    """How many machines had each state, by the command's last line."""
+    """Count the machines in each state, from the last line of the command's output."""
     with out.open() as lines:
         last = json.loads(list(lines)[-1])
     return dict(Counter(host["state"] for host in last["hosts"]))
 
 
 def told(found: dict[str, Any]) -> str:
-    """For people."""
+    """Format the results as human-readable text."""
     alive, some = found["alive"], found["someDead"]
     return (
         f"{found['machines']} simulated machines, up to {found['latest']:g} s late: plan in"

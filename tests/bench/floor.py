@@ -1,4 +1,4 @@
-"""The floor: how long etcd and kube-apiserver take to /readyz as bare processes."""
+"""The lower bound: how long etcd and kube-apiserver take to pass /readyz as bare processes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ETCD, PEER, API = 22379, 22380, 26443
 
 
 def measure() -> float:
-    """Seconds to the first /readyz that says ok."""
+    """Return the seconds until /readyz first succeeds."""
     room = Path(tempfile.mkdtemp(prefix="kubeboot-floor-"))
     key = room / "sa.key"
     subprocess.run(("openssl", "genrsa", "-out", str(key), "2048"), check=True, capture_output=True)

@@ -1,7 +1,7 @@
-"""A client that stays on its HTTP/2 connection until the other side ends it, as client-go's does.
+"""A client that keeps its HTTP/2 connection until the peer closes it, as client-go does.
 
-Neither a timeout nor an error status makes it give a connection up: what leads it away from a server that
-hangs is the load balancer, and that is what is measured with it.
+Neither a timeout nor an error status makes the client drop a connection. Only the load balancer moves it away
+from a hung server, and that is what this client measures.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ import h2.events
 import h2.exceptions
 
 NAME = "kubernetes"
-"""Every API server's certificate has it."""
+"""A name that is in every API server's certificate."""
 _CHUNK = 1 << 16
 
 
 class Ended(Exception):
-    """The other side has ended the connection, or this stream of it."""
+    """The peer has closed the connection or reset the stream."""
 
 
 class Connection:
-    """One TLS connection. Times (`until`) are moments on the monotonic clock; TimeoutError when they pass."""
+    """One TLS connection. `until` is a deadline on the monotonic clock; passing it raises TimeoutError."""
 
     def __init__(self, host: str, port: int, tls: ssl.SSLContext, until: float) -> None:
         plain = socket.create_connection((host, port), timeout=_left(until))
@@ -47,7 +47,7 @@ class Connection:
         self._socket.close()
 
     def request(self, method: str, path: str, body: bytes, until: float) -> int:
-        """The answer's status."""
+        """Send a request, and return the status code of the response."""
         stream = self._h2.get_next_available_stream_id()
         pseudo = {":method": method, ":scheme": "https", ":authority": self._authority, ":path": path}
         headers = {**pseudo, "content-type": "application/json", "content-length": str(len(body))}
@@ -76,7 +76,7 @@ class Connection:
             elif isinstance(event, h2.events.StreamReset):
                 raise Ended(f"stream reset: {event.error_code}")
             elif isinstance(event, h2.events.StreamEnded):
-                return status  # acknowledgements go out with the next request: an answer in time is one
+                return status  # ACKs are sent with the next request, so a timely response counts
         raise Ended("end of file")
 
     def _events(self, until: float) -> Iterator[h2.events.Event]:
@@ -94,7 +94,7 @@ class Connection:
 
 
 def context(authority: str, certificate: str, key: str) -> ssl.SSLContext:
-    """TLS with HTTP/2 for an administrator; all three are paths."""
+    """Return a TLS context with HTTP/2 for an administrator. All three arguments are paths."""
     tls = ssl.create_default_context(cafile=authority)
     tls.load_cert_chain(certificate, key)
     tls.set_alpn_protocols(["h2"])
@@ -103,7 +103,7 @@ def context(authority: str, certificate: str, key: str) -> ssl.SSLContext:
 
 @contextlib.contextmanager
 def connected(host: str, port: int, tls: ssl.SSLContext, until: float) -> Iterator[Connection]:
-    """A connection for one request."""
+    """Open a connection for a single request."""
     connection = Connection(host, port, tls, until)
     try:
         yield connection

@@ -1,4 +1,4 @@
-"""A control plane and a worker at rest, by kubeboot and by kubeadm: their processor time and memory."""
+"""Compare the CPU time and memory of an idle control plane and worker between kubeboot and kubeadm."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.bench.machines import Machine, say
 
 WITHIN = 240.0
 Cluster = Mapping[str, Usage]
-"""By machine."""
+"""Resource usage by machine name."""
 FIGURES = {
     "cpu": "% of a core",
     "short_lived": "% of a core by short-lived processes, by who waited for them",
@@ -28,13 +28,13 @@ FIGURES = {
 }
 TOTALS = (WHOLE, WITHOUT_FILES)
 LEAST = 0.05
-"""What is less is in the last line alone."""
+"""Smaller values appear only in the JSON on the last line."""
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when each of kubeboot's machines takes less processor time than kubeadm's."""
+    """Run the benchmark, and return 0 if each kubeboot machine uses less CPU time than kubeadm's."""
     given = arguments(argv)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # machines are removed on the way out
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     found: dict[str, list[Cluster]] = {way: [] for way in given.only}
     loads: dict[str, list[float]] = {way: [] for way in given.only}
     try:
@@ -66,7 +66,7 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def sample(way: str, rest: float, seconds: float) -> tuple[Cluster, float]:
-    """A cluster on fresh machines, and the load average at the end."""
+    """Create a cluster on fresh machines, and return its idle usage and the final load average."""
     with machines.booted(1, f"idle-{way}") as lab:
         control_plane, worker = lab["cp-1"], lab["worker-1"]
         for machine in (control_plane, worker):
@@ -78,13 +78,13 @@ def sample(way: str, rest: float, seconds: float) -> tuple[Cluster, float]:
 
 
 def kubeboot(control_plane: Machine, worker: Machine) -> None:
-    """With its defaults."""
+    """Create the cluster with kubeboot's defaults."""
     control_plane.run("kubeboot", "init", *failover_cluster.SHARED_DISK)
     worker.run(*peers.join_command("kubeboot", control_plane, worker), *failover_cluster.SHARED_DISK)
 
 
 def kubeadm(control_plane: Machine, worker: Machine) -> None:
-    """As documented, with flannel."""
+    """Create the cluster with kubeadm as documented, with flannel."""
     catalog = Bundle(build.bundle_path()).catalog()
     for machine in (control_plane, worker):
         peers.place_kubeadm(machine, catalog, tuned=False, address=control_plane.address)
@@ -96,7 +96,7 @@ WAYS: dict[str, Callable[[Machine, Machine], None]] = {"kubeboot": kubeboot, "ku
 
 
 def unready(control_plane: Machine) -> str | None:
-    """The Nodes and pods that are not Ready."""
+    """Return the names of the Nodes and pods that are not Ready, or None."""
     api = observe.Api(control_plane)
     _, nodes = api.ask("GET", "/api/v1/nodes")
     _, pods = api.ask("GET", "/api/v1/pods")
@@ -110,7 +110,7 @@ def median(clusters: Sequence[Cluster]) -> Cluster:
 
 
 def ratios(found: Mapping[str, Cluster]) -> dict[str, float]:
-    """kubeboot's processor time to kubeadm's, by machine; none where one of them was not measured."""
+    """Return the ratio of kubeboot's CPU time to kubeadm's by machine; empty unless both were measured."""
     if {*found} != {*WAYS}:
         return {}
     ours, theirs = (found[way] for way in WAYS)
@@ -125,7 +125,7 @@ def summary(found: Mapping[str, Cluster]) -> dict[str, Any]:
 
 
 def lines(found: Mapping[str, Cluster]) -> Iterator[str]:
-    """For people: the clusters beside each other, totals and the largest figures first."""
+    """Yield human-readable tables with the clusters side by side, totals and the largest values first."""
     for machine in next(iter(found.values()), {}):
         for field, unit in FIGURES.items():
             columns = [getattr(cluster[machine], field) for cluster in found.values()]

@@ -1,4 +1,4 @@
-"""A machine's processor time and memory, whole and by process, read from outside at no cost to it."""
+"""A machine's CPU time and memory, in total and by process, read from outside without adding load."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _MEMORY = (
     ("memory/memory.usage_in_bytes", "memory/memory.stat", "total_"),
     ("memory.current", "memory.stat", ""),
 )
-"""For cgroup v1 and v2: the file of what is used, that of its parts, and what their names begin with."""
+"""For cgroup v1 and v2: the memory usage file, the statistics file, and the prefix of its field names."""
 _SHELLS = ("sh", "bash", "dash")
 
 
 @dataclasses.dataclass(frozen=True)
 class Process:
-    """`own` and `children` are seconds of processor time; only children that have ended count."""
+    """`own` and `children` are seconds of CPU time; only children that have exited count."""
 
     name: str
     parent: int
@@ -40,7 +40,7 @@ _UNBORN = Process("", 0, "")
 
 @dataclasses.dataclass(frozen=True)
 class Moment:
-    """What the machine had used until then, in seconds of processor time; its processes by their ids."""
+    """A snapshot of a machine: the CPU seconds used so far, and its processes by PID."""
 
     at: float
     total: float
@@ -49,10 +49,10 @@ class Moment:
 
 @dataclasses.dataclass(frozen=True)
 class Usage:
-    """By name of the process: percent of a core, and MiB.
+    """CPU usage in percent of a core and memory in MiB, by process name.
 
-    `short_lived`: percent of a core that processes took which did not live long enough to be seen, by the
-    process that waited for their end.
+    `short_lived` is the CPU usage of processes that exited too soon to be observed, keyed by the process that
+    reaped them.
     """
 
     cpu: Mapping[str, float]
@@ -61,7 +61,7 @@ class Usage:
 
 
 def measure(machines: Mapping[str, Machine], seconds: float) -> dict[str, Usage]:
-    """Processor time over so many seconds, then memory, of several machines at once."""
+    """Measure the CPU time of several machines at once for `seconds`, then measure their memory."""
     before = {name: look(machine) for name, machine in machines.items()}
     time.sleep(seconds)
     after = {name: look(machine) for name, machine in machines.items()}
@@ -76,7 +76,7 @@ def look(machine: Machine) -> Moment:
 
 
 def _total(machine: Machine) -> float:
-    """By its control group, in which every process counts that ever ran there."""
+    """Return the CPU seconds of the machine's cgroup, which include every process that ever ran there."""
     if used := machine.read(f"{_GROUPS}/cpuacct/cpuacct.usage"):
         return int(used) / 1e9
     return _fields(machine.read(f"{_GROUPS}/cpu.stat"))["usage_usec"] / 1e6
@@ -101,7 +101,7 @@ def _ids(machine: Machine) -> list[int]:
 
 
 def _name(short: str, command: bytes) -> str:
-    """The kernel knows 15 characters of a name; a script is more than its shell."""
+    """Return a process's full name, which the kernel cuts to 15 characters, or its shell script's name."""
     words = command.decode(errors="replace").split("\0")
     program = words[0].rpartition("/")[2]
     if short in _SHELLS and words[1:] and words[1].startswith("/"):
@@ -110,7 +110,10 @@ def _name(short: str, command: bytes) -> str:
 
 
 def processor(before: Moment, after: Moment) -> tuple[dict[str, float], dict[str, float]]:
-    """Percent of a core between two moments: by process; and of short-lived ones, by who waited for them."""
+    """Return the percent of a core used between two snapshots, in two mappings.
+
+    The first is by process. The second covers short-lived processes, keyed by the process that reaped them.
+    """
     own: defaultdict[str, float] = defaultdict(float)
     waited: defaultdict[str, float] = defaultdict(float)
     for pid, process in after.processes.items():
@@ -135,7 +138,7 @@ def _lives(pid: int, before: Moment, after: Moment) -> bool:
 
 
 def _heir(process: Process, before: Moment, after: Moment) -> str | None:
-    """The nearest ancestor that is still there: it has got the time of those that ended."""
+    """Return the nearest surviving ancestor, which has inherited the CPU time of its exited descendants."""
     while process.parent in before.processes:
         if _lives(process.parent, before, after):
             return after.processes[process.parent].name
@@ -144,7 +147,7 @@ def _heir(process: Process, before: Moment, after: Moment) -> str | None:
 
 
 def memory(machine: Machine) -> dict[str, float]:
-    """The working set as Kubernetes counts it, and each process with its share of common pages, in MiB."""
+    """Return the working set as Kubernetes counts it, and the PSS of each process, in MiB."""
     found: defaultdict[str, float] = defaultdict(float)
     for pid, process in _processes(machine):
         for line in (machine.read(f"/proc/{pid}/smaps_rollup") or b"").decode().splitlines():
@@ -164,7 +167,7 @@ def _whole(machine: Machine) -> dict[str, float]:
 
 
 def median(samples: Sequence[Usage]) -> Usage:
-    """Of each figure; a process that a sample did not see has used nothing there."""
+    """Return the median of each value. A process that is missing from a sample counts as zero there."""
     return Usage(
         _median([one.cpu for one in samples]),
         _median([one.short_lived for one in samples]),

@@ -1,4 +1,4 @@
-"""The program: samples in turn, medians, ratios, where our time goes, and one JSON object at the end."""
+"""Benchmark init in rounds, and print medians, ratios, kubeboot's time breakdown and a JSON summary."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ ROUNDS = ("kubeboot", "kubeadm", "kubeadm-tuned", "kubeboot-empty", "scripted")
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the samples and print what came of them; 1 when one of them failed."""
+    """Run the samples and print the results. Return 1 if a sample failed."""
     given = arguments(argv)
     found = Results()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # machines are removed on the way out
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     bundle = Bundle(build.build())
     for number in range(1, given.samples + 1):
         say(f"round {number} of {given.samples}, load {machines.load()}")
@@ -63,7 +63,7 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def attempt(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
-    """One sample; its failure is a result too."""
+    """Run one sample, and record a failure as a result instead of raising it."""
     try:
         one(name, bundle, found, given)
     except (machines.Failed, TimeoutError) as error:
@@ -72,7 +72,7 @@ def attempt(name: str, bundle: Bundle, found: Results, given: argparse.Namespace
 
 
 def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
-    """One sample on machines of its own."""
+    """Run one sample on fresh machines."""
     joins = given.workers if name in ("kubeboot", "kubeadm") else 0
     with machines.booted(joins, name) as lab:
         cp = lab["cp-1"]
@@ -99,7 +99,7 @@ def add(found: Results, sample: Sample) -> None:
 
 
 def again(machine: Machine, found: Results) -> None:
-    """What the same machine takes for a second run, and for the help."""
+    """Time a second `kubeboot init` and `kubeboot --help` on the same machine."""
     found.second.append(machine.timed("kubeboot", "init")[0])
     found.help_cpu.append(float(machine.run("python3", "-", stdin=CPU.encode())))
     milliseconds = found.help_cpu[-1] * 1000
@@ -116,7 +116,7 @@ RUN: dict[str, Callable[[Machine], Sample]] = {
 
 
 def made(name: str, lab: dict[str, Machine], bundle: Bundle) -> None:
-    """The state that a peer starts from."""
+    """Bring the machines into the initial state for the named contender."""
     catalog, cp = bundle.catalog(), lab["cp-1"]
     if name not in ("kubeboot-empty", "scripted"):
         for machine in lab.values():
@@ -131,7 +131,7 @@ def made(name: str, lab: dict[str, Machine], bundle: Bundle) -> None:
 
 
 def place_archive(machine: Machine, bundle: Bundle, catalog: Catalog) -> None:
-    """What the script unpacks: the same binaries and images, as tars; and containerd's files."""
+    """Install the script's archive, with the same binaries and image tars, and containerd's files."""
     with tempfile.TemporaryDirectory() as room:
         top, listed = Path(room), []
         for binary in catalog.binaries:
@@ -150,7 +150,7 @@ def place_archive(machine: Machine, bundle: Bundle, catalog: Catalog) -> None:
 
 
 def containerd_files(machine: Machine, catalog: Catalog) -> None:
-    """containerd as kubeboot configures it: a peer is not made to look for what a container needs."""
+    """Configure containerd as kubeboot does, so that the contender needs no container-specific setup."""
     node = NodeSettings("cp-1", machine.address, "control_plane", can_lower_oom_score=False)
     machine.write(containerd.CONFIG, containerd.config(node, catalog).encode())
     machine.write(containerd.UNIT_FILE, containerd.unit(node, catalog).encode())
@@ -166,7 +166,7 @@ def write(path: Path, chunks: Any, mode: int) -> Path:
 
 
 def keep(room: Path, machine: Machine, samples: list[Sample] | None) -> None:
-    """Journals and events of a machine, for the one who asks why."""
+    """Save a machine's logs and events for later diagnosis."""
     room.mkdir(parents=True, exist_ok=True)
     journal = machine.run("journalctl", "-o", "short-precise", "--no-pager", check=False)
     (room / "journal.log").write_text(journal)

@@ -1,4 +1,4 @@
-"""What was measured: medians, ratios, where our time goes, and all of it as one JSON object."""
+"""The init benchmark's report: medians, ratios, kubeboot's time breakdown, and a JSON summary."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ RATIOS = {
     "ratio_join": ("kubeboot-join", "kubeadm-join"),
     "ratio_empty": ("kubeboot-empty", "scripted"),
 }
-"""The figures that have bars."""
+"""The ratios that have target limits."""
 MILESTONES = {
     "kubelet/service": "the kubelet runs",
     "control-plane/rights": "the API server writes down its components' rights",
@@ -27,7 +27,7 @@ MILESTONES = {
     "network/first-pods": "pods may start",
     "dns/answers": "DNS answers the machine",
 }
-"""The critical path of init, by the steps that end it."""
+"""The critical path of init, keyed by the step that completes each part."""
 JOIN_MILESTONES = {
     "kubelet/service": "the kubelet runs",
     "node/registered": "it has registered the Node",
@@ -37,7 +37,7 @@ JOIN_MILESTONES = {
 
 @dataclasses.dataclass
 class Results:
-    """Everything that was measured. `failed`: what became of samples that never saw an answer."""
+    """All measurements. `failed` has the error messages of the samples that never got a response."""
 
     samples: dict[str, list[Sample]] = dataclasses.field(default_factory=dict)
     floors: list[float] = dataclasses.field(default_factory=list)
@@ -53,7 +53,7 @@ class Results:
 
 
 def lines(found: Results, steps: int) -> Iterator[str]:
-    """For people."""
+    """Yield the lines of the human-readable report."""
     yield f"floor (etcd + kube-apiserver to /readyz): {shown(median(found.floors))}"
     for peer, samples in found.samples.items():
         times = ", ".join(f"{s.seconds:.2f}" for s in samples)
@@ -81,7 +81,7 @@ def lines(found: Results, steps: int) -> Iterator[str]:
 
 
 def path(samples: Sequence[Sample], floor: float | None) -> Iterator[str]:
-    """The critical path: medians in seconds since the command, and what each part took."""
+    """Yield the critical path: the median seconds since the command started, and each part's duration."""
     yield f"where the time of init goes, in seconds since the command; floor {shown(floor)}"
     before = 0.0
     for what, at in milestones(samples).items():
@@ -91,7 +91,7 @@ def path(samples: Sequence[Sample], floor: float | None) -> Iterator[str]:
 
 
 def milestones(samples: Sequence[Sample], steps: Mapping[str, str] = MILESTONES) -> dict[str, float]:
-    """Medians over the samples, in seconds since the command."""
+    """Return the median time of each milestone, in seconds since the command started."""
     found = {"the plan begins: Python, facts, preflight": _median([s.parts["plan"] for s in samples])}
     for step, what in steps.items():
         ends = [s.parts["plan"] + s.parts["steps"][step]["at"] for s in samples if step in s.parts["steps"]]
@@ -101,7 +101,7 @@ def milestones(samples: Sequence[Sample], steps: Mapping[str, str] = MILESTONES)
 
 
 def longest(samples: Sequence[Sample], count: int) -> Iterator[str]:
-    """The median run's steps in the order in which they ended; those that took long."""
+    """Yield the `count` slowest steps of the median run, in the order in which they finished."""
     middle = sorted(samples, key=lambda s: s.seconds)[(len(samples) - 1) // 2]
     found = middle.parts["steps"]
     yield f"steps of the run of {middle.seconds:.2f} s (began → ended, seconds since the plan began)"
@@ -112,7 +112,7 @@ def longest(samples: Sequence[Sample], count: int) -> Iterator[str]:
 
 
 def ratios(found: Results) -> dict[str, float | None]:
-    """Ours by theirs."""
+    """Return the ratios of kubeboot's medians to those of the other contenders."""
     return {name: _ratio(found.median(a), found.median(b)) for name, (a, b) in RATIOS.items()}
 
 
@@ -121,7 +121,7 @@ def _ratio(ours: float | None, theirs: float | None) -> float | None:
 
 
 def summary(found: Results) -> dict[str, Any]:
-    """Everything on one line."""
+    """Return all results for the one-line JSON summary."""
     ours = found.samples.get("kubeboot", [])
     return {
         "floor_seconds": median(found.floors),
@@ -147,7 +147,7 @@ def _short(sample: Sample) -> Mapping[str, float]:
 
 
 def median(values: Sequence[float]) -> float | None:
-    """None where nothing was measured."""
+    """Return the median, or None if nothing was measured."""
     return round(_median(values), 3) if values else None
 
 
@@ -156,5 +156,5 @@ def _median(values: Sequence[float]) -> float:
 
 
 def shown(value: float | None) -> str:
-    """Seconds, or a dash."""
+    """Format a duration in seconds, or return a dash for None."""
     return "-" if value is None else f"{value:.2f} s"

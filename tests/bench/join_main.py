@@ -1,4 +1,4 @@
-"""A second control plane joins, by kubeboot and by kubeadm: from a prepared machine to a Ready Node."""
+"""Time the join of a second control plane with kubeboot and kubeadm, from prepared machine to Ready."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ KUBEADM = ("--ignore-preflight-errors=all",)
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when kubeboot holds the bar."""
+    """Run the benchmark, and return 0 if kubeboot meets the limit."""
     return versus.main(CONTEST, argv)
 
 
 def sample(name: str) -> Sample:
-    """Two fresh machines: the first control plane is made, the second one's join is measured."""
+    """On two fresh machines, create the first control plane and time the join of the second."""
     with machines.booted(0, f"join-{name}", control_planes=2) as lab:
         first, second = lab["cp-1"], lab["cp-2"]
         for machine in (first, second):
@@ -32,13 +32,13 @@ def sample(name: str) -> Sample:
 
 
 def kubeboot(first: Machine, second: Machine) -> tuple[str, ...]:
-    """The command that makes `second` a control plane."""
+    """Initialize `first`, and return the command that joins `second` as a control plane."""
     _, result = failover_cluster.ran(first, ["kubeboot", "init", "--upload-certs"])
     return (*result["controlPlaneJoinCommand"].split(), *failover_cluster.SHARED_DISK)
 
 
 def kubeadm(first: Machine, second: Machine) -> tuple[str, ...]:
-    """As documented, with a shared endpoint, which is the first machine's."""
+    """Initialize `first` as documented, with its address as the endpoint, and return the join command."""
     catalog = Bundle(build.bundle_path()).catalog()
     for machine in (first, second):
         peers.place_kubeadm(machine, catalog, tuned=False, address=first.address)
@@ -75,7 +75,7 @@ CONTEST = Contest(
 
 
 def lacks(first: Machine, second: Machine) -> str | None:
-    """What the Node of `second` lacks."""
+    """Return a message if the Node of `second` is not Ready, or else None."""
     status, node = observe.Api(first).ask("GET", f"/api/v1/nodes/{second.name}")
     ready = status == 200 and failover_cluster.is_ready(node)
     return None if ready else f"{second.name} is not Ready"

@@ -1,4 +1,4 @@
-"""Fresh machines of the lab for one sample, and the same preparation for whoever runs on them."""
+"""Fresh lab machines for one sample, prepared in the same way for every contender."""
 
 from __future__ import annotations
 
@@ -21,18 +21,21 @@ HERE = Path(__file__).parent
 
 
 def workstation(**more: str) -> dict[str, str]:
-    """What a person's command runs with: what Python has compiled is kept, as it is on the machines."""
+    """Return the environment of a user's command, with bytecode caching enabled as on the machines."""
     kept = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     return {**kept, "PYTHONPATH": str(TOP), **more}
 
 
 class Failed(Exception):
-    """A command on a machine ended badly; the words are its own."""
+    """A command on a machine failed. The message contains the command's output."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Machine:
-    """A machine that is a container: commands go through docker, files are read past it, at no cost to it."""
+    """A machine that is a container.
+
+    Commands run through docker. Files are read directly from the host, which adds no load to the machine.
+    """
 
     name: str
     container: str
@@ -50,7 +53,7 @@ class Machine:
         return done.stdout.decode(errors="replace")
 
     def lines(self, *argv: str) -> Iterator[str]:
-        """A command's lines, each as it comes."""
+        """Run a command, and yield each line of its output as it is printed."""
         with tempfile.TemporaryFile() as said:
             with subprocess.Popen(
                 self.argv(*argv), stdout=subprocess.PIPE, stderr=said, text=True
@@ -93,7 +96,7 @@ class VirtualMachine(Machine):
 
 @contextmanager
 def booted(workers: int, purpose: str, control_planes: int = 1) -> Iterator[dict[str, Machine]]:
-    """Control planes and some workers, gone afterwards."""
+    """Boot the control planes and workers, and remove them afterwards."""
     name = f"bench-{purpose}-{os.getpid()}"
     counts = ("--control-planes", str(control_planes), "--workers", str(workers))
     try:
@@ -104,12 +107,12 @@ def booted(workers: int, purpose: str, control_planes: int = 1) -> Iterator[dict
 
 
 def of(name: str) -> dict[str, Machine]:
-    """The machines of a lab."""
+    """Return the machines of a lab by name."""
     return {m.name: m for m in _machines(name)}
 
 
 def as_it_runs(machine: Machine) -> Machine:
-    """The machine; one that was booted again has another root."""
+    """Return the machine with its current root directory, which changes after a reboot."""
     return dataclasses.replace(machine, root=_process(machine.container) / "root")
 
 
@@ -131,41 +134,41 @@ def _machines(name: str) -> Iterator[Machine]:
 
 
 def _process(container: str) -> Path:
-    """The machine's first one, as this computer sees it."""
+    """Return the host's /proc directory for the container's first process."""
     asked = ("docker", "inspect", "--format", "{{.State.Pid}}", container)
     pid = subprocess.run(asked, capture_output=True, text=True, check=True).stdout.strip()
     return Path("/proc", pid)
 
 
 def network(machine: Machine) -> Path:
-    """Its network namespace: what runs in there costs it nothing else."""
+    """Return the machine's network namespace. A host process run in it adds no other load to the machine."""
     return _process(machine.container) / "ns/net"
 
 
 def prepare(machine: Machine, *version: str) -> None:
-    """Artifacts, kernel, containerd and images: the same for every peer, by kubeboot's own steps.
+    """Set up artifacts, kernel, containerd and images with kubeboot's steps, the same for all contenders.
 
-    `version`: of Kubernetes, if not the newest.
+    `version` is the Kubernetes version, if it is not the newest.
     """
     machine.run("python3", "-I", "-", *version, stdin=(HERE / "prepare.py").read_bytes())
     machine.run("sync")
 
 
 def executable(name: str, kubernetes: str = "") -> Path:
-    """A program of a Kubernetes version, by default the lab's; built now if missing."""
+    """Return the path of a binary for a Kubernetes version (default: the lab's). Build it if missing."""
     is_earlier = kubernetes not in ("", lock.load().kubernetes)
     minor = kubernetes.removeprefix("v").rpartition(".")[0] if is_earlier else ""
     return build.executables(lock.load(minor=minor), name)[name]
 
 
 def load() -> float:
-    """The load average of the last minute: what a number was measured under."""
+    """Return the one-minute load average, which is recorded with each measurement."""
     return round(os.getloadavg()[0], 2)
 
 
 @dataclasses.dataclass(frozen=True)
 class ProcessorTime:
-    """Seconds of all cores: in which they worked, and in which a hypervisor gave them to somebody else."""
+    """CPU seconds summed over all cores: busy time, and time stolen by the hypervisor."""
 
     busy: float = 0.0
     stolen: float = 0.0
@@ -175,12 +178,12 @@ class ProcessorTime:
 
 
 def processor_time(stat: Path = Path("/proc/stat")) -> ProcessorTime:
-    """Of this computer, since it booted."""
+    """Return the CPU time of this host since boot."""
     seconds = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in stat.read_text().split()[1:9])
     user, nice, system, _idle, _iowait, irq, softirq, steal = seconds
     return ProcessorTime(user + nice + system + irq + softirq, steal)
 
 
 def say(text: str) -> None:
-    """How a measurement goes on; what comes of it is for stdout."""
+    """Print a progress message to stderr; stdout is reserved for results."""
     print(text, file=sys.stderr, flush=True)

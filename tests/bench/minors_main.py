@@ -1,6 +1,7 @@
-"""A control plane and four workers cross three minors: by this kubeboot, and by one that drains in each.
+"""Time an upgrade across three minor versions against an earlier kubeboot that drains for each one.
 
-It needs `vagrant/lab build --since 1.34`. The workers run a Deployment with a PodDisruptionBudget.
+The cluster has one control plane and four workers, which run a Deployment with a PodDisruptionBudget. The
+benchmark requires `vagrant/lab build --since 1.34`.
 """
 
 from __future__ import annotations
@@ -20,12 +21,15 @@ CONFIG = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubernetesVersion: {
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when this kubeboot holds the bar."""
+    """Run the benchmark, and return 0 if the current kubeboot meets the limit."""
     return versus.main(CONTEST, argv)
 
 
 def sample(name: str) -> Sample:
-    """Each upgrades a cluster of its own. The earlier one is told each version: it pins other patches."""
+    """Create a cluster with the named kubeboot, and time its upgrade.
+
+    The earlier kubeboot is given each version explicitly, because it pins different patch releases.
+    """
     is_ours = name == CONTEST.ours
     tree = machines.TOP if is_ours else earlier.source(name)
     with machines.booted(WORKERS, f"minors-{name}") as lab:

@@ -1,8 +1,8 @@
-"""How many Nodes one control plane holds: simulated ones join it until its API is too slow.
+"""Measure how many Nodes one control plane supports: simulated Nodes join until the API is too slow.
 
-A program on another machine of the same computer sends what kubelets, kube-proxies, flannel and the policies'
-programs send. Too slow: of all requests but watches, one in a hundred takes longer than a second, as the API
-server says.
+A program on another machine of the same host sends the requests of the kubelets, kube-proxy, flannel and the
+network policy agents. The API is too slow when the API server reports a p99 latency above one second for all
+requests except watches.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from tests.bench.machines import Machine, say
 from tests.e2e import component_programs
 
 PODS = "10.128.0.0/10"
-"""Room for 16,384 Nodes; the default has room for 256."""
+"""A pod CIDR for 16,384 Nodes; the default is large enough for 256."""
 CONFIG, PROGRAM = "/etc/simulated-nodes.conf", "/usr/local/bin/simulated-nodes"
 READY_WITHIN = 120.0
 REST = 20.0
-"""Seconds in which whoever watches reads what is new."""
+"""Seconds for the watchers to catch up before the measurement starts."""
 SLOWEST = 1.0
 _BUCKET = re.compile(
     r'^apiserver_request_duration_seconds_bucket\{(?P<labels>.*),?le="(?P<le>[^"]+)".*\} (?P<count>\S+)$'
@@ -35,9 +35,9 @@ _LONG = re.compile(r'verb="(WATCH|WATCHLIST|CONNECT)"')
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when at least one step stayed below the limit."""
+    """Run the benchmark, and return 0 if at least one step stayed below the limit."""
     given = arguments(argv)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # machines are removed on the way out
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     program = component_programs.build("conformance", nodes="kubeboot.io/lab/conformance/nodes") / "nodes"
     rows: list[dict[str, Any]] = []
     with machines.booted(1, "nodes") as lab:
@@ -75,13 +75,13 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def start(home: Machine, first: int, count: int) -> None:
-    """Let so many further Nodes join."""
+    """Start `count` more simulated Nodes."""
     unit = ("systemd-run", "--quiet", f"--unit=nodes-{first}", "--property=LimitNOFILE=1048576")
     home.run(*unit, PROGRAM, f"--kubeconfig={CONFIG}", f"--first={first}", f"--count={count}")
 
 
 def measure(control_plane: Machine, count: int, seconds: float) -> dict[str, Any]:
-    """How the control plane does with so many Nodes, a while after they and their pods have started."""
+    """Measure the control plane with `count` Nodes, shortly after they and their pods have started."""
     began = time.monotonic()
     while (ready := ready_nodes(control_plane)) <= count or starting_pods(control_plane):
         if time.monotonic() - began > READY_WITHIN:
@@ -114,7 +114,7 @@ def describe(row: Mapping[str, Any]) -> str:
 
 
 def ready_nodes(control_plane: Machine) -> int:
-    """How many Nodes are Ready, the control plane's own among them."""
+    """Return the number of Ready Nodes, including the control plane's own Node."""
     text = control_plane.run(
         "kubectl", "--kubeconfig", observe.ADMIN, "get", "nodes", "--no-headers", check=False
     )
@@ -122,14 +122,14 @@ def ready_nodes(control_plane: Machine) -> int:
 
 
 def starting_pods(control_plane: Machine) -> int:
-    """How many pods do not run yet."""
+    """Return the number of pods that are not running yet."""
     waiting = ("--all-namespaces", "--field-selector=status.phase!=Running", "--output=name")
     command = ("kubectl", "--kubeconfig", observe.ADMIN, "get", "pods", *waiting)
     return len(control_plane.run(*command, check=False).splitlines())
 
 
 def durations(control_plane: Machine) -> dict[float, float]:
-    """How many requests the API server has answered within so many seconds."""
+    """Return the API server's cumulative request counts by latency bucket, in seconds."""
     return parse_durations(
         control_plane.run("kubectl", "--kubeconfig", observe.ADMIN, "get", "--raw", "/metrics")
     )
@@ -144,7 +144,7 @@ def parse_durations(text: str) -> dict[float, float]:
 
 
 def quantile(before: Mapping[float, float], after: Mapping[float, float], part: float) -> float:
-    """The duration that this part of the requests between both did not exceed, as Prometheus estimates it."""
+    """Estimate the latency quantile `part` of the requests between two snapshots, as Prometheus does."""
     counts = {limit: after[limit] - before.get(limit, 0.0) for limit in sorted(after)}
     wanted = part * max(counts.values(), default=0.0)
     lower, below = 0.0, 0.0

@@ -1,7 +1,7 @@
-"""The outside observer: a pod that asks for kubernetes.default until it is answered.
+"""Observe a cluster from outside with a pod that looks up kubernetes.default until it resolves.
 
-The pod writes its answer into a directory of its machine, which the observer reads without any of the
-machine's processor time: on two cores a polling `kubectl exec` would be a good part of what it measures.
+The pod writes its result to a hostPath directory, which the observer reads without using the machine's CPU
+time. On two cores, polling with `kubectl exec` would be a large part of the measured time.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ until [ -e /bench/answered ]; do
 done
 sleep 3600
 """
-"""No query waits for the one before: a lost one takes seconds, and busybox's `timeout` at least one."""
+"""Queries overlap, because a lost query takes seconds and busybox's `timeout` waits at least one second."""
 RUNS = "date >/bench/.said && mv /bench/.said /bench/answered; sleep 3600"
 
 
 def pod(name: str, node: str, command: str) -> dict[str, Any]:
-    """A plain pod on the pod network of one node."""
+    """Return the manifest of a plain pod that runs on the pod network of the given node."""
     return {
         "apiVersion": "v1",
         "kind": "Pod",
@@ -62,7 +62,7 @@ def pod(name: str, node: str, command: str) -> dict[str, Any]:
 
 
 class Api:
-    """A cluster's API from outside, as its administrator."""
+    """An API client that connects from outside the cluster with the admin credentials."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -76,7 +76,10 @@ class Api:
         )
 
     def ask(self, method: str, path: str, body: object = None, *, timeout: float = 5) -> tuple[int, Any]:
-        """Status and answer (timeout: seconds); OSError, ValueError or TypeError while there is no API."""
+        """Send a request, and return the status and the decoded response. `timeout` is in seconds.
+
+        Raise OSError, ValueError or TypeError while the API is unavailable.
+        """
         connection = self._connect(timeout)
         try:
             sent = json.dumps(body) if body is not None else None
@@ -87,7 +90,7 @@ class Api:
             connection.close()
 
     def create_pod(self, wanted: dict[str, Any], stop: threading.Event) -> None:
-        """Create it as soon as the API takes it."""
+        """Create the pod as soon as the API server accepts it."""
         while not stop.wait(0.2):
             try:
                 status, _ = self.ask("POST", "/api/v1/namespaces/default/pods", wanted)
@@ -111,7 +114,7 @@ def _context(kubeconfig: bytes) -> ssl.SSLContext:
 
 
 class Watch:
-    """Creates the pod in the background, and notes the clock and the processor time of its answer."""
+    """Creates the pod in the background, and records the clock and CPU time when the pod responds."""
 
     def __init__(self, api_of: Machine, on: Machine, name: str, command: str) -> None:
         self._stop = threading.Event()
@@ -136,7 +139,7 @@ class Watch:
                 return
 
     def answered(self, seconds: float) -> float:
-        """When the answer was seen, on the monotonic clock."""
+        """Wait for the pod's response, and return its time on the monotonic clock."""
         self._threads[1].join(seconds)
         self._stop.set()
         if self._seen is None:
@@ -145,7 +148,7 @@ class Watch:
 
 
 def restarts(machine: Machine) -> int:
-    """Container restarts in the whole cluster."""
+    """Return the number of container restarts in the whole cluster."""
     _, pods = Api(machine).ask("GET", "/api/v1/pods")
     kinds = ("containerStatuses", "initContainerStatuses")
     return sum(
@@ -157,13 +160,13 @@ def restarts(machine: Machine) -> int:
 
 
 def logs(machine: Machine, lines: int = 60) -> str:
-    """The first words of every container."""
+    """Return the first lines of every container's log."""
     script = f'for f in /var/log/pods/*/*/*.log; do echo "== $f"; head -n {lines} "$f"; done'
     return machine.run("sh", "-c", script, check=False)
 
 
 def moments(machine: Machine) -> list[tuple[str, str]]:
-    """What the cluster says happened when: events and pods' conditions, in order."""
+    """Return the cluster's events and pod condition transitions in chronological order."""
     api = Api(machine)
     _, events = api.ask("GET", "/api/v1/events")
     _, pods = api.ask("GET", "/api/v1/pods")

@@ -1,4 +1,4 @@
-"""Those who are measured: kubeboot, kubeadm as documented, and kubeadm by one who knows it well."""
+"""The contenders: kubeboot, kubeadm as documented, and kubeadm tuned for speed."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TIMED = """
 kubeboot "$@" -o json && set -- $(cat /proc/$$/stat) &&
     echo "{\\"kind\\": \\"ProcessorTime\\", \\"ticks\\": $((${16} + ${17}))}"
 """
-"""kubeboot's events, and one more: the processor time of kubeboot and of the programs that it ran."""
+"""Print kubeboot's events, then one more with the CPU time of kubeboot and its child processes."""
 UNPACK = """set -e
 tar -xf /etc/bench/peer.tar -C /
 systemctl daemon-reload
@@ -45,9 +45,9 @@ for image in /opt/images/*.tar; do ctr --namespace k8s.io images import "$image"
 
 @dataclasses.dataclass
 class Sample:
-    """One measured run; `seconds` is to the answer, `parts` what else is known of it.
+    """One measured run. `seconds` is the time until the pod responded; `parts` has further details.
 
-    `processor`: of the whole computer, until the answer.
+    `processor` is the CPU time of the whole host until the pod responded.
     """
 
     peer: str
@@ -60,7 +60,7 @@ class Sample:
 
 
 def place_kubeadm(machine: Machine, catalog: Catalog, *, tuned: bool, address: str = "") -> None:
-    """kubeadm, its kubelet's unit and what is applied with kubectl."""
+    """Install kubeadm, its kubelet unit, and the manifests that are applied with kubectl."""
     server = address or machine.address
     kubeadm = machines.executable("kubeadm", catalog.kubernetes_version)
     machine.write("/usr/local/bin/kubeadm", kubeadm.read_bytes(), "0755")
@@ -87,7 +87,7 @@ def place_kubeadm(machine: Machine, catalog: Catalog, *, tuned: bool, address: s
 
 
 def kube_proxy(catalog: Catalog, server: str, mode: str = "nftables") -> str:
-    """kubeboot's own unprivileged kube-proxy, by the API server's address instead of a load balancer."""
+    """Render kubeboot's unprivileged kube-proxy, connecting to the API server without a load balancer."""
     own = "/var/lib/kube-proxy/kubeconfig.conf"
     values = {"kubeconfig": own, "pod_subnet": "10.244.0.0/16", "ipv6": False}
     values |= {"server": f"https://{server}:6443"}
@@ -104,7 +104,7 @@ def kube_proxy(catalog: Catalog, server: str, mode: str = "nftables") -> str:
 
 
 def _theirs(text: str, mode: str) -> str:
-    """Without what kubeboot does to be faster; in iptables mode with all NodePorts."""
+    """Remove kubeboot's speed tuning from a configuration. In iptables mode, serve all NodePorts."""
     config = render.load(text)
     config.pop("nftables", None)
     if "mode" in config and mode == "iptables":
@@ -113,7 +113,7 @@ def _theirs(text: str, mode: str) -> str:
 
 
 def _sample(peer: str, machine: Machine, act: Callable[[float], dict[str, Any]]) -> Sample:
-    """Run `act`, which gets the time of the start, until the pod is answered."""
+    """Call `act` with the start time, and measure the time until the pod gets its DNS response."""
     load, before, began = machines.load(), machines.processor_time(), time.monotonic()
     watch = observe.Watch(machine, machine, "probe", observe.ASK)
     ended: list[float] = []
@@ -142,7 +142,7 @@ def _sample(peer: str, machine: Machine, act: Callable[[float], dict[str, Any]])
 
 
 def kubeboot(machine: Machine) -> Sample:
-    """`kubeboot init`, with the times of its steps."""
+    """Measure `kubeboot init`, including the times of its steps."""
 
     return _sample("kubeboot", machine, lambda began: _run(machine, began, "init"))
 
@@ -152,7 +152,7 @@ def _run(machine: Machine, began: float, *argv: str) -> dict[str, Any]:
 
 
 def steps(lines: Iterable[str], began: float) -> dict[str, Any]:
-    """When the plan began, counted from the command; when each step ended, counted from the plan."""
+    """Return when the plan started, relative to the command, and each step finished, relative to the plan."""
     found: dict[str, Any] = {"steps": {}}
     for line in lines:
         event = json.loads(line)
@@ -166,32 +166,32 @@ def steps(lines: Iterable[str], began: float) -> dict[str, Any]:
 
 
 def documented(machine: Machine) -> Sample:
-    """kubeadm init; then kubectl apply; then waiting."""
+    """Measure `kubeadm init` followed by `kubectl apply`, until the pod responds."""
     return _sample("kubeadm", machine, lambda _: {"said": machine.run("sh", "-c", DOCUMENTED)[-200:]})
 
 
 def tuned(machine: Machine) -> Sample:
-    """The same with ECDSA keys, and everything applied the moment readyz answers."""
+    """Measure kubeadm with ECDSA keys, applying the manifests as soon as /readyz succeeds."""
     return _sample("kubeadm-tuned", machine, lambda _: {"said": machine.run("sh", "-c", TUNED)[-200:]})
 
 
 def scripted(machine: Machine) -> Sample:
-    """From an empty machine: unpack, ctr import, kubeadm, kubectl apply."""
+    """Measure a script on an empty machine: unpack, ctr import, kubeadm, kubectl apply."""
     script = f"{UNPACK}{INIT}\n{APPLY}\n"
     return _sample("scripted", machine, lambda _: {"said": machine.run("sh", "-c", script)[-200:]})
 
 
 def empty(machine: Machine) -> Sample:
-    """`kubeboot init` on an empty machine, from the bundle."""
+    """Measure `kubeboot init` on an empty machine, installing from the bundle."""
     return dataclasses.replace(kubeboot(machine), peer="kubeboot-empty")
 
 
 def join(peer: str, control_plane: Machine, worker: Machine) -> Sample:
-    """A worker joins: until a pod that waited for it runs there."""
+    """Measure the join of a worker, until a pending pod runs on it."""
     load = machines.load()
     argv = join_command(peer, control_plane, worker)
     watch = observe.Watch(control_plane, worker, f"joined-{worker.name}", observe.RUNS)
-    time.sleep(1.0)  # until the pod is there and waits
+    time.sleep(1.0)  # wait until the pod exists and is pending
     before, began = machines.processor_time(), time.monotonic()
     parts = _run(worker, began, *argv[1:]) if peer == "kubeboot" else {"said": worker.run(*argv)[-200:]}
     ended = time.monotonic()
@@ -202,7 +202,7 @@ def join(peer: str, control_plane: Machine, worker: Machine) -> Sample:
 
 
 def join_command(peer: str, control_plane: Machine, worker: Machine) -> list[str]:
-    """What is run on a worker, which has what the command reads."""
+    """Return the join command for a worker, and write any configuration that it needs to the worker."""
     command = {
         "kubeboot": ("kubeboot", "token", "create", "--print-join-command"),
         "kubeadm": ("kubeadm", "token", "create", "--print-join-command",
@@ -226,7 +226,7 @@ nodeRegistration:
 
 
 def join_config(argv: list[str], machine: Machine) -> str:
-    """kubeadm's description of a join, from the command that it prints."""
+    """Return a kubeadm JoinConfiguration built from the join command that kubeadm prints."""
     return JOIN.format(**_join(argv), node=machine.address)
 
 

@@ -1,7 +1,8 @@
-"""Runs on a machine: what a control plane needs before any tool is started, by kubeboot's own steps.
+"""Prepare a machine for a control plane with kubeboot's own steps. This script runs on the machine.
 
-Artifacts installed, kernel set up, containerd running, all images imported. kubeadm and kubeboot start from
-exactly this state. An argument is another Kubernetes version than the newest one.
+It installs the artifacts, configures the kernel, starts containerd and imports all images. kubeadm and
+kubeboot both start from exactly this state. An optional argument selects a Kubernetes version other than the
+newest.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ ROOMS = ("trees/", "artifacts/", "kernel/", "runtime/", "images/", "kubelet/bina
 
 
 def main() -> None:
-    """The first part of init's plan, and nothing of the rest."""
+    """Run only the preparation steps of the init plan."""
     see = LocalView()
     facts = see.facts()
     spec = loader.load(loader.Sources(default=loader.DEFAULT_FILE)).spec

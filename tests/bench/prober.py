@@ -1,8 +1,8 @@
-"""Runs in a machine's network namespace: one write after another, until its stdin ends.
+"""Send one write after another from a machine's network namespace, until stdin is closed.
 
-prober.py HOST PORT fresh|persistent RUN PEM-DIRECTORY. Write N creates ConfigMap RUN-N and has a second to be
-answered. One line of JSON each: N, when it was sent, when it was answered or given up (monotonic clock, which
-is one for the whole computer), and what went wrong.
+Usage: prober.py HOST PORT fresh|persistent RUN PEM-DIRECTORY. Write N creates the ConfigMap RUN-N, with a
+timeout of one second. Each write prints one line of JSON: N, the time it was sent, the time of the response
+or failure, and the error. Times are on the monotonic clock, which the whole host shares.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.bench import http2
 
 PATIENCE = 1.0
 PAUSE = 0.05
-"""Seconds between two writes: gaps are known to this."""
+"""Seconds between two writes, which is also the resolution of the measured gaps."""
 NAMESPACE = "kubeboot-prober"
 CREATED = 201
 
@@ -32,7 +32,7 @@ Write = Callable[[str, bytes, float], int]
 
 @contextlib.contextmanager
 def fresh(host: str, port: int, tls: ssl.SSLContext) -> Iterator[Write]:
-    """A connection for each write."""
+    """Yield a write function that opens a new connection for each write."""
 
     def write(path: str, body: bytes, until: float) -> int:
         with http2.connected(host, port, tls, until) as connection:
@@ -43,7 +43,7 @@ def fresh(host: str, port: int, tls: ssl.SSLContext) -> Iterator[Write]:
 
 @contextlib.contextmanager
 def persistent(host: str, port: int, tls: ssl.SSLContext) -> Iterator[Write]:
-    """One connection for all, another only when that one was ended."""
+    """Yield a write function that reuses one connection, and reconnects only after it was closed."""
     kept: list[http2.Connection] = []
 
     def write(path: str, body: bytes, until: float) -> int:
@@ -66,7 +66,7 @@ MODES = {"fresh": fresh, "persistent": persistent}
 
 
 def main() -> None:
-    """Write until nobody wants any more."""
+    """Send writes until stdin is closed."""
     host, port, mode, run, room = sys.argv[1:]
     tls = http2.context(*(f"{room}/{name}.pem" for name in ("ca", "certificate", "key")))
     with MODES[mode](host, int(port), tls) as write:
@@ -79,7 +79,7 @@ def main() -> None:
 
 
 def one(write: Write, run: str, number: int, until: float) -> str | None:
-    """Write number so and so; what kept it from being acknowledged."""
+    """Send the write with the given number. Return the error, or None if it was acknowledged."""
     body = {
         "apiVersion": "v1",
         "kind": "ConfigMap",

@@ -1,6 +1,7 @@
-"""The same bytes by scp and by kubeboot in turns, each with a login of its own; the last line is JSON.
+"""Copy the same file alternately with scp and kubeboot, each with its own login; the last line is JSON.
 
-kubeboot does more: its bytes have a sum, and the file is on the machine's disk when it counts as sent.
+kubeboot does more work: it verifies a checksum, and counts the file as sent only when it is on the machine's
+disk.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ CHUNK = 1 << 20
 
 
 def main(argv: list[str]) -> int:
-    """0 when kubeboot reaches the bar."""
+    """Run the benchmark, and return 0 if kubeboot reaches the target ratio."""
     parser = argparse.ArgumentParser(prog="tests/bench/push", description=__doc__)
     parser.add_argument("-n", "--rounds", type=int, default=7)
     parser.add_argument("--size", type=int, default=256, help="MiB")
@@ -41,7 +42,7 @@ def main(argv: list[str]) -> int:
 
 
 def _measure(room: Path, rounds: int, size: int) -> dict[str, list[float]]:
-    """MB/s of each round; the first one, which warms everything, does not count."""
+    """Return the MB/s of each round, excluding the first round, which is a warm-up."""
     source = room / "source"
     source.write_bytes(os.urandom(size))
     sum = hashlib.sha256(source.read_bytes()).hexdigest()

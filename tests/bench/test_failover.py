@@ -1,4 +1,4 @@
-"""What the benchmark of failures makes of what its probers saw, and the client that stays where it is."""
+"""How the failover benchmark evaluates its probers' results, and its persistent HTTP/2 client."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CLUSTER = Cluster("lab", ("cp-1",), {})
 
 
 def seen(*moments: float, wrong: Sequence[float] = (), kept: Sequence[int] | None = None) -> Seen:
-    """Writes that were acknowledged at these moments, and some that were not."""
+    """Return a result with writes acknowledged at `moments` and failed writes at `wrong`."""
     rows = [Write(n, at, at, None) for n, at in enumerate(moments, 1)]
     rows += [Write(100 + n, at, at, "timed out") for n, at in enumerate(wrong)]
     return Seen(PLACE, tuple(rows), 5.0, frozenset(kept if kept is not None else [r.number for r in rows]))
@@ -38,7 +38,7 @@ def trial(name: str, struck: str, *found: Seen, memory: float = 30.0) -> Trial:
     return Trial(next(event for event in EVENTS if event.name == name), struck, found, memory)
 
 
-def test_a_gap_is_between_two_acknowledged_writes_or_at_an_end() -> None:
+def test_a_gap_is_measured_between_acknowledged_writes_or_at_the_start_or_end() -> None:
     assert seen(0.0, 1.0, 4.0, wrong=[2.0]).gap == 3.0
     assert seen(0.0, 1.0).gap == 4.0
     assert seen().gap == float("inf")
@@ -46,13 +46,13 @@ def test_a_gap_is_between_two_acknowledged_writes_or_at_an_end() -> None:
     assert Seen(PLACE, slow, 3.5, frozenset()).gap == 4.0
 
 
-def test_what_was_acknowledged_and_is_not_there_is_lost_and_what_is_there_has_landed() -> None:
+def test_missing_acknowledged_writes_count_as_lost_and_stored_failed_ones_as_landed() -> None:
     found = seen(1.0, 2.0, wrong=[3.0, 4.0], kept=[1, 100])
     assert (found.lost, found.landed) == ([2], 1)
     assert any("lost: [2]" in problem for problem in trial("etcd-killed-leader", "cp-1", found).problems)
 
 
-def test_bars_are_for_whom_they_are_for() -> None:
+def test_each_limit_applies_to_the_right_events_and_probers() -> None:
     slow = seen(0.0, 4.9)
     assert trial("power-loss-leader", "cp-1", slow).problems == []
     assert len(trial("apiserver-killed", "cp-1", slow).problems) == 1
@@ -68,7 +68,7 @@ def test_bars_are_for_whom_they_are_for() -> None:
     ]
 
 
-def test_the_summary_names_the_longest_pole_and_every_missed_bar(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_summary_names_the_slowest_step_and_missed_limits(capsys: pytest.CaptureFixture[str]) -> None:
     steps = {"etcd/promoted": {"seconds": 9.0}, "node/ready": {"seconds": 1.0}}
     commands = [Command("cp-1", 0.0, 20.0, {}), Command("cp-2", 20.0, 15.0, steps)]
     found = [Measured("x", "cp-1", 1.0, 2.0), late("x", "cp-2", 3.0, 2.0)]
@@ -81,14 +81,14 @@ def test_the_summary_names_the_longest_pole_and_every_missed_bar(capsys: pytest.
     assert (whole["events"]["x"]["held"], whole["events"]["x"]["count"]) == (1, 2)
 
 
-def test_ready_is_what_is_said_to_be() -> None:
+def test_is_ready_requires_a_true_ready_condition() -> None:
     assert is_ready({"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
     assert not is_ready({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
     assert not is_ready({"status": {}})
 
 
 class Http2Server:
-    """Answers 201 to a request with a path that it does not find in `silent`."""
+    """Responds with 201 to every request, except that it ignores requests for the path in `silent`."""
 
     def __init__(self) -> None:
         self.silent = ""
@@ -124,7 +124,7 @@ class Http2Server:
         return (":path", self.silent) not in event.headers
 
     def close(self) -> None:
-        """A client may connect again in this moment: nothing is accepted any more once the rest is closed."""
+        """Stop accepting before closing the connections, because a client may reconnect at this moment."""
         self._listening.shutdown(socket.SHUT_RDWR)
         self._accepting.join()
         self._listening.close()
@@ -152,7 +152,7 @@ def soon(seconds: float = 60.0) -> float:
     return time.monotonic() + seconds
 
 
-def test_a_timeout_keeps_the_connection_and_its_end_makes_a_new_one(
+def test_the_persistent_prober_reconnects_after_a_close_but_not_after_a_timeout(
     server: Http2Server, trust: ssl.SSLContext
 ) -> None:
     server.silent = "/slow"
@@ -169,13 +169,13 @@ def test_a_timeout_keeps_the_connection_and_its_end_makes_a_new_one(
     assert len(server.connections) == 2
 
 
-def test_a_write_of_its_own_has_a_connection_of_its_own(server: Http2Server, trust: ssl.SSLContext) -> None:
+def test_the_fresh_prober_opens_a_connection_per_write(server: Http2Server, trust: ssl.SSLContext) -> None:
     with prober.fresh("127.0.0.1", server.port, trust) as write:
         assert [write("/a", b"{}", soon()), write("/a", b"{}", soon())] == [201, 201]
     assert len(server.connections) == 2
 
 
-def test_events_are_in_rounds_of_one_each_and_as_many_as_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_events_run_in_rounds_as_often_as_requested(monkeypatch: pytest.MonkeyPatch) -> None:
     began: list[tuple[str, int]] = []
 
     def one(cluster: object, event: Event, number: int) -> list[Measured]:

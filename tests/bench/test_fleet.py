@@ -1,4 +1,4 @@
-"""What tests/bench/fleet measures with: the playbook says what the journal says, writes and bars are seen."""
+"""The helpers of tests/bench/fleet: the playbook built from the journal, write detection and limits."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     return Machine("worker-1", "none", "10.0.0.1", root)
 
 
-def test_the_playbook_has_what_the_journal_has_and_the_machine_still_has(
+def test_the_playbook_covers_the_journal_entries_that_still_exist_on_the_machine(
     machine: Machine, tmp_path: Path
 ) -> None:
     found = fleet_playbook.describe(machine, tmp_path / "files")
@@ -55,7 +55,7 @@ def test_the_playbook_has_what_the_journal_has_and_the_machine_still_has(
     assert [next(iter(task)) for task in tasks] == ["copy", "file", "systemd_service", "command"]
 
 
-def test_a_write_is_seen_and_no_write_is_not(machine: Machine) -> None:
+def test_the_state_snapshot_changes_only_after_a_write(machine: Machine) -> None:
     before = fleet_lab._state(machine)
     assert fleet_lab._state(machine) == before and len(before) == 3
     (machine.root / "etc/a.conf").write_text("a")
@@ -66,7 +66,9 @@ def planned(seconds: float, states: dict[str, int], connections: int = 256) -> P
     return Planned(seconds, 1.0, 300 << 20, connections, states, 0.0)
 
 
-def test_bars_are_held_or_not(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missed_limit_exits_with_1(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     alive, some = {"drift": 100}, {"drift": 95, "unreachable": 5}
     for seconds, connections, code in ((41.0, 256, 0), (43.0, 256, 1), (41.0, 257, 1)):
         plans = iter((planned(40.0, alive), planned(seconds, some, connections)))

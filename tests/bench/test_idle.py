@@ -33,7 +33,7 @@ PROCESSES = {
 
 @pytest.fixture(autouse=True)
 def signals(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The test run keeps its own."""
+    """Keep the benchmark from replacing the test run's signal handlers."""
     monkeypatch.setattr("signal.signal", lambda *_: None)
 
 
@@ -65,16 +65,16 @@ def test_a_machine_is_read_from_its_control_groups_and_processes(machine: Machin
     assert idle_usage.memory(machine) == {WHOLE: 600, WITHOUT_FILES: 400, **dict.fromkeys(names, 2.0)}
 
 
-def test_processes_that_nobody_saw_count_and_are_somebodys() -> None:
+def test_unobserved_processes_are_counted_and_attributed_to_an_ancestor() -> None:
     before = Moment(0.0, 100.0, {
         1: Process("systemd", 0, "1", 10.0, 50.0),
-        5: Process("sh", 1, "2", 1.0, 2.0),  # ends soon, as its child does
+        5: Process("sh", 1, "2", 1.0, 2.0),  # exits soon, as does its child
         6: Process("kubectl", 5, "3", 4.0),
         7: Process("etcd", 1, "4", 20.0),
     })  # fmt: skip
     after = Moment(50.0, 105.0, {
-        1: Process("systemd", 0, "1", 10.5, 59.0),  # of the nine seconds, seven are from before
-        6: Process("kubectl", 1, "9", 0.5),  # another with the same id
+        1: Process("systemd", 0, "1", 10.5, 59.0),  # seven of the nine seconds predate the first snapshot
+        6: Process("kubectl", 1, "9", 0.5),  # a different process with the same PID
         7: Process("etcd", 1, "4", 22.0),
     })  # fmt: skip
     cpu, short_lived = idle_usage.processor(before, after)
@@ -86,7 +86,7 @@ def usage(cpu: float, **processes: float) -> Usage:
     return Usage({WHOLE: cpu, **processes}, {"systemd": 0.01}, {WHOLE: 512.0})
 
 
-def test_the_clusters_stand_beside_each_other(
+def test_the_report_shows_the_clusters_side_by_side(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     rounds = {"kubeboot": [5.0, 9.0, 6.0], "kubeadm": [8.0, 8.0, 8.0]}
@@ -96,7 +96,7 @@ def test_the_clusters_stand_beside_each_other(
         return {"cp-1": usage(rounds[way].pop(), etcd=1.5), "worker-1": usage(2.0, **{way: 1.0})}, 0.2
 
     monkeypatch.setattr(idle_main, "sample", sample)
-    assert idle_main.main(["-n", "3", "--for", "60"]) == 1  # as much as kubeadm's on the worker is not less
+    assert idle_main.main(["-n", "3", "--for", "60"]) == 1  # the worker only ties with kubeadm's
     *shown, last = capsys.readouterr().out.splitlines()
     said = json.loads(last)
     assert said["ratio"] == {"cp-1": 0.75, "worker-1": 1.0}
@@ -111,12 +111,12 @@ def test_the_clusters_stand_beside_each_other(
     assert not any("systemd" in line for line in shown)
 
 
-def test_one_cluster_alone_has_nothing_to_be_less_than(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_measuring_only_one_cluster_succeeds_without_a_comparison(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idle_main, "sample", lambda *_: ({"cp-1": usage(9.0)}, 0.2))
     assert idle_main.main(["--only", "kubeboot"]) == 0
 
 
-def test_what_was_measured_before_a_failure_is_printed(
+def test_results_measured_before_a_failure_are_printed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def sample(way: str, *_: float) -> tuple[dict[str, Usage], float]:

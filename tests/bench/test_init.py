@@ -1,4 +1,4 @@
-"""What tests/bench/init makes of its samples."""
+"""How tests/bench/init evaluates its samples."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def results() -> Results:
     return found
 
 
-def test_ratios_are_of_medians_and_absent_where_one_side_is() -> None:
+def test_ratios_use_medians_and_are_none_if_one_side_is_missing() -> None:
     said = init_report.summary(results())
     assert said["kubeboot_seconds"] == 10.0
     assert said["floor_seconds"] == 3.2
@@ -45,7 +45,7 @@ def test_ratios_are_of_medians_and_absent_where_one_side_is() -> None:
     assert json.loads(json.dumps(said)) == said
 
 
-def test_the_path_counts_from_the_command_and_stands_beside_the_floor() -> None:
+def test_milestones_are_relative_to_the_command_and_shown_with_the_lower_bound() -> None:
     at = init_report.milestones(results().samples["kubeboot"])
     assert [*at.values()] == sorted(at.values())
     assert at["the kubelet runs"] == 2.0
@@ -54,14 +54,14 @@ def test_the_path_counts_from_the_command_and_stands_beside_the_floor() -> None:
     assert "5.50   +3.50  the API server is ready  (floor 3.20 s)" in shown
 
 
-def test_processor_time_stands_beside_the_clock() -> None:
+def test_the_report_includes_cpu_time_and_stolen_time() -> None:
     shown = "\n".join(init_report.lines(results(), 2))
     assert "15.00 s of processor time  stolen by the hypervisor [0.0, 2.0, 1.0]" in shown
     slowest = init_report.summary(results())["samples"]["kubeboot"][1]
     assert (slowest["processor_seconds"], slowest["stolen_seconds"]) == (18.0, 2.0)
 
 
-def test_a_join_has_its_own_path_and_kubeboot_s_share_of_the_processor_time() -> None:
+def test_a_join_report_has_its_own_milestones_and_the_cpu_time_of_kubeboot() -> None:
     steps = {"node/ready": {"at": 4.5, "seconds": 3.0, "state": "changed"}}
     found = Results()
     found.add(Sample("kubeboot-join", 6.0, 6.0, 1.0, 0, {"plan": 1.0, "steps": steps, "own": 1.75}))
@@ -79,7 +79,7 @@ def test_the_shell_reports_the_processor_time_of_the_command(tmp_path: Path) -> 
     assert 0.15 < peers.steps(said.splitlines(), began=0.0)["own"] < 1.0
 
 
-def test_the_pod_takes_neither_its_server_s_address_nor_a_failure_for_the_answer(tmp_path: Path) -> None:
+def test_the_pod_ignores_the_dns_server_address_and_failed_lookups(tmp_path: Path) -> None:
     nslookup = f"""
     nslookup() {{
         echo >>{tmp_path}/asked
@@ -95,13 +95,13 @@ def test_the_pod_takes_neither_its_server_s_address_nor_a_failure_for_the_answer
     assert len((tmp_path / "asked").read_text()) >= 3
 
 
-def test_a_sample_that_failed_is_told() -> None:
+def test_a_failed_sample_is_reported() -> None:
     found = Results(failed=["FAILED kubeadm: no answer"])
     assert "FAILED kubeadm: no answer" in [*init_report.lines(found, 5)]
     assert init_report.summary(found)["failed"] == found.failed
 
 
-def test_a_run_is_read_from_its_events() -> None:
+def test_step_times_are_read_from_the_events() -> None:
     events = (
         {"kind": "Notice", "text": "x"},
         {"kind": "RunStarted"},
@@ -113,7 +113,7 @@ def test_a_run_is_read_from_its_events() -> None:
     assert found["steps"] == {"a": {"at": 1.5, "seconds": 0.5, "state": "ok"}}
 
 
-def test_a_run_makes_the_bundle_and_ends_with_json(
+def test_a_run_builds_the_bundle_and_prints_json_last(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(build, "build", mock.create_autospec(build.build, return_value=Path("bundle.tar")))

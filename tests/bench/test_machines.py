@@ -10,7 +10,7 @@ from lablib import cache, lock
 from tests.bench import machines
 
 
-def test_a_binary_is_of_the_version_that_the_clusters_have_and_not_the_newest_file(
+def test_a_binary_is_selected_by_cluster_version_and_not_by_file_age(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KUBEBOOT_LAB_CACHE", str(tmp_path))
@@ -21,7 +21,7 @@ def test_a_binary_is_of_the_version_that_the_clusters_have_and_not_the_newest_fi
     assert machines.executable("kubeadm").read_text() == "current"
 
 
-def test_processor_time_leaves_out_idle_cores_and_tells_stolen_ones(tmp_path: Path) -> None:
+def test_cpu_time_excludes_idle_time_and_reports_stolen_time(tmp_path: Path) -> None:
     stat = tmp_path / "stat"
     stat.write_text("cpu  1000 100 500 90000 700 20 80 300 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n")
     used = machines.processor_time(stat).since(machines.ProcessorTime(busy=7.0, stolen=1.0))

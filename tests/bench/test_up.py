@@ -1,4 +1,4 @@
-"""What tests/bench/up makes of its samples."""
+"""How tests/bench/up evaluates its samples."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from tests.bench.versus import Contest, Sample
 READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 
 
-def test_everything_is_on_one_line_of_json() -> None:
+def test_the_json_summary_has_the_ratio_the_limit_and_the_samples() -> None:
     found = {"local": [Sample(50.0, 60.0, 1.0), Sample(40.0, 50.0, 1.0)], "up": [Sample(55.0, 66.0, 1.0)]}
     said = json.loads(json.dumps(up_main.CONTEST.summary(found)))
     assert (said["ratio"], said["bar"], said["controlPlanes"], said["workers"]) == (1.2, 1.3, 3, 2)
     assert versus.median(found["local"]) == 55.0 and said["up"][0]["ready"] == 66.0
 
 
-def test_who_is_not_ready_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nodes_that_are_not_ready_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     nodes: dict[str, tuple[int, Any]] = {"cp-1": (200, READY), "worker-1": (404, {})}
 
     class Api:
         def __init__(self, machine: object) -> None:
-            """Nobody is asked."""
+            """Do not connect to any server."""
 
         def ask(self, method: str, path: str) -> tuple[int, Any]:
             return nodes[path.rpartition("/")[2]]
@@ -38,7 +38,7 @@ def test_who_is_not_ready_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("bar", "status"), [(1.2, 0), (1.1, 1)])
-def test_a_bar_is_held_or_not(capsys: pytest.CaptureFixture[str], bar: float, status: int) -> None:
+def test_a_missed_limit_exits_with_1(capsys: pytest.CaptureFixture[str], bar: float, status: int) -> None:
     took = {"theirs": 10.0, "ours": 12.0}
     ways = ("theirs", "ours")
     contest = Contest("x", None, "done", ways, "ours", bar, lambda way: Sample(1.0, took[way], 0.5))

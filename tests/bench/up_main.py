@@ -1,4 +1,4 @@
-"""Three control planes and two workers from booted machines: by `kubeboot up`, and by local commands."""
+"""Time the setup of three control planes and two workers: `kubeboot up` against local commands."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ PLANES, WORKERS = 3, 2
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when `up` holds the bar."""
+    """Run the benchmark, and return 0 if `up` meets the limit."""
     return versus.main(CONTEST, argv)
 
 
 def sample(name: str) -> Sample:
-    """Fresh machines; nothing has been prepared on them."""
+    """Time the setup of a cluster on freshly booted, unprepared machines."""
     with machines.booted(WORKERS, f"up-{name}", control_planes=PLANES) as lab:
         return versus.timed(lambda: WAYS[name](lab), lambda: lacking(lab), "every Node")
 
 
 def up(lab: Mapping[str, Machine]) -> None:
-    """From an inventory alone."""
+    """Create the cluster with `kubeboot up` from only an inventory."""
     container = lab["cp-1"].container
     name = container.removeprefix("kubeboot-").removesuffix("-cp-1")
     command = (sys.executable, "-m", "kubeboot", "up", "-i", str(TOP / "inventories" / "lab"))
@@ -38,7 +38,7 @@ def up(lab: Mapping[str, Machine]) -> None:
 
 
 def local(lab: Mapping[str, Machine]) -> None:
-    """init on the first machine; then every other one joins at the same moment."""
+    """Run init on the first machine, then join all other machines in parallel."""
     _, result = failover_cluster.ran(lab["cp-1"], ["kubeboot", "init", "--upload-certs"])
     joins = {
         machine: result["controlPlaneJoinCommand" if machine.name.startswith("cp-") else "joinCommand"]
@@ -65,7 +65,7 @@ CONTEST = Contest(
 
 
 def lacking(lab: Mapping[str, Machine]) -> str | None:
-    """Who is not Ready yet."""
+    """Return a message that names the Nodes that are not Ready yet, or None."""
     api = observe.Api(lab["cp-1"])
     asked = {name: api.ask("GET", f"/api/v1/nodes/{name}") for name in lab}
     bad = [n for n, (status, node) in asked.items() if status != 200 or not failover_cluster.is_ready(node)]

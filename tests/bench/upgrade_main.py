@@ -1,4 +1,4 @@
-"""Five machines get the next minor version: by kubeboot, and by kubeadm's documented steps."""
+"""Time the upgrade of five machines by one minor version: kubeboot against kubeadm's documented steps."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PLANES, WORKERS = 3, 2
 OLD, NEW = "v1.36.8", "v1.37.3"
 CONFIG = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubernetesVersion: {OLD}\n"
 PROFILES = {"kubeboot": "default", "kubeadm": "kubeadm"}
-"""Each upgrades API servers with the flags that its users have."""
+"""Each tool upgrades API servers that have the flags that its own users would have."""
 IMAGES = {
     "cp": ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "etcd"),
     "worker": ("kube-proxy",),
@@ -33,12 +33,12 @@ DRAIN = ("--ignore-daemonsets", "--delete-emptydir-data", "--timeout=5m")
 
 
 def main(argv: Sequence[str]) -> int:
-    """0 when kubeboot holds the bar."""
+    """Run the benchmark, and return 0 if kubeboot meets the limit."""
     return versus.main(CONTEST, argv)
 
 
 def sample(name: str) -> Sample:
-    """Fresh machines with a cluster of the old version, which kubeboot makes for both."""
+    """Create a cluster of the old version with kubeboot on fresh machines, and time the tool's upgrade."""
     config = f"{CONFIG}profile: {PROFILES[name]}\n"
     with machines.booted(WORKERS, f"upgrade-{name}", control_planes=PLANES) as lab:
         kubeboot(lab, "up", "--config", "-", stdin=config)
@@ -56,12 +56,12 @@ def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "", tree: Path
 
 
 def upgrade(lab: Mapping[str, Machine]) -> None:
-    """One command."""
+    """Upgrade the cluster with a single kubeboot command."""
     kubeboot(lab, "upgrade", "apply", NEW)
 
 
 def documented(lab: Mapping[str, Machine]) -> None:
-    """One machine after the other: images, `kubeadm upgrade`, drain, kubelet, uncordon."""
+    """Upgrade one machine at a time: images, `kubeadm upgrade`, drain, kubelet, uncordon."""
     first = lab["cp-1"]
     bundle = Bundle(build.bundle_path(), NEW)
     use_etcd(first, bundle.catalog())
@@ -79,7 +79,7 @@ def documented(lab: Mapping[str, Machine]) -> None:
 
 
 def use_etcd(first: Machine, catalog: Catalog) -> None:
-    """kubeadm shall install the same etcd."""
+    """Configure kubeadm to install the same etcd version as kubeboot."""
     config_map = render.load(
         first.run(*KUBECTL, "get", "-n", "kube-system", "cm", "kubeadm-config", "-o", "yaml")
     )
@@ -90,20 +90,20 @@ def use_etcd(first: Machine, catalog: Catalog) -> None:
 
 
 def load_images(machine: Machine, bundle: Bundle) -> None:
-    """What kubeadm would pull."""
+    """Import the images that kubeadm would pull."""
     for component in IMAGES[machine.name.partition("-")[0]]:
         send(machine, IMPORT, bundle.image(bundle.catalog().image(component)))
 
 
 def install(machine: Machine, program: str, content: Iterable[bytes]) -> None:
-    """As a package manager does: the new file beside the old one, then in its place."""
+    """Install a binary as a package manager does: write a new file, then rename it over the old one."""
     path = f"/usr/local/bin/{program}"
     script = f"cat >{path}.new && chmod 755 {path}.new && mv {path}.new {path}"
     send(machine, ("sh", "-c", script), content)
 
 
 def send(machine: Machine, command: Sequence[str], chunks: Iterable[bytes]) -> None:
-    """Run a command there that reads these bytes."""
+    """Run a command on the machine with `chunks` as its stdin."""
     argv = machine.argv(*command)
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as running:
         assert running.stdin is not None
@@ -126,7 +126,7 @@ CONTEST = Contest(
 
 
 def lacking(lab: Mapping[str, Machine]) -> str | None:
-    """Who is not Ready with the new version yet."""
+    """Describe the Nodes that are not yet Ready with the new version, or return None."""
     return "; ".join(_lacking(lab)) or None
 
 
@@ -137,7 +137,7 @@ def _lacking(lab: Mapping[str, Machine]) -> Iterator[str]:
 
 
 def lacks(first: Machine, machine: Machine) -> str | None:
-    """What the machine's Node lacks."""
+    """Return a message if the machine's Node is not Ready or not on the new version, or else None."""
     status, node = observe.Api(first).ask("GET", f"/api/v1/nodes/{machine.name}")
     if status != 200 or not failover_cluster.is_ready(node):
         return f"{machine.name} is not Ready"

@@ -1,4 +1,4 @@
-"""One thing in two ways, in turns on fresh machines: how many times as long ours takes, beside its bar."""
+"""Time two methods alternately on fresh machines, and compare the ratio of their times with a limit."""
 
 from __future__ import annotations
 
@@ -26,14 +26,15 @@ class Sample:
 
 
 Samples = Mapping[str, Sequence[Sample]]
-"""By way."""
+"""The samples by method."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Contest:
-    """`ways` in the order in which `sample` measures them; `ours` may take `bar` times as long as the other.
+    """A comparison of two methods, in which `ours` may take at most `bar` times as long as the other.
 
-    `what` is done; `more` goes into the summary.
+    `ways` lists the methods in the order in which `sample` measures them. `what` describes the measured
+    operation, and `more` is added to the summary.
     """
 
     prog: str
@@ -47,18 +48,18 @@ class Contest:
     more: Mapping[str, Any] = dataclasses.field(default_factory=dict)
 
     def ratio(self, found: Samples) -> float:
-        """Ours to the other's, by their medians."""
+        """Return the ratio of the median of `ours` to the median of the other method."""
         (other,) = set(self.ways) - {self.ours}
         return median(found[self.ours]) / median(found[other])
 
     def summary(self, found: Samples) -> dict[str, Any]:
-        """Everything on one line."""
+        """Return all results for the one-line JSON summary."""
         samples = {way: [dataclasses.asdict(one) for one in found[way]] for way in self.ways}
         return {"ratio": round(self.ratio(found), 3), "bar": self.bar, **self.more, **samples}
 
 
 def main(contest: Contest, argv: Sequence[str]) -> int:
-    """0 when ours holds the bar; the last line is JSON."""
+    """Run the comparison, and return 0 if `ours` meets the limit. The last line of output is JSON."""
     parser = argparse.ArgumentParser(prog=contest.prog, description=contest.about)
     parser.add_argument(
         "-n", "--samples", type=int, default=contest.samples, help="how often each is measured"
@@ -78,7 +79,7 @@ def main(contest: Contest, argv: Sequence[str]) -> int:
 
 
 def timed(act: Callable[[], object], lacking: Callable[[], str | None], what: str) -> Sample:
-    """Act, and wait for `what` until nothing is lacking."""
+    """Time a call to `act` and the wait for `what`, which lasts until `lacking` returns None."""
     load, began = machines.load(), time.monotonic()
     act()
     returned = time.monotonic() - began

@@ -1,8 +1,8 @@
-"""A cluster in memory in which the real stages of staged runs select their steps from the real plans.
+"""An in-memory cluster in which the real stages of staged runs select their steps from the real plans.
 
-`kubeboot init` has made its first control plane. Discovery, tasks, stages and plans are the product's. Of the
-steps only those that record a change or the cluster's settings are applied, so that the next command finds
-them; the others are listed. Checks that need real servers pass.
+The first control plane was created by `kubeboot init`. Discovery, tasks, stages and plans are the product's
+own code. Only the steps that record a change or the cluster's settings are applied, so that the next command
+finds them; the other steps are only listed. Checks that need real servers always pass.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class Scenario:
         return self.call(rotate.rotate, RotateOptions(self.options(), subject, **options))  # type: ignore[no-any-return]
 
     def adopt(self) -> FleetResult:
-        """All kubelets count as kubeadm's."""
+        """Run an adoption in which every kubelet is treated as installed by kubeadm."""
         if Adoption.read(self.api) is None:
             self.record(Adoption())
         return self.call(adopt.adopt, self.options())  # type: ignore[no-any-return]
@@ -135,7 +135,7 @@ class Scenario:
         return self.call(rollback.undo, self.options())  # type: ignore[no-any-return]
 
     def add_ipv6(self) -> FleetResult:
-        """`up` ends after the addition, as it does when that fails."""
+        """Run `up` and stop it after IPv6 is added, as it stops when the addition fails."""
         add = add_ipv6.add
         with mock.patch.object(add_ipv6, "add", lambda run: add(run) and False):
             return self.call(up_apply.up, self.options(BOTH_FAMILIES))  # type: ignore[no-any-return]
@@ -214,7 +214,7 @@ class Scenario:
         invitation = EtcdInvitation(urls, certificate, key, cluster_spec(self.api))
         return etcd.EtcdMachines(first, frozenset({first.name}), SshDialler({}), invitation)
 
-    # What stands in for servers and for the engine.
+    # Fakes for the servers and the engine.
 
     def _emit(self, event: Event) -> None:
         if isinstance(event, Notice):
@@ -232,7 +232,7 @@ class Scenario:
 
     def _run(self, task: Task, stage: str) -> HostFinished:
         work = Work(task.name, stage, task.plan)
-        graph.remaining_seconds(task.plan)  # raises for a cycle, and for a reference to no step
+        graph.remaining_seconds(task.plan)  # raises for a cycle or a reference to an unknown step
         self._append(work)
         if self.fails(work):
             return HostFinished(task.name, "failed", message="it broke")
@@ -246,7 +246,7 @@ class Scenario:
         return HostFinished(task.name, "changed", changed=1)
 
     def _map_parallel(self, real: Callable[..., Any], *arguments: Any) -> Any:
-        """The work of machines that change at the same time is one entry of the log."""
+        """Log the work of machines that change in parallel as a single entry."""
         if self._is_batch:
             return real(*arguments)
         self.log.append(())

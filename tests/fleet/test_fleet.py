@@ -1,4 +1,4 @@
-"""A fleet's parts by themselves: ledger, kept inventory, what may change, kubeconfigs, ssh's words."""
+"""Unit tests of the fleet code: results, stored inventory, allowed changes, kubeconfigs, SSH options."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def machine(name: str = "w-1", **access: Any) -> Machine:
     return Machine(name, frozenset({"worker"}), Access(**access))
 
 
-def test_stages_of_a_machine_add_up_and_are_told_once() -> None:
+def test_the_stages_of_a_machine_are_summed_and_reported_once() -> None:
     told: list[Event] = []
     ledger = MachineResults(told.append)
     ledger.add(HostFinished("a", "changed", ok=1, changed=2, seconds=1.0), last=False)
@@ -39,7 +39,7 @@ def test_stages_of_a_machine_add_up_and_are_told_once() -> None:
     assert told == [HostFinished("a", "changed", ok=4, changed=2, seconds=3.0)]
 
 
-def test_who_has_failed_is_out_and_is_not_told_again() -> None:
+def test_a_failed_machine_is_excluded_and_not_reported_again() -> None:
     told: list[Event] = []
     ledger = MachineResults(told.append)
     ledger.fail({"a": errors.Unreachable("a: no answer", hint="look")})
@@ -56,7 +56,7 @@ def test_a_connection_lost_after_something_was_done_is_a_failure() -> None:
     assert (failure("a", lost).state, failure("a", lost, ok=1).state) == ("unreachable", "failed")
 
 
-def test_work_goes_on_when_some_of_it_fails() -> None:
+def test_parallel_work_continues_when_one_item_fails() -> None:
     def work(number: int) -> int:
         if number == 2:
             raise errors.TimedOut("late")
@@ -66,7 +66,7 @@ def test_work_goes_on_when_some_of_it_fails() -> None:
     assert done == {"a": 10, "c": 30} and failed["b"].message == "late"
 
 
-def test_ssh_hears_the_inventory_first_and_the_users_own_configuration_then(
+def test_the_inventory_takes_precedence_over_the_users_ssh_configuration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / ".ssh").mkdir()
@@ -78,7 +78,7 @@ def test_ssh_hears_the_inventory_first_and_the_users_own_configuration_then(
     assert found.gateway is not None and found.gateway.settings.destination == "gate"
 
 
-def test_what_a_users_configuration_begins_with_holds_for_jump_hosts_too(
+def test_global_options_in_the_users_ssh_configuration_apply_to_jump_hosts_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / ".ssh").mkdir()
@@ -91,12 +91,12 @@ def test_what_a_users_configuration_begins_with_holds_for_jump_hosts_too(
     assert gate is not None and (gate.user, gate.port) == ("fallback", 2200)
 
 
-def test_a_configuration_of_its_own_takes_the_users_place(tmp_path: Path) -> None:
+def test_a_machines_own_ssh_configuration_replaces_the_users(tmp_path: Path) -> None:
     (tmp_path / "config").write_text("Host w-1\n  Port 2201\n")
     assert Login("w-1", login.ssh_config(machine(config=str(tmp_path / "config")))).connection().port == 2201
 
 
-def test_the_inventory_that_is_kept_comes_back_without_passwords() -> None:
+def test_the_stored_inventory_survives_a_round_trip_without_passwords() -> None:
     given = Machine(
         "cp-1",
         frozenset({"control_plane", "etcd"}),
@@ -120,23 +120,23 @@ def facts(**spec: Any) -> ClusterFacts:
     return ClusterFacts(b"ca", made, "", (("10.0.0.1", 6443),), "v1.36.8")
 
 
-def test_what_the_description_leaves_open_stays_as_it_is() -> None:
+def test_settings_that_the_configuration_omits_keep_their_values() -> None:
     found = up.with_requested_spec(ClusterSpec(), facts())
     assert found.spec.kubernetes_version == "v1.36.8"
     assert found.spec.control_plane_endpoint == "10.0.0.1:8443"
 
 
-def test_where_the_balancer_is_stays_open_too() -> None:
+def test_an_omitted_load_balancer_mode_keeps_its_value() -> None:
     there = facts(load_balancer=LoadBalancer(mode="machines"))
     assert up.with_requested_spec(ClusterSpec(), there).spec.load_balancer.mode == "machines"
 
 
-def test_an_etcd_elsewhere_stays_where_it_is() -> None:
+def test_an_omitted_external_etcd_keeps_its_endpoints() -> None:
     external = Etcd(external=ExternalEtcd(endpoints=("https://192.0.2.9:2379",)))
     assert up.with_requested_spec(ClusterSpec(), facts(etcd=external)).spec.etcd == external
 
 
-def test_secrets_that_are_encrypted_stay_readable() -> None:
+def test_secret_encryption_is_kept_and_cannot_be_disabled() -> None:
     there = facts(api_server=ApiServer(encrypt_secrets=True))
     asked = ClusterSpec(api_server=ApiServer(cert_sans=("k8s.example.org",)))
     found = up.with_requested_spec(asked, there).spec.api_server
@@ -164,13 +164,13 @@ def test_a_kubelet_setting_reaches_every_machine() -> None:
         ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=("https://192.0.2.9:2379",)))),
     ],
 )
-def test_what_cannot_be_changed_is_refused(asked: ClusterSpec) -> None:
+def test_a_change_to_an_immutable_setting_is_refused(asked: ClusterSpec) -> None:
     with pytest.raises(errors.ConfigInvalid) as raised:
         up.with_requested_spec(asked, facts())
     assert raised.value.reason == "KB_IMMUTABLE"
 
 
-def test_a_machine_has_its_labels_and_taints_over_those_of_all() -> None:
+def test_a_machines_labels_and_taints_override_the_cluster_wide_ones() -> None:
     spec = ClusterSpec.model_validate({"node": {"labels": {"a": "1", "b": "1"}}})
     given = Machine("w-1", frozenset({"worker"}), labels=(("b", "2"),), taints=(("x", "", "NoExecute"),))
     found = up.machine_spec(spec, given).node
@@ -182,7 +182,7 @@ def config(authority: bytes = b"ca") -> Kubeconfig:
     return Kubeconfig("kubernetes", "https://10.0.0.1:8443", authority, "kubernetes-admin", b"crt", b"key")
 
 
-def test_a_kubeconfig_is_added_beside_the_others() -> None:
+def test_a_kubeconfig_is_merged_with_the_existing_entries() -> None:
     there = render.load(encode(config()).replace(b"kubernetes", b"old"))
     found = kubeconfig.with_context(there, config(), "lab", "x")
     assert [row["name"] for row in found["clusters"]] == ["old", "lab"]
@@ -190,7 +190,7 @@ def test_a_kubeconfig_is_added_beside_the_others() -> None:
     assert kubeconfig.with_context(found, config(), "lab", "x") == found
 
 
-def test_another_cluster_of_that_name_is_not_overwritten() -> None:
+def test_another_cluster_with_the_same_name_is_not_overwritten() -> None:
     there = kubeconfig.with_context({}, config(b"other"), "lab", "x")
     with pytest.raises(errors.ConfigInvalid, match="another cluster called lab"):
         kubeconfig.with_context(there, config(), "lab", "x")
@@ -200,14 +200,14 @@ def test_another_cluster_of_that_name_is_not_overwritten() -> None:
     ("context", "user", "what"),
     [("lab", "me", "context called lab"), ("old", "lab-admin", "cluster's user called lab-admin")],
 )
-def test_what_leads_to_another_cluster_is_not_overwritten(context: str, user: str, what: str) -> None:
+def test_a_context_or_user_of_another_cluster_is_not_overwritten(context: str, user: str, what: str) -> None:
     there = kubeconfig.with_context({}, config(b"other"), "old", "x")
     there["contexts"] = [{"name": context, "context": {"cluster": "old", "user": user}}]
     with pytest.raises(errors.ConfigInvalid, match=f"x already has another {what}"):
         kubeconfig.with_context(there, config(), "lab", "x")
 
 
-def test_the_kubeconfig_is_its_owners_alone(tmp_path: Path) -> None:
+def test_a_new_kubeconfig_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     source, to = tmp_path / "admin.conf", tmp_path / "home" / "config"
     source.write_bytes(encode(config()))
     assert kubeconfig.merge(MergeOptions(str(to), path=str(source), context="lab")) == "lab"
@@ -215,7 +215,7 @@ def test_the_kubeconfig_is_its_owners_alone(tmp_path: Path) -> None:
     assert render.load(to.read_bytes())["current-context"] == "lab"
 
 
-def test_a_kubeconfig_that_is_there_keeps_its_place_and_its_groups_access(tmp_path: Path) -> None:
+def test_an_existing_kubeconfig_keeps_its_symlink_and_group_permissions(tmp_path: Path) -> None:
     source, real, to = tmp_path / "admin.conf", tmp_path / "dotfiles", tmp_path / "config"
     source.write_bytes(encode(config()))
     real.write_bytes(b"")
@@ -226,7 +226,7 @@ def test_a_kubeconfig_that_is_there_keeps_its_place_and_its_groups_access(tmp_pa
     assert stat.S_IMODE(real.stat().st_mode) == 0o640
 
 
-def test_a_kubeconfig_that_cannot_be_written_is_told(tmp_path: Path) -> None:
+def test_a_kubeconfig_that_cannot_be_written_is_reported(tmp_path: Path) -> None:
     source = tmp_path / "admin.conf"
     source.write_bytes(encode(config()))
     with pytest.raises(errors.KubebootError, match="/config cannot be written") as raised:
@@ -234,7 +234,7 @@ def test_a_kubeconfig_that_cannot_be_written_is_told(tmp_path: Path) -> None:
     assert raised.value.reason == "KB_OUTPUT"
 
 
-def test_whole_lines_come_out_of_a_commands_bytes() -> None:
+def test_command_output_is_split_into_complete_lines() -> None:
     said: list[str] = []
     lines = LineWriter(said.append)
     for part in (b"one\ntw", b"o\n", b"three"):
@@ -255,21 +255,21 @@ class Speaking(Silent):
         return (address, port)
 
 
-def test_an_address_is_dialled_by_its_owner_else_by_any_other() -> None:
+def test_an_address_is_dialled_through_another_machine_if_its_owner_fails() -> None:
     found = connect.SshDialler({"10.0.0.1": Silent(), "10.0.0.2": Speaking()})  # type: ignore[dict-item]
     assert found.dial("10.0.0.1", 6443, 1.0) == ("10.0.0.1", 6443)
     with pytest.raises(OSError, match=r"10\.0\.0\.1:6443"):
         connect.SshDialler({"10.0.0.1": Silent()}).dial("10.0.0.1", 6443, 1.0)  # type: ignore[dict-item]
 
 
-def test_a_command_that_there_is_not_is_named_and_nothing_around_it() -> None:
+def test_the_error_for_an_unknown_command_does_not_show_the_shell_wrapper() -> None:
     ran = subprocess.run(
         ["sh", "-c", ssh_exec.quote_for_login_shell("hostname-of-x; true")], capture_output=True, check=False
     )
     assert ran.stderr.startswith(b"sh: ") and b"printf" not in ran.stderr
 
 
-def test_a_whole_line_in_quotes_wants_a_shell() -> None:
+def test_a_quoted_command_line_gets_a_hint_to_use_a_shell() -> None:
     assert exec._hint(("hostname; id -un",), 127) == (
         "the command is not run by a shell; use `-- sh -c 'hostname; id -un'`"
     )

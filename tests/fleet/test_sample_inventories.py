@@ -1,4 +1,4 @@
-"""The sample inventories, planned whole on machines in memory that have nothing yet."""
+"""Complete plans for the sample inventories on empty in-memory machines."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def ids(steps: list[StepFinished]) -> set[str]:
     return {step.step for step in steps}
 
 
-def test_etcd_on_machines_of_its_own() -> None:
+def test_the_sample_with_dedicated_etcd_machines_is_planned() -> None:
     steps = planned(separate_etcd())
     assert "etcd/ready" in ids(steps["etcd-1"]) and "control-plane/ready" not in ids(steps["etcd-1"])
     assert "join" in ids(steps["etcd-2"]) and "join" in ids(steps["cp-2"])
@@ -86,13 +86,13 @@ def test_etcd_on_machines_of_its_own() -> None:
     assert server.diff is None or "--etcd-servers=" in server.diff
 
 
-def test_balancers_of_their_own() -> None:
+def test_the_sample_with_dedicated_load_balancers_is_planned() -> None:
     steps = planned(own_balancers())
     assert [s.title for s in steps["lb-1"] if s.step == "join"] == ["Join as a load balancer"]
     assert not any(step.startswith("load-balancer/") for step in ids(steps["cp-1"]))
 
 
-# --- every task of a cluster that is there, as a plan that hangs together --------------------------------
+# --- every task for an existing cluster has a consistent plan --------------------------------------------
 
 
 def shop(spec: ClusterSpec, inventory: Inventory) -> TaskFactory:
@@ -120,7 +120,7 @@ def tasks(made: Callable[[ConnectedMachine], Task], inventory: Inventory) -> dic
     return {machine.name: made(reached(machine)) for machine in inventory.machines}
 
 
-def test_the_tasks_of_all_roles_are_plans_that_hang_together() -> None:
+def test_the_tasks_of_all_roles_have_consistent_plans() -> None:
     spec, inventory = own_balancers()
     spec = topology.with_inventory_roles(spec, inventory)
     lead = reached(inventory.with_role("control_plane")[0])
@@ -135,10 +135,10 @@ def test_the_tasks_of_all_roles_are_plans_that_hang_together() -> None:
         assert not task.is_member
 
 
-def test_a_machine_of_etcd_must_reach_the_members_and_the_others_the_control_planes(
+def test_an_etcd_machine_must_reach_the_members_and_a_worker_the_control_planes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Where etcd has machines of its own, none of it is at an API server's address."""
+    """With dedicated etcd machines, no etcd member runs at an API server's address."""
     seen: list[ClusterToJoin] = []
     monkeypatch.setattr(preflight, "run_checks", lambda scene, ignored: seen.append(scene.cluster) or ())
     monkeypatch.setattr(kube_cluster, "require_free_name", lambda *given: None)
@@ -154,7 +154,7 @@ def test_a_machine_of_etcd_must_reach_the_members_and_the_others_the_control_pla
     assert [around.control_planes for around in seen] == [members, (("192.0.2.9", 6443),)]
 
 
-def test_a_balancer_that_has_joined_is_known_by_its_kubeconfig() -> None:
+def test_a_load_balancer_that_has_joined_is_recognized_by_its_kubeconfig() -> None:
     spec, inventory = own_balancers()
     spec = topology.with_inventory_roles(spec, inventory)
     who, lead = reached(inventory.machines[0]), reached(inventory.machines[2])
@@ -163,7 +163,7 @@ def test_a_balancer_that_has_joined_is_known_by_its_kubeconfig() -> None:
     assert shop(spec, inventory).join(who, cluster(lead, there)).is_member
 
 
-def test_control_planes_get_into_etcd_by_what_its_machines_hand_out() -> None:
+def test_control_planes_get_their_etcd_urls_and_credentials_from_the_etcd_machines() -> None:
     spec, inventory = separate_etcd()
     first = reached(inventory.with_role("etcd")[0])
     etcd = EtcdMachines(first, frozenset(), SshDialler({}))
@@ -178,7 +178,7 @@ def test_control_planes_get_into_etcd_by_what_its_machines_hand_out() -> None:
     assert len(installed) == 3 and founding.shared_files == given
 
 
-def test_an_etcd_that_is_the_users_needs_its_files_only() -> None:
+def test_an_external_etcd_needs_only_its_client_files() -> None:
     urls = ("https://192.0.2.77:2379",)
     spec = ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=urls)))
     inventory = Inventory("x", (Machine("cp-1", frozenset({"control_plane"})),))
@@ -189,7 +189,7 @@ def test_an_etcd_that_is_the_users_needs_its_files_only() -> None:
     assert any(finding.name.startswith("ExternalEtcdFile") for finding in found)
 
 
-def test_a_control_plane_needs_no_disk_for_an_etcd_that_is_elsewhere() -> None:
+def test_the_etcd_disk_check_is_skipped_on_a_control_plane_without_local_etcd() -> None:
     spec, inventory = separate_etcd()
     etcd = EtcdMachines(reached(inventory.with_role("etcd")[0]), frozenset(), SshDialler({}))
     who = reached(inventory.with_role("control_plane")[0])
@@ -209,7 +209,9 @@ def test_a_control_plane_needs_no_disk_for_an_etcd_that_is_elsewhere() -> None:
 @pytest.mark.parametrize(
     ("pods", "level"), [("10.244.0.0/16", None), ("10.244.0.0/22", "warning"), ("10.244.0.0/23", "error")]
 )
-def test_a_range_for_pods_has_room_for_every_machine_of_the_inventory(pods: str, level: str | None) -> None:
+def test_the_pod_subnet_must_have_room_for_every_machine_in_the_inventory(
+    pods: str, level: str | None
+) -> None:
     networking = ClusterSpec().networking.model_copy(update={"pod_subnet": pods})
     spec = ClusterSpec().model_copy(update={"networking": networking})
     roles = ("control_plane", "worker", "worker")

@@ -67,7 +67,7 @@ def test_stages_have_the_recorded_steps_and_edges(change: str) -> None:
 
 
 def _describe_log(scenario: Scenario, plans: dict[tuple[str, ...], str]) -> Iterator[str]:
-    """A line for each notice and each batch of machines. `plans` gets a name for each different plan."""
+    """Yield a line for each notice and each batch of machines. Name each distinct plan in `plans`."""
     for entry in scenario.log:
         if isinstance(entry, str):
             yield entry
@@ -81,7 +81,7 @@ def _describe_log(scenario: Scenario, plans: dict[tuple[str, ...], str]) -> Iter
 
 
 def _list_plans(plans: dict[tuple[str, ...], str]) -> Iterator[str]:
-    """Each plan in full, or as its difference from a similar one before it."""
+    """Yield each plan in full, or as a diff against a similar earlier plan."""
     earlier: list[set[str]] = []
     for lines, name in plans.items():
         own = set(lines)
@@ -96,9 +96,9 @@ def _list_plans(plans: dict[tuple[str, ...], str]) -> Iterator[str]:
 
 
 def _describe_plan(plan: Plan) -> Iterator[str]:
-    """Each step, with those that must succeed before it (`<-`) and those that only must have ended.
+    """Yield each step with those that must succeed before it (`<-`) and those that need only finish.
 
-    Edges that follow from others are left out. `@` marks steps of the cluster; `trees/*` is a whole group.
+    Transitive edges are omitted. `@` marks cluster-wide steps; `trees/*` stands for a whole group.
     """
     required, order = graph.required_steps(plan), graph.predecessors(plan)
     implied: dict[StepKey, set[StepKey]] = {}
@@ -122,7 +122,7 @@ def _name(key: StepKey) -> str:
     return f"@{key[1]}" if key[0] == CLUSTER else key[1]
 
 
-# A run that fails, and the next one.
+# Resuming after a failed run.
 
 INTERRUPTED: dict[str, Run] = {
     "upgrade": Scenario.upgrade,

@@ -1,4 +1,4 @@
-"""Two workstations want one fleet at the same moment: one gets it, the other is told whose it is."""
+"""Two workstations race for one fleet's lock: one acquires it, and the other is told who holds it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CLOCKS = (-86_400.0, 86_400.0)
 
 
 class Workstation:
-    """A process with a connection of its own."""
+    """A workstation process with its own SSH connection."""
 
     def __init__(self, server: Sshd, wrong_by: float) -> None:
         (server.folder / "config").write_text(server.ssh_config)
@@ -56,7 +56,7 @@ def workstations(folder: Path) -> Iterator[list[Workstation]]:
 
 
 def race(both: list[Workstation]) -> tuple[int, str]:
-    """Who has it; what the other was told. It is given back in the end."""
+    """Race for the lock and release it. Return the winner's index and the loser's message."""
     for each in both:
         each.tell()
     said = [each.answer() for each in both]
@@ -74,11 +74,11 @@ def races(folder: Path, count: int) -> Counter[int]:
     return Counter(winner for winner, _ in won)
 
 
-def test_one_proceeds_and_the_other_is_told(tmp_path: Path) -> None:
+def test_one_workstation_gets_the_lock_and_the_other_reports_the_holder(tmp_path: Path) -> None:
     assert races(tmp_path, 10).total() == 10
 
 
 @pytest.mark.chaos
-def test_one_proceeds_two_hundred_times(tmp_path: Path) -> None:
+def test_exactly_one_workstation_gets_the_lock_in_each_of_200_races(tmp_path: Path) -> None:
     won = races(tmp_path, 200)
     print(f"two workstations, clocks two days apart: one proceeded in {won.total()} of 200, {dict(won)}")

@@ -1,6 +1,6 @@
-"""A workstation, as a process: at each word on stdin it wants the fleet, and says whether it has it.
+"""A workstation process: for each line on stdin, it tries to lock the fleet and prints the outcome.
 
-Arguments: the file with ssh's configuration, the machine, the clock's error in seconds.
+Arguments: the SSH configuration file, the machine, the clock offset in seconds, and the lock file.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from kubeboot.inventory.model import Machine
 def main(config: str, name: str, wrong_by: str, lock: str) -> None:
     real = time.time
     time.time = lambda: real() + float(wrong_by)
-    journal.LOCK = lock  # the machine is this computer, whose own lock is none of a test's business
+    journal.LOCK = lock  # the machine is this host, whose real lock a test must not touch
     host = SshHost.from_ssh_config(Path(config).read_text(), name)
     lead = ConnectedMachine(Machine(name, frozenset({"control_plane"})), host, Facts(name))
     for _ in sys.stdin:

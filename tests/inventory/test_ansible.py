@@ -1,4 +1,4 @@
-"""Inventories: the samples as they are, Ansible's variables, kubespray's groups, the Cluster file's hosts."""
+"""Inventories: the samples, Ansible's variables, kubespray's groups, and the Cluster file's hosts."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ SAMPLES = TOP / "inventories"
 
 @functools.cache
 def sample(name: str) -> Inventory:
-    """A sample as Ansible reads it, which is beside Python and not in PATH.
+    """Read a sample inventory with an Ansible that is installed next to Python and is not in PATH.
 
-    So it is with `.venv/bin/kubeboot`, and with what pipx makes.
+    This is the case with `.venv/bin/kubeboot` and with pipx installations.
     """
     with mock.patch.dict(os.environ, PATH="/usr/bin:/bin"):
         return ansible.read(SAMPLES / name)
@@ -61,7 +61,7 @@ def roles(found: Inventory) -> dict[str, str]:
         ("edge", {"edge-cp": "control_plane", "edge-1": "worker", "edge-2": "worker"}),
     ],
 )
-def test_the_samples_for_ansible(name: str, wanted: dict[str, str]) -> None:
+def test_the_ansible_samples_have_the_expected_roles(name: str, wanted: dict[str, str]) -> None:
     assert roles(sample(name)) == wanted
 
 
@@ -84,7 +84,7 @@ def test_group_vars_and_host_vars_reach_the_machines() -> None:
     assert edge["edge-2"].port == 2222 and ("ConnectTimeout", "30") in edge["edge-2"].options
 
 
-def test_the_machines_of_a_cluster_file() -> None:
+def test_the_machines_are_read_from_a_cluster_file() -> None:
     spec = loader.load(Sources(files=[str(SAMPLES / "own-balancers" / "cluster.yaml")])).spec
     found = model.from_cluster_file(spec, "cluster.yaml")
     assert [m.name for m in found.with_role("load_balancer")] == ["lb-1", "lb-2"]
@@ -102,7 +102,7 @@ def test_a_script_is_an_inventory(tmp_path: Path) -> None:
     assert roles(ansible.read(script)) == {"a": "control_plane"}
 
 
-def test_groups_within_groups_and_old_names() -> None:
+def test_nested_groups_and_legacy_group_names_are_supported() -> None:
     groups = {
         "kube-master": {"children": ["masters"]},
         "masters": {"hosts": ["a"]},
@@ -112,7 +112,7 @@ def test_groups_within_groups_and_old_names() -> None:
 
 
 def test_groups_with_several_parents_are_visited_once() -> None:
-    """Ways to the last group double with each level: there are more than anybody can go."""
+    """The number of paths to the last group doubles with each level, so following them all is infeasible."""
     levels = 60
     groups: dict[str, Any] = {"kube_node": {"children": ["a0", "b0"]}}
     for level in range(levels):
@@ -124,7 +124,7 @@ def test_groups_with_several_parents_are_visited_once() -> None:
     assert found.groups["kube_node"] == ("w", "x", "y")
 
 
-def test_all_that_is_wrong_comes_out_at_once(tmp_path: Path) -> None:
+def test_all_inventory_problems_are_reported_together(tmp_path: Path) -> None:
     bad = {"_meta": {"hostvars": {"a": {"ansible_connection": "winrm"}, "b": {"node_taints": ["x"]}}}}
     with pytest.raises(errors.ConfigInvalid) as raised:
         ansible.parse({**bad, "kube_node": {"hosts": ["a", "b"]}}, tmp_path)
@@ -135,7 +135,7 @@ def test_all_that_is_wrong_comes_out_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["[kube_node\nx", "[kube_node]\nworker-1\n"])
-def test_what_cannot_be_read_or_used_is_a_clear_error(text: str, tmp_path: Path) -> None:
+def test_an_unreadable_or_unusable_inventory_causes_a_clear_error(text: str, tmp_path: Path) -> None:
     path = tmp_path / "hosts.ini"
     path.write_text(text)
     with pytest.raises(errors.ConfigInvalid) as raised:
@@ -162,7 +162,7 @@ def test_what_cannot_be_read_or_used_is_a_clear_error(text: str, tmp_path: Path)
         ),
     ],
 )
-def test_ssh_arguments_are_options(arguments: str, wanted: tuple[str, str]) -> None:
+def test_ssh_arguments_are_parsed_into_options(arguments: str, wanted: tuple[str, str]) -> None:
     assert machine(ansible_ssh_common_args=arguments).access.options == (wanted,)
 
 
@@ -178,13 +178,13 @@ def test_ssh_arguments_are_options(arguments: str, wanted: tuple[str, str]) -> N
         {"ansible_password": {"__ansible_unsafe": "hunter2"}},
     ],
 )
-def test_what_ansible_has_not_evaluated_is_refused_by_name(given: dict[str, Any]) -> None:
+def test_a_variable_with_an_unevaluated_template_is_refused_by_name(given: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=f"{next(iter(given))} is a template") as raised:
         machine(**given)
     assert "hunter2" not in str(raised.value)
 
 
-def test_of_two_names_for_one_thing_the_one_counts_that_counts_in_ansible() -> None:
+def test_variable_aliases_have_the_same_precedence_as_in_ansible() -> None:
     found = machine(
         **{"ansible_host": "10.0.0.1", "ansible_ssh_host": "10.0.0.2", "ansible_user": "a"},
         **{"ansible_ssh_user": "b", "ansible_port": 1, "ansible_ssh_port": 2},
@@ -200,17 +200,17 @@ def test_of_two_names_for_one_thing_the_one_counts_that_counts_in_ansible() -> N
 
 
 @pytest.mark.parametrize("kind", ["ansible.builtin.local", "local"])
-def test_a_connection_by_its_long_name(kind: str) -> None:
+def test_a_connection_plugin_may_have_its_short_or_fully_qualified_name(kind: str) -> None:
     assert machine(ansible_connection=kind).access.local
 
 
-def test_how_a_user_becomes_root() -> None:
+def test_the_become_method_and_executable_are_read() -> None:
     found = machine(ansible_become_method="community.general.doas", ansible_become_exe="/opt/doas").access
     assert (found.become_method, found.become_exe) == ("doas", "/opt/doas")
     assert (machine().access.become_method, machine().access.become_exe) == ("sudo", None)
 
 
-def test_a_machine_may_have_a_name_that_no_node_can_have() -> None:
+def test_a_machine_may_have_a_name_that_is_invalid_for_a_node() -> None:
     found = ansible.parse(of("web_1", kube_control_plane={"hosts": ["web_1"]}), Path("/x"))
     assert [(each.name, each.node_name) for each in found.machines] == [("web_1", None)]
     named = ansible.parse_machine("web_1", {"worker"}, {"kube_override_hostname": "web-1"}, Path("/"))
@@ -224,7 +224,7 @@ KUBESPRAY = of(
 )  # fmt: skip
 
 
-def test_kubesprays_bastion_leads_to_all_others() -> None:
+def test_kubesprays_bastion_is_the_default_jump_host() -> None:
     hosts = {
         "bastion": {"ansible_host": "1.2.3.4", "ansible_user": "ops", "ansible_port": 2222},
         "n1": {"ansible_ssh_private_key_file": "/k"},
@@ -265,7 +265,7 @@ def test_host_keys_are_pinned(given: object, pins: tuple[str, ...]) -> None:
 @pytest.mark.parametrize(
     "text", ["ssh-ed25519", "SHA256:short", "ssh-ed25519 AAAA", "yes", KEY.replace("ed", "rs")]
 )
-def test_what_cannot_be_a_pin_is_said(text: str) -> None:
+def test_an_invalid_host_key_pin_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="neither a public key nor a fingerprint"):
         machine(kubeboot_host_key=text)
 
@@ -280,12 +280,12 @@ def test_an_empty_list_of_taints_means_none() -> None:
     assert (machine(node_taints=[]).taints, machine().taints) == ((), None)
 
 
-def test_a_file_that_is_vaulted_wants_the_vaults_password() -> None:
+def test_the_hint_for_a_vaulted_file_names_the_vault_password_file() -> None:
     said = "[ERROR]: Attempting to decrypt but no vault secrets found."
     assert "ANSIBLE_VAULT_PASSWORD_FILE" in (ansible._unreadable(Path("hosts"), said).hint or "")
 
 
-def test_a_password_that_is_still_vaulted_is_said() -> None:
+def test_a_password_that_is_still_vaulted_is_refused() -> None:
     with pytest.raises(ValueError, match="ANSIBLE_VAULT_PASSWORD_FILE"):
         machine(ansible_become_password={"__ansible_vault": "$ANSIBLE_VAULT;1.1;AES256"})
 
@@ -304,17 +304,17 @@ def test_machines_are_chosen_by_name_group_or_role() -> None:
         found.select(["nobody"])
 
 
-def test_a_plugin_that_ansible_cannot_load_is_no_fault_of_the_inventory(
+def test_a_plugin_that_ansible_cannot_load_is_not_an_inventory_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ansible skips such a one with a warning, as it does a group that is none."""
+    """Ansible skips such a plugin with a warning, just as it skips an invalid group."""
     (tmp_path / "broken.py").write_text("import a_module_that_nobody_has\n")
     monkeypatch.setenv("ANSIBLE_VARS_PLUGINS", str(tmp_path))
     monkeypatch.setenv("ANSIBLE_VARIABLE_PLUGINS_ENABLED", "host_group_vars,broken")
     assert ansible.read(SAMPLES / "single.ini").machines
 
 
-def test_the_inventory_of_a_running_cluster(tmp_path: Path) -> None:
+def test_the_sample_script_builds_an_inventory_from_a_running_cluster(tmp_path: Path) -> None:
     nodes = {
         "items": [
             {

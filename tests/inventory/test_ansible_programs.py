@@ -1,4 +1,4 @@
-"""Ansible is found by its programs, whichever Python it belongs to; a missing or broken one is named."""
+"""Ansible is found by its executables, whichever Python it uses; a missing or broken one is reported."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LISTED = {"_meta": {"hostvars": {"a": {}}}, "kube_control_plane": {"hosts": ["a"
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A Python without Ansible in system/, only bin/ on the PATH, and an inventory."""
+    """Set up a Python without Ansible in system/, a PATH with only bin/, and an inventory."""
     monkeypatch.setattr(sys, "executable", str(tmp_path / "system/python3"))
     monkeypatch.setattr(sys, "prefix", sys.base_prefix)
     monkeypatch.setattr(ansible_values, "_CONFIG_FILES", ())
@@ -66,7 +66,7 @@ def test_sudo_and_a_virtual_environment_are_mentioned(home: Path, monkeypatch: p
     assert "sudo's PATH" in error.message and "kubeboot[ansible]" in str(error.hint)
 
 
-def test_only_a_virtual_environment_comes_before_the_path(
+def test_ansible_next_to_python_precedes_the_path_only_in_a_virtual_environment(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     system = program(home / "system/ansible-inventory")
@@ -84,13 +84,13 @@ def test_an_ansible_whose_python_was_removed_is_named(home: Path) -> None:
     )
 
 
-def test_an_ansible_that_always_fails_is_no_fault_of_the_inventory(home: Path) -> None:
+def test_an_ansible_that_always_fails_is_not_an_inventory_error(home: Path) -> None:
     last = "ModuleNotFoundError: No module named ansible"
     program(home / "bin/ansible-inventory", f"echo 'Traceback (most recent call last):\n{last}' >&2; exit 1")
     assert refusal(home).output == last
 
 
-def test_ansible_is_found_beside_the_target_of_a_link(home: Path) -> None:
+def test_ansible_is_found_next_to_the_target_of_a_symlink(home: Path) -> None:
     link = home / "ansible-inventory"
     link.symlink_to(program(home / "elsewhere/ansible-inventory"))
     with pytest.raises(errors.ConfigInvalid, match="`ansible` is needed"):

@@ -1,4 +1,4 @@
-"""Values of variables as the real Ansible has them: templates, vaults, ansible.cfg."""
+"""Variable values as the real Ansible evaluates them: templates, vaults and ansible.cfg."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ become_ask_pass=True
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An inventory with everything that only Ansible can evaluate, and a password in a vault."""
+    """Create an inventory with values that only Ansible can evaluate, and a vaulted password."""
     home = tmp_path_factory.mktemp("site")
     (home / "password").write_text("of the vault\n")
     (home / "group_vars").mkdir()
@@ -73,7 +73,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def found(home: Path) -> Inventory:
-    """Read once, with ansible.cfg in force; nothing is left in the directory for temporary files."""
+    """Read the inventory once with ansible.cfg in effect, and check that no temporary files remain."""
     (home / "tmp").mkdir()
     environment = {
         "ANSIBLE_VAULT_PASSWORD_FILE": str(home / "password"),
@@ -95,7 +95,7 @@ def machines(found: Inventory) -> dict[str, Machine]:
     return {machine.name: machine for machine in found.machines}
 
 
-def test_templates_have_ansibles_values(machines: dict[str, Machine]) -> None:
+def test_templates_are_evaluated_by_ansible(machines: dict[str, Machine]) -> None:
     assert (machines["n1"].access.host, machines["n2"].access.user) == ("10.0.0.1", "joe")
     assert (machines["n3"].access.password, machines["n3"].access.port) == ("pass", None)
     assert machines["n1"].labels == (("rack", "r1"),) and machines["n1"].taints == (
@@ -109,12 +109,12 @@ def test_unsafe_and_vaulted_text_may_have_braces(machines: dict[str, Machine]) -
     assert machines["n1"].access.sudo_password == "hunter3 {{ y"
 
 
-def test_the_description_of_the_cluster_is_evaluated_too(found: Inventory) -> None:
+def test_the_cluster_configuration_is_evaluated_too(found: Inventory) -> None:
     (argument,) = found.cluster["apiServer"]["extraArgs"]
     assert argument == {"name": "oidc-issuer-url", "value": "https://id.example.org"}
 
 
-def test_ansible_cfg_counts_where_no_variable_does(machines: dict[str, Machine]) -> None:
+def test_ansible_cfg_applies_where_no_variable_is_set(machines: dict[str, Machine]) -> None:
     first = machines["n1"].access
     assert (first.user, first.key_file, first.become_method) == ("ubuntu", "/from/configuration", "su")
     assert ("StrictHostKeyChecking", "no") in first.options and ("ServerAliveInterval", "7") in first.options
@@ -124,7 +124,7 @@ def test_no_value_is_in_ansibles_log(found: Inventory, home: Path) -> None:
     assert found.machines and not (home / "log").exists()
 
 
-def test_variables_without_a_value_are_named_with_their_place(tmp_path: Path) -> None:
+def test_variables_that_cannot_be_evaluated_are_reported_with_file_and_line(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text(
         "[kube_control_plane]\nn1\nn2 ansible_user='{{ nobody }}'\n"
         "[all:vars]\nansible_become_password=hunter2{{x\n"
@@ -155,7 +155,7 @@ def test_plain_inventories_need_one_call(tmp_path: Path, monkeypatch: pytest.Mon
         ({"a": {"__ansible_unsafe": "{{ x }}"}}, {"a": "{{ x }}"}, False),
     ],
 )
-def test_a_template_that_an_old_ansible_returns_unchanged_has_no_value(
+def test_a_template_that_an_old_ansible_returns_unchanged_counts_as_unevaluated(
     written: object, value: object, refused: bool
 ) -> None:
     assert ansible_values._has_template_left(written, value) is refused
@@ -176,7 +176,7 @@ def site(home: Path, **more: str) -> Path:
     return home
 
 
-def test_what_kubespray_keeps_beside_an_inventory_is_no_fault_to_a_verbose_ansible(
+def test_kubesprays_other_files_in_the_inventory_are_ignored_with_verbose_ansible(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ANSIBLE_VERBOSITY", "1")
@@ -190,7 +190,7 @@ def test_what_kubespray_keeps_beside_an_inventory_is_no_fault_to_a_verbose_ansib
         {"more.yaml": "kube_node: {hsots: {n3: {ansible_password: hunter2}}}\n"},
     ],
 )
-def test_a_file_that_lacks_machines_for_a_typing_error_is_one(tmp_path: Path, more: dict[str, str]) -> None:
+def test_a_file_whose_machines_are_lost_to_a_typo_is_an_error(tmp_path: Path, more: dict[str, str]) -> None:
     with pytest.raises(errors.ConfigInvalid, match="cannot be read") as raised:
         ansible.read(site(tmp_path, **more))
     assert "hunter2" not in str(raised.value.output)
@@ -208,6 +208,6 @@ def test_a_file_that_lacks_machines_for_a_typing_error_is_one(tmp_path: Path, mo
         "ERROR! parsing failed\n\nThe offending line appears to be:\n\na: hunter2\n\nb: hunter2\n^ here\n",
     ],
 )
-def test_the_lines_of_files_that_ansible_shows_are_left_out(said: str) -> None:
+def test_source_lines_are_removed_from_ansibles_messages(said: str) -> None:
     shown = ansible_messages.without_source(said)
     assert "hunter2" not in shown and "pars" in shown

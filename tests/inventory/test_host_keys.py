@@ -1,4 +1,4 @@
-"""Host keys as a cluster keeps them: what is added, what goes, and what is not believed."""
+"""The host keys that a cluster stores: which are added, which are removed, and which are refused."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ GATE = line("[gate]:2222")
         ((A,), (line("my/alias"),), {A}),
     ],
 )
-def test_what_is_kept_once_a_machine_has_shown_its_keys(
+def test_the_keys_that_a_machine_presents_are_merged_with_the_stored_ones(
     there: tuple[str, ...], shown: tuple[str, ...], kept: set[str]
 ) -> None:
     found = host_keys.merge(there, shown)
@@ -43,7 +43,7 @@ def test_keys_are_found_by_the_names_of_machines_and_gateways() -> None:
 @pytest.mark.parametrize(
     "name", ["10.0.0.1", "[10.0.0.1]:2222", "2001:db8::1", "[2001:db8::1]:22", "web.example"]
 )
-def test_names_as_ssh_writes_them_are_believed(name: str) -> None:
+def test_host_names_in_known_hosts_format_are_accepted(name: str) -> None:
     assert host_keys.validated([line(name)]) == (line(name),)
 
 
@@ -62,6 +62,6 @@ def test_names_as_ssh_writes_them_are_believed(name: str) -> None:
         "",
     ],
 )
-def test_what_is_no_key_of_one_host_is_refused(bad: str) -> None:
+def test_a_line_that_is_not_a_valid_key_for_a_single_host_is_refused(bad: str) -> None:
     with pytest.raises(ValueError):
         host_keys.validated([bad])

@@ -63,7 +63,7 @@ def test_translated_variables(variables: dict[str, Any], wanted: dict[str, Any])
     assert (fields(found), found.ignored, found.cluster) == (wanted, (), {})
 
 
-def test_the_runtime_belongs_to_each_machine() -> None:
+def test_the_container_runtime_is_set_per_machine() -> None:
     found = inventory_with({"container_manager": "docker"}, container_manager="containerd")
     assert [machine.kubespray_cri_socket for machine in found.machines] == ["", cri.DOCKER_ENDPOINT]
     [line] = inventory_with(container_manager="rkt").ignored
@@ -89,7 +89,7 @@ def test_the_suggested_fields_exist(field: str) -> None:
     assert section in field_names(()) and (not name or name in known)
 
 
-def test_a_group_without_children_is_no_machine() -> None:
+def test_a_group_listed_as_a_host_is_refused_with_a_hint_to_use_children() -> None:
     parse = functools.partial(ansible.parse, path=Path("hosts.ini"))
     groups = {"kube_control_plane": {"hosts": ["a"]}}
     assert len(parse({**groups, "etcd": {"hosts": ["etcd"]}}).machines) == 2

@@ -1,4 +1,4 @@
-"""The locks of a fleet: a slow one holds up no others, and there are only so many."""
+"""Machine locks: a slow lock does not block the others, and the number of locks is limited."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _lockable(host: Any) -> ConnectedMachine:
     return ConnectedMachine(Machine(host.name, frozenset({role_of(host.name)})), host, Facts(host.name))
 
 
-def test_a_machine_whose_lock_is_slow_to_be_had_holds_up_no_others() -> None:
+def test_a_slow_lock_on_one_machine_does_not_block_the_others() -> None:
     asked, other = threading.Event(), threading.Event()
 
     @dataclasses.dataclass
@@ -48,7 +48,7 @@ def test_a_machine_whose_lock_is_slow_to_be_had_holds_up_no_others() -> None:
         waiting.result()
 
 
-def test_one_run_holds_the_locks_of_so_many_machines_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_locks_no_more_than_the_maximum_number_of_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fleet_locks, "MAX_MACHINES", 2)
     held: list[str] = []
 

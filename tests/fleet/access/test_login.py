@@ -1,4 +1,4 @@
-"""What an inventory says of a machine's way in, as ssh and sudo are told it."""
+"""How a machine's access settings from the inventory are passed to ssh and sudo."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def machine(**access: object) -> Machine:
 
 
 @pytest.mark.parametrize("given", ["geheim es", "geheim es\n", "geheim es\r\n"])
-def test_the_line_break_after_a_password_is_no_part_of_it(given: str) -> None:
+def test_a_trailing_line_break_is_stripped_from_a_password(given: str) -> None:
     host = login.open_host(machine(sudo_password=given))
     assert isinstance(host, SshHost) and host.connection.login.sudo_password == "geheim es"
 

@@ -1,4 +1,4 @@
-"""What a person is asked at the door: once each, and never instead of a check."""
+"""Login prompts: the user is asked each question once, and a prompt never replaces a check."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.ssh
 
 
 class Person:
-    """Answers, and remembers what was asked."""
+    """A fake user who answers prompts and records them."""
 
     def __init__(self, *, believes: bool = True, secret: str | None = None) -> None:
         self.believes, self.word = believes, secret
@@ -67,7 +67,7 @@ def test_an_unknown_host_key_is_asked_about_once_and_remembered(sshd: Sshd, tmp_
     assert nobody.shown == []
 
 
-def test_a_refused_host_key_is_refused_for_every_machine_and_not_kept(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_rejected_host_key_fails_every_machine_and_is_not_stored(sshd: Sshd, tmp_path: Path) -> None:
     (sshd.folder / "known_hosts").write_text("")
     person = Person(believes=False)
     crew = reached([machine(sshd, name) for name in ("one", "two")], person, tmp_path / "known")
@@ -77,7 +77,7 @@ def test_a_refused_host_key_is_refused_for_every_machine_and_not_kept(sshd: Sshd
     assert "Accepted" not in (sshd.folder / "log").read_text()
 
 
-def test_a_key_that_changed_is_no_question(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_changed_host_key_fails_without_a_prompt(sshd: Sshd, tmp_path: Path) -> None:
     sshd.make_key("other_key")
     key = " ".join((sshd.folder / "other_key.pub").read_text().split()[:2])
     file, person = tmp_path / "known", Person()
@@ -87,7 +87,7 @@ def test_a_key_that_changed_is_no_question(sshd: Sshd, tmp_path: Path) -> None:
     assert person.shown == []
 
 
-def test_a_locked_key_is_opened_once_for_all(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_key_passphrase_is_requested_once_for_all_machines(sshd: Sshd, tmp_path: Path) -> None:
     sshd.make_key("client_key", "geheim")
     (sshd.folder / "authorized_keys").write_text((sshd.folder / "client_key.pub").read_text())
     machines = [machine(sshd, name) for name in ("one", "two", "three")]
@@ -102,7 +102,7 @@ def test_a_locked_key_is_opened_once_for_all(sshd: Sshd, tmp_path: Path) -> None
 
 @pytest.fixture
 def with_sudo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Sshd]:
-    """A user who is not root, and a sudo that wants a password."""
+    """Start an sshd with a non-root user and a sudo that requires a password."""
     (tmp_path / "sudo").write_text(f'#!/bin/sh\n[ "$1" != -n ] || shift 2\n{SUDO}')
     (tmp_path / "sudo").chmod(0o755)
     monkeypatch.setattr("kubeboot.host.ssh.exec.ROOT", "nobody-at-all")
@@ -110,7 +110,7 @@ def with_sudo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Sshd]
         yield server
 
 
-def test_sudos_password_is_asked_for_once_and_never_tried_twice(with_sudo: Sshd, tmp_path: Path) -> None:
+def test_the_sudo_password_is_requested_once_and_never_retried(with_sudo: Sshd, tmp_path: Path) -> None:
     machines = [machine(with_sudo, name) for name in ("one", "two", "three")]
     person = Person(secret="geheim es")
     assert len(reached(machines, person, tmp_path / "known").machines) == 3
@@ -125,7 +125,7 @@ def test_sudos_password_is_asked_for_once_and_never_tried_twice(with_sudo: Sshd,
     assert "falsch" not in " ".join(map(str, lost.values()))
 
 
-def test_a_machines_own_password_comes_before_the_asked_one(with_sudo: Sshd, tmp_path: Path) -> None:
+def test_a_machines_own_password_overrides_the_prompted_one(with_sudo: Sshd, tmp_path: Path) -> None:
     own = machine(with_sudo, sudo_password="geheim es")
     crew = reached([own], Person(), tmp_path / "known", sudo_password="another")
     assert (with_sudo.folder / "words").read_text() == "geheim es\n"
@@ -133,7 +133,7 @@ def test_a_machines_own_password_comes_before_the_asked_one(with_sudo: Sshd, tmp
 
 
 def described(sshd: Sshd, folder: Path, **ssh: str) -> str:
-    """A Cluster file with this machine in it."""
+    """Write a Cluster file that contains this machine, and return its path."""
     options = {"UserKnownHostsFile": f"{sshd.folder}/known_hosts", "IdentitiesOnly": "yes"}
     access = {"host": "127.0.0.1", "port": sshd.port, "keyFile": f"{sshd.folder}/client_key", **ssh}
     host = {"name": "cp-1", "role": "control-plane", "ssh": {**access, "options": options}}
@@ -143,12 +143,12 @@ def described(sshd: Sshd, folder: Path, **ssh: str) -> str:
 
 
 def execute(sshd: Sshd, folder: Path, *flags: str, stdin: str = "", tty: bool = False, **ssh: str) -> Ran:
-    """`kubeboot exec` of a command that any machine has."""
+    """Run `kubeboot exec` with a command that is available on every machine."""
     words = ("exec", "--config", described(sshd, folder, **ssh), *flags, "--", "echo", "done")
     return run(*words, stdin=stdin, tty=tty, env={"XDG_STATE_HOME": str(folder / "state")})
 
 
-def test_a_host_key_is_believed_when_a_person_says_yes(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_host_key_is_trusted_when_the_user_confirms_on_a_terminal(sshd: Sshd, tmp_path: Path) -> None:
     (sshd.folder / "known_hosts").write_text("")
     for stdin, tty in (("yes\n", False), ("no\n", True), ("\n", True)):
         ran = execute(sshd, tmp_path, stdin=stdin, tty=tty)
@@ -161,7 +161,7 @@ def test_a_host_key_is_believed_when_a_person_says_yes(sshd: Sshd, tmp_path: Pat
     assert (again.code, again.err) == (0, "")
 
 
-def test_a_flag_believes_what_it_shows(sshd: Sshd, tmp_path: Path) -> None:
+def test_accept_new_host_keys_trusts_the_key_and_prints_it(sshd: Sshd, tmp_path: Path) -> None:
     (sshd.folder / "known_hosts").write_text("")
     ran = execute(sshd, tmp_path, "--accept-new-host-keys")
     shown = host_keys.fingerprint(host_keys.public_key((sshd.folder / "host_key.pub").read_text()))
@@ -169,7 +169,7 @@ def test_a_flag_believes_what_it_shows(sshd: Sshd, tmp_path: Path) -> None:
     assert shown in ran.err
 
 
-def test_a_pin_of_the_cluster_file_is_no_question(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_wrong_or_malformed_host_key_pin_fails_without_a_prompt(sshd: Sshd, tmp_path: Path) -> None:
     ran = execute(sshd, tmp_path, "--accept-new-host-keys", hostKey=f"SHA256:{'x' * 43}")
     assert ran.code == 1
     assert "its known host key is SHA256:xxx" in ran.err
@@ -190,7 +190,7 @@ def test_sudos_password_is_in_no_log_and_no_argv(
     assert "geheim" not in f"{ran.err}{ran.log}{(with_sudo.folder / 'log').read_text()}"
 
 
-def test_without_a_terminal_the_flag_is_named(with_sudo: Sshd, tmp_path: Path) -> None:
+def test_without_a_terminal_the_error_suggests_ask_sudo_password(with_sudo: Sshd, tmp_path: Path) -> None:
     ran = execute(with_sudo, tmp_path, "--sudo")
     assert ran.code == 1
     assert "needs the password" in ran.err
@@ -199,7 +199,7 @@ def test_without_a_terminal_the_flag_is_named(with_sudo: Sshd, tmp_path: Path) -
     assert (nothing.code, "no line left" in nothing.err) == (2, True)
 
 
-def test_the_timeout_scale_stretches_every_ssh_deadline(tmp_path: Path) -> None:
+def test_the_timeout_scale_multiplies_the_ssh_deadlines(tmp_path: Path) -> None:
     door = LoginPrompter(tmp_path / "known_hosts", Person().believe, Person().secret, timeout_scale=3.0)
     host = door(Machine("w-1", frozenset({"worker"}), Access(host="192.0.2.1")))
     assert isinstance(host, SshHost)
@@ -208,10 +208,10 @@ def test_the_timeout_scale_stretches_every_ssh_deadline(tmp_path: Path) -> None:
     assert found.keepalive == usual.keepalive
 
 
-def test_another_workstation_knows_the_host_keys_that_the_first_one_believed(
+def test_another_workstation_knows_the_host_keys_that_the_first_one_trusted(
     sshd: Sshd, tmp_path: Path
 ) -> None:
-    """And asks about none of them, and lets no other machine pass for one."""
+    """The second workstation prompts for none of the keys, and rejects a machine with a different key."""
     one, first, person = machine(sshd), Person(), Person()
     with connect.Connector(
         lambda event: None, LoginPrompter(tmp_path / "a", first.believe, first.secret)
@@ -231,7 +231,7 @@ def test_another_workstation_knows_the_host_keys_that_the_first_one_believed(
     assert person.shown == [] and not (tmp_path / "b").exists()
 
 
-def test_dead_machines_behind_a_jump_host_hold_up_nobody_who_comes_by_it(
+def test_dead_machines_do_not_delay_others_behind_the_same_jump_host(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connect, "LOGINS_PER_JUMP_HOST", 1)
@@ -251,7 +251,7 @@ def test_dead_machines_behind_a_jump_host_hold_up_nobody_who_comes_by_it(
         person, came = Person(), list[str]()
 
         def visit(machine: Machine) -> None:
-            """Who is dead refuses once the others are through: it would take two minutes to be given up."""
+            """Connect. Once the live machine is done, dead ones refuse, to avoid a two-minute timeout."""
             try:
                 way.connect(machine)
             finally:

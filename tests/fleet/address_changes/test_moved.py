@@ -1,4 +1,4 @@
-"""Control planes with another address: how `up` finds and orders them, and what it refuses."""
+"""Control planes whose address has changed: how `up` finds and orders them, and what it refuses."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_the_only_control_plane_is_found_at_its_new_address() -> None:
     assert evaluate(machine("cp-1", OLD, OLD, "10.0.0.12")).moved == {}
 
 
-def test_one_of_several_is_not_corrected_without_quorum() -> None:
+def test_one_moved_control_plane_of_several_is_not_corrected_without_quorum() -> None:
     with pytest.raises(errors.Unreachable) as refused:
         evaluate(machine("cp-1", NEW, OLD, "10.0.0.12", "10.0.0.13"))
     assert refused.value.reason == "KB_ETCD_QUORUM"
@@ -77,10 +77,10 @@ def test_one_of_several_is_not_corrected_without_quorum() -> None:
 
 
 @pytest.mark.parametrize(("count", "refused"), [(3, True), (1, False)])
-def test_etcds_data_say_whether_there_are_others(
+def test_the_etcd_data_determines_whether_there_are_other_members(
     count: int, refused: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """haproxy may not have heard of them yet, or still list those that are gone."""
+    """haproxy may not list new members yet, or may still list removed ones."""
     plane = machine("cp-1", NEW, OLD) if refused else machine("cp-1", NEW, OLD, "10.0.0.12")
     text = manifest("registry.k8s.io/etcd:3.7.3-0").replace(b"192.0.2.11", OLD.encode())
     plane.host.write(local_member.manifest_path("etcd"), text)
@@ -96,7 +96,7 @@ def test_etcds_data_say_whether_there_are_others(
 
 
 @pytest.mark.parametrize(("address", "reason"), [(NEW, "KB_ETCD_QUORUM"), (OLD, "KB_NO_CONTROL_PLANE")])
-def test_without_an_api_server_moved_etcd_machines_are_looked_for(address: str, reason: str) -> None:
+def test_without_an_api_server_moved_etcd_machines_are_detected(address: str, reason: str) -> None:
     plane, etcd = machine("cp-1", "10.0.0.12"), machine("e-1", address)
     etcd.host.remove(API_SERVER)
     text = manifest("registry.k8s.io/etcd:3.7.3-0").replace(b"192.0.2.11", OLD.encode())
@@ -110,7 +110,7 @@ def test_without_an_api_server_moved_etcd_machines_are_looked_for(address: str, 
     with pytest.raises(errors.Unreachable) as refused:
         discover._evaluate(inventory, ConnectResult((plane, etcd), {}), [state], None)
     assert refused.value.reason == reason
-    if isinstance(refused.value, MovedTogether):  # killed between two corrections, all listen there
+    if isinstance(refused.value, MovedTogether):  # killed between two corrections; all use the new address
         etcd.host.write(local_member.manifest_path("etcd"), text.replace(OLD.encode(), NEW.encode()))
         etcd.host.write(moved_members.UNIT_FILE, b"")
         with pytest.raises(MovedTogether, match="interrupted"):
@@ -123,7 +123,7 @@ def test_without_an_api_server_moved_etcd_machines_are_looked_for(address: str, 
     ("node", "moved", "former"),
     [((OLD,), {}, (OLD,)), ((NEW,), {OLD: NEW}, (OLD,)), ((NEW,), {"10.0.0.12": "10.0.0.62"}, ())],
 )
-def test_a_machine_has_moved_for_its_node_or_its_api_server(
+def test_a_move_is_detected_from_the_node_or_api_server_address(
     node: tuple[str, ...], moved: dict[str, str], former: tuple[str, ...]
 ) -> None:
     peers = (NodeInfo("cp-1", "id-cp-1", addresses=node, control_plane=True),)
@@ -142,7 +142,7 @@ def test_machines_that_have_moved_are_changed_first() -> None:
     ]
 
 
-def test_a_control_plane_state_without_an_api_server_announces_nothing() -> None:
+def test_a_control_plane_without_an_api_server_has_no_advertise_address() -> None:
     reached = machine()
     reached.host.remove(API_SERVER)
     assert isinstance(found := machine_state.read_control_plane(reached), ControlPlaneState)
@@ -153,7 +153,7 @@ def test_a_control_plane_state_without_an_api_server_announces_nothing() -> None
 def test_a_node_claims_an_address_only_while_its_machine_has_it(
     owner_at: str, claims: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """w-2 is in the inventory as well, and has exchanged its address with cp-1, or has it still."""
+    """w-2 is also in the inventory, and has either swapped addresses with cp-1 or kept its address."""
     monkeypatch.setattr(moved_machine, "require_original", lambda *_: None)
     owner = machine("w-2", owner_at)
     peers = (NodeInfo("cp-1", "id-cp-1", addresses=(OLD,)), NodeInfo("w-2", "id-w-2", addresses=(NEW,)))
@@ -180,7 +180,7 @@ def test_a_conflict_in_etcd_is_refused_before_other_steps_run() -> None:
     moves.require_no_conflict([dataclasses.replace(found, state="drift")])
 
 
-def test_the_address_of_a_copy_is_not_stored(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_address_of_a_cloned_machine_is_not_stored(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(run: FleetRun, task: Task, cluster: object) -> None:
         if task.name == "w-1":
             raise errors.Occupied("it is a copy", reason=moved_machine.IS_COPY)

@@ -1,4 +1,4 @@
-"""A site whose control planes have other addresses: what `up` does before there is a quorum, and refuses."""
+"""A site whose control planes have new addresses: what `up` does before etcd has quorum, or refuses."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ def state(number: int, address: str, member_id: int = 0) -> ControlPlaneState:
 
 @dataclasses.dataclass
 class Site:
-    """What was run, on which machine, and etcd."""
+    """A fake site with its etcd, which records what was run on each machine."""
 
     etcd: FakeEtcd = dataclasses.field(default_factory=lambda: FakeEtcd(*MEMBERS))
     runs: list[tuple[str, str]] = dataclasses.field(default_factory=list)
     urls: tuple[str, ...] = ()
-    """Where an API server is told to look for etcd."""
+    """The etcd URLs that an API server is configured with."""
 
     def run(self, runner: TaskRunner, task: Task, stage: str) -> HostFinished:
         self.runs.append((task.name, task.plan.steps[-1].id))
@@ -89,7 +89,7 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Site:
     return made
 
 
-def test_members_start_together_and_are_recorded_one_round_after_the_other(site: Site) -> None:
+def test_members_start_together_and_their_peer_urls_are_updated_in_rounds(site: Site) -> None:
     places = {1: "192.0.2.12", 2: "192.0.2.11", 3: "192.0.2.63"}
     site.correct(*(state(number, address) for number, address in places.items()))
     everywhere = [("cp-1", "cp-2", "cp-3")]
@@ -101,8 +101,8 @@ def test_members_start_together_and_are_recorded_one_round_after_the_other(site:
     assert [m.peer_urls[0] for m in site.etcd.members()] == [f"https://{at}:2380" for at in places.values()]
 
 
-def test_api_servers_elsewhere_learn_the_addresses_before_the_rules_end(site: Site) -> None:
-    """By these a run that was killed is known."""
+def test_separate_api_servers_are_updated_before_the_rules_are_removed(site: Site) -> None:
+    """A later run detects from the remaining nftables rules that this run was killed."""
     client: Any = state(9, "192.0.2.19")
     servers = ",".join(f"https://192.0.2.1{number}:2379" for number in (3, 1, 2))
     command = ["kube-apiserver", f"--etcd-servers={servers}", "--etcd-cafile=/ca"]
@@ -114,13 +114,13 @@ def test_api_servers_elsewhere_learn_the_addresses_before_the_rules_end(site: Si
     assert site.urls == tuple(f"https://192.0.2.1{number}:2379" for number in (3, 1, 2))
 
 
-def test_without_most_members_nothing_is_changed(site: Site) -> None:
+def test_without_a_majority_of_members_nothing_is_changed(site: Site) -> None:
     with pytest.raises(MovedTogether) as refused:
         site.correct(state(1, "192.0.2.61"))
     assert (refused.value.reason, site.runs) == ("KB_ETCD_QUORUM", [])
 
 
-def test_a_copy_of_a_member_is_refused(site: Site) -> None:
+def test_a_clone_of_a_member_is_refused(site: Site) -> None:
     copies = (state(1, "192.0.2.61"), state(2, "192.0.2.62"), state(3, "192.0.2.63", member_id=2))
     with pytest.raises(
         errors.Occupied, match="cp-2 and cp-3 have the data of the same etcd member"
@@ -129,7 +129,7 @@ def test_a_copy_of_a_member_is_refused(site: Site) -> None:
     assert (refused.value.reason, site.runs) == ("KB_ETCD_DATA", [])
 
 
-def test_the_address_of_a_member_that_is_off_is_refused_and_the_rules_stay(site: Site) -> None:
+def test_taking_the_address_of_an_offline_member_is_refused_and_the_rules_stay(site: Site) -> None:
     with pytest.raises(
         errors.Occupied, match=r"cp-2 has the address 192\.0\.2\.13, which etcd still has on record for cp-3"
     ):

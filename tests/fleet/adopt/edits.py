@@ -16,12 +16,12 @@ from tests.fakes.api import copied
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, UNIT, KubeadmSite
 
 Path = tuple[Any, ...]
-"""Names of fields. In a list, a name selects the item that has it."""
+"""A path of field names. In a list, a name selects the item with that name."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Edit:
-    """If its effect changes, one line of the plan must have all `words`."""
+    """One edit. If adoption changes the value that `read` returns, a plan line must contain all `words`."""
 
     words: tuple[str, ...]
     read: Callable[[], object]
@@ -125,7 +125,7 @@ def get(document: Any, path: Path) -> Any:
 
 
 def put(document: Any, path: Path, value: object) -> None:
-    """None removes the field."""
+    """Set the field at `path`. A value of None removes the field."""
     for name in path[:-1]:
         if _child(document, name) is None:
             document[name] = [] if name == "env" else {}
@@ -147,14 +147,14 @@ def read_manifest(site: KubeadmSite, component: str) -> Any:
 
 
 def read_kubelet(site: KubeadmSite, machine: str) -> Any:
-    """The merged configuration."""
+    """Return the kubelet's configuration merged with its drop-ins."""
     names = sorted(site.hosts[machine].listdir(kubelet_service.CONFIG_DIR))
     paths = (kubelet_service.CONFIG, *(f"{kubelet_service.CONFIG_DIR}/{name}" for name in names))
     return functools.reduce(json_patch.merge, (render.load(site.text(machine, path)) for path in paths))
 
 
 def _edit_pod(pod: Any, draw: random.Random) -> tuple[str, Callable[[Any], object]]:
-    """A word for the edit, and how to read it from a pod."""
+    """Edit the pod at random. Return a keyword for the edit and a function that reads it from a pod."""
     container = pod["spec"]["containers"][0]
     main = ("spec", "containers", container["name"])
     kind = draw.choice(("pod", "container", "container", "removal", "volume", "flag"))

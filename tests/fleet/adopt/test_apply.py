@@ -1,4 +1,4 @@
-"""The order in which an adoption changes machines, what stops it, and the way back."""
+"""The order in which an adoption changes machines, what stops it, and its rollback."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ BEGUN = Adoption("alice@ws1", "2026-12-22T00:00:00+00:00")
 
 
 class _Plans:
-    """Each part of a plan is empty: which one runs is seen by its stage."""
+    """Returns an empty plan for every part, so only the stage name shows which part runs."""
 
     PHASE = "adopt"
 
@@ -39,7 +39,7 @@ class _Plans:
 
 @pytest.fixture
 def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
-    """A cluster of kubeadm's, of which every machine still has to be changed."""
+    """Return a kubeadm cluster in which no machine has been adopted yet."""
     world.members |= {*NAMES}
     for module in (stages, rollback, kubelet_restarts):
         monkeypatch.setattr(module, "plans", _Plans())
@@ -70,7 +70,7 @@ class _Running:
 
 
 def be(monkeypatch: pytest.MonkeyPatch, world: World, adoption: Adoption | None, **facts: Any) -> None:
-    """The cluster has this record of an adoption."""
+    """Make the cluster report this adoption record."""
     seen = world.answering
 
     def answering(states: Any, *_: object) -> Any:
@@ -100,7 +100,9 @@ def test_workers_come_first_and_static_pods_last(fleet: World, monkeypatch: pyte
     assert set(fleet.states(result).values()) == {"changed"}
 
 
-def test_a_failure_ends_it_before_the_next_machine(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_stops_the_adoption_before_the_next_machine(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     be(monkeypatch, fleet, Adoption())
     work = fleet.work
 
@@ -114,7 +116,9 @@ def test_a_failure_ends_it_before_the_next_machine(fleet: World, monkeypatch: py
     assert [name for name, stage in fleet.worked if stage == "replacing the kubelet"] == ["w-1"]
 
 
-def test_haproxys_port_can_be_chosen_until_it_begins(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_haproxy_port_is_fixed_once_the_adoption_has_started(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     other = LoadBalancer(port=9443)
     be(monkeypatch, fleet, Adoption())
     assert set(fleet.states(run(fleet, apply.adopt, load_balancer=other)).values()) == {"changed"}
@@ -141,7 +145,7 @@ def test_a_machine_that_kubeadm_joins_later_is_checked_and_adopted(
     assert checked == [{"w-3"}] and ("w-3", "replacing the kubelet") in fleet.worked
 
 
-def test_a_run_that_continues_has_the_recorded_flags(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_resumed_adoption_uses_the_recorded_flags(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     decided, found = Argument(name="v", value="2"), Argument(name="profiling", value="false")
     recorded = ClusterSpec(scheduler=Component(extra_args=(decided, found)))
     be(monkeypatch, fleet, BEGUN, spec=recorded)
@@ -154,26 +158,28 @@ def test_a_run_that_continues_has_the_recorded_flags(fleet: World, monkeypatch: 
 @pytest.mark.parametrize(
     ("workers", "sizes"), [(0, []), (1, [1]), (3, [1, 1, 1]), (21, [1, 3, 3, 3, 3, 3, 3, 2])]
 )
-def test_one_worker_goes_first_then_a_tenth(workers: int, sizes: list[int]) -> None:
+def test_one_worker_is_changed_first_and_then_a_tenth_at_a_time(workers: int, sizes: list[int]) -> None:
     tasks: Any = range(workers)
     assert [len(batch) for batch in kubelet_restarts.in_batches(tasks)] == sizes
 
 
-def test_a_cluster_of_kubeboot_is_not_adopted(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cluster_created_by_kubeboot_is_not_adopted(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, None)
     with pytest.raises(errors.ConfigInvalid, match="created by kubeboot") as told:
         run(fleet, apply.adopt)
     assert (told.value.reason, fleet.worked) == ("KB_ADOPTION", [])
 
 
-def test_up_names_the_command_that_continues(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_up_names_the_command_that_resumes_the_adoption(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     be(monkeypatch, fleet, BEGUN)
     with pytest.raises(errors.Occupied, match=r"alice@ws1 started .* is still in progress") as told:
         run(fleet, up_apply.up)
     assert "`kubeboot adopt`" in str(told.value.hint) and fleet.worked == []
 
 
-def test_the_way_back_ends_with_the_machine_that_has_the_record(
+def test_the_machine_with_the_record_is_rolled_back_last(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
@@ -194,7 +200,7 @@ def test_the_way_back_ends_with_the_machine_that_has_the_record(
         ),
     ],
 )
-def test_without_a_way_back_nothing_happens(
+def test_an_impossible_rollback_is_refused_without_changes(
     fleet: World,
     monkeypatch: pytest.MonkeyPatch,
     adoption: Adoption | None,
@@ -208,7 +214,7 @@ def test_without_a_way_back_nothing_happens(
     assert fleet.worked == []
 
 
-def test_machines_that_were_only_prepared_are_given_back(
+def test_machines_that_were_only_prepared_are_rolled_back(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, Adoption())
@@ -217,7 +223,7 @@ def test_machines_that_were_only_prepared_are_given_back(
     assert [name for name, stage in fleet.worked if stage.startswith(("rolling", "recording"))] == ["w-2"]
 
 
-def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
+def test_a_machine_joined_by_kubeboot_prevents_the_rollback(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, dataclasses.replace(BEGUN, finished=True))
@@ -231,7 +237,7 @@ def test_a_machine_that_kubeboot_has_joined_ends_the_way_back(
     ("command", "stage"),
     [(apply.adopt, "replacing the kubelet"), (rollback.undo, "rolling back to kubeadm")],
 )
-def test_a_kubelet_that_was_left_stopped_comes_before_any_check_of_health(
+def test_a_kubelet_that_was_left_stopped_is_handled_before_any_health_check(
     fleet: World, monkeypatch: pytest.MonkeyPatch, command: Callable[..., FleetResult], stage: str
 ) -> None:
     be(monkeypatch, fleet, BEGUN)

@@ -1,4 +1,4 @@
-"""What an adoption finds in the cluster's etcd."""
+"""The etcd checks that run before an adoption."""
 
 from __future__ import annotations
 
@@ -39,5 +39,5 @@ class OneMember:
         (None, []),
     ],
 )
-def test_only_a_whole_etcd_of_the_versions_minor_is_adopted(etcd: Any, names: list[str]) -> None:
+def test_only_a_healthy_etcd_with_the_expected_minor_version_is_adopted(etcd: Any, names: list[str]) -> None:
     assert [finding.name for finding in checks._find_in_etcd(etcd, "v1.34.12")] == names

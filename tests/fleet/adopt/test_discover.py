@@ -1,4 +1,4 @@
-"""Why the cluster that is to be adopted cannot be read."""
+"""The errors that explain why a cluster cannot be read for adoption."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from tests.fakes.kubeadm_site import KubeadmSite
 pytestmark = pytest.mark.sim
 
 
-def test_a_worker_keeps_docker_beside_a_control_plane_with_containerd() -> None:
+def test_a_worker_keeps_docker_while_the_control_plane_keeps_containerd() -> None:
     site = KubeadmSite()
     worker = site.hosts["w-1"]
     worker.runtimes[cri.DOCKER_ENDPOINT] = RuntimeStatus("docker", "28.0", "systemd")

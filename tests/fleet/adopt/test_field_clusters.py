@@ -1,4 +1,4 @@
-"""Clusters as people have them. One has everything that is kept, and another everything that is refused."""
+"""Realistic clusters: one with every customization that is kept, and one with all that are refused."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ DNS_EDITS = {
 
 
 def test_a_plain_cluster_has_only_intended_changes() -> None:
-    """Its scheduler and etcd have the probes of kubeadm 1.33, whose ports have no names."""
+    """The scheduler and etcd have the probes of kubeadm 1.33, whose ports have no names."""
     site = KubeadmSite()
     for component in ("kube-scheduler", "etcd"):
         with site.editing_file("cp-1", manifest_path(component)) as pod:
@@ -58,7 +58,7 @@ def clone(site: KubeadmSite) -> None:
 
 @pytest.fixture(scope="module")
 def adopted() -> KubeadmSite:
-    """Its adoption is interrupted while the files of the first kubelet are replaced."""
+    """Return a cluster whose adoption was interrupted at the first kubelet's files, and then resumed."""
     site = KubeadmSite()
     clone(site)
     with site.editing("Node", "cp-1") as node:
@@ -96,7 +96,7 @@ def test_clones_keep_their_own_nodes(adopted: KubeadmSite) -> None:
         assert f"--hostname-override={name}" in adopted.kubelet_command(name)
 
 
-def test_a_control_plane_goes_on_serving_load_balancers(adopted: KubeadmSite) -> None:
+def test_a_control_plane_remains_a_target_of_external_load_balancers(adopted: KubeadmSite) -> None:
     assert NO_EXTERNAL_BALANCER not in adopted.find("Node", "cp-1")["metadata"]["labels"]
 
 
@@ -110,11 +110,11 @@ def test_flannel_keeps_its_selector_and_its_iptables_rules(adopted: KubeadmSite)
     assert "flannel-ipv4" not in adopted.text("w-1", packet_rules.UNIT_FILE)
 
 
-def test_a_flannel_that_names_its_interface_is_not_taken_for_a_moved_one(adopted: KubeadmSite) -> None:
+def test_a_flannel_with_an_iface_flag_is_not_mistaken_for_a_moved_one(adopted: KubeadmSite) -> None:
     assert ("kill", "77") not in adopted.hosts["cp-1"].changes
 
 
-def test_kubelets_in_a_cloud_go_on_asking_for_their_certificates(adopted: KubeadmSite) -> None:
+def test_kubelets_in_a_cloud_keep_requesting_their_serving_certificates(adopted: KubeadmSite) -> None:
     for name in adopted.hosts:
         config = read_kubelet(adopted, name)
         assert config["serverTLSBootstrap"] and "tlsCertFile" not in config
@@ -126,7 +126,7 @@ def test_flags_that_all_kubelets_have_are_stored_for_new_machines(adopted: Kubea
     assert {"--provider-id=cloud://w-1", "--v=3"} <= {*adopted.kubelet_command("w-1")}
 
 
-def test_a_drop_in_removes_what_the_kubelet_would_merge_into_it(adopted: KubeadmSite) -> None:
+def test_a_drop_in_unsets_the_values_that_the_kubelet_would_otherwise_merge_in(adopted: KubeadmSite) -> None:
     kept = render.load(adopted.text("w-1", kubelet_service.ADOPTED_CONFIG))
     assert kept["evictionHard"]["nodefs.available"] is None and kept["maxParallelImagePulls"] is None
 
@@ -144,7 +144,7 @@ def test_only_the_pod_with_files_of_another_user_keeps_its_capabilities(adopted:
     assert [name for name, context in contexts.items() if "capabilities" not in context] == ["etcd"]
 
 
-def test_the_next_run_changes_none_of_this(adopted: KubeadmSite) -> None:
+def test_the_plan_after_the_adoption_has_no_changes(adopted: KubeadmSite) -> None:
     adopted.plan({})
     assert adopted.differences() == {}
 
@@ -206,7 +206,9 @@ def refused() -> AdoptionPlan:
         ("ObjectRefused", "webhook denied"),
     ],
 )
-def test_what_cannot_be_kept_is_an_error(refused: AdoptionPlan, name: str, words: str) -> None:
+def test_a_customization_that_cannot_be_kept_is_an_error(
+    refused: AdoptionPlan, name: str, words: str
+) -> None:
     found = [
         f"{each.message} {each.hint}"
         for each in refused.findings
@@ -220,13 +222,13 @@ def test_another_pod_network_keeps_its_reverse_path_filter(refused: AdoptionPlan
     assert not [each for each in refused.changes if "rp_filter" in each.field]
 
 
-def test_a_kubelet_in_a_cloud_does_not_begin_to_ask_for_certificates(refused: AdoptionPlan) -> None:
+def test_a_kubelet_in_a_cloud_does_not_start_requesting_serving_certificates(refused: AdoptionPlan) -> None:
     assert not [
         each for each in refused.changes if each.field == "serverTLSBootstrap" and "w-1" in each.machines
     ]
 
 
-def test_what_the_configuration_sets_is_listed_as_such(refused: AdoptionPlan) -> None:
+def test_changes_requested_by_the_configuration_are_listed_as_requested(refused: AdoptionPlan) -> None:
     assert {each.summary for each in refused.changes if each.reason == requested.REASON} == {
         "--v=2",
         "maxPods=99",

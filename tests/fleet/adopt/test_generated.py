@@ -23,14 +23,14 @@ def edit_cluster(seed: int, count: int) -> tuple[KubeadmSite, list[edits.Edit]]:
 
 
 def try_edits(seed: int, count: int) -> None:
-    """Errors are ignored, so that the run shows what becomes of all other edits."""
+    """Check random edits. Preflight errors are ignored so that the outcome of all other edits is seen."""
     site, made = edit_cluster(seed, count)
     before, effects = site.state(), [edit.read() for edit in made]
 
     plan = site.preview()
     assert site.state() == before
     refused = [f"{each.host} {each.message}" for each in plan.findings if each.level == "error"]
-    # Of what is edited here only sysctls may change on purpose: other rows must not hide an owner's value.
+    # Of these edits, only sysctls may change on purpose; other rows must not hide the loss of a user's value.
     intended = [f"{each.machines} {each.field}" for each in plan.changes if each.subject == "sysctls"]
     site.adopt(ignore_preflight=frozenset({"all"}))
     for edit, effect in zip(made, effects, strict=True):
@@ -60,7 +60,7 @@ def test_many_clusters(seed: int) -> None:
 
 @pytest.mark.chaos
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 50))
-def test_the_printed_configuration_leads_to_itself(seed: int) -> None:
+def test_the_printed_configuration_is_unchanged_when_used_as_input(seed: int) -> None:
     site, _ = edit_cluster(seed, 40)
     first = site.preview()
     second = site.preview(

@@ -1,4 +1,4 @@
-"""Clusters that kubespray, KubeKey, KubeOne and Cluster API have made, or kubeadm with unusual settings."""
+"""Clusters created by kubespray, KubeKey, KubeOne, Cluster API, or kubeadm with unusual settings."""
 
 from __future__ import annotations
 
@@ -91,26 +91,28 @@ def test_the_port_and_the_pod_subnet_are_read_from_the_manifests() -> None:
         ({"networking": {"serviceSubnet": "fd00:96::/112,10.96.0.0/12"}}, {"AddressRanges": "error"}),
     ],
 )
-def test_what_kubeadm_accepts_is_adopted_or_a_finding(fields: Any, found: dict[str, str]) -> None:
+def test_settings_that_kubeadm_accepts_are_adopted_or_reported_as_findings(
+    fields: Any, found: dict[str, str]
+) -> None:
     spec = settings.read_spec(cluster(fields), control_plane())
     assert levels(spec) == found
     assert not any("10.96" in each.hint for each in checks._find_in_settings(spec))
 
 
 @pytest.mark.parametrize("endpoint", ["127.0.0.1:6443", "localhost", "[::1]:6443"])
-def test_an_endpoint_on_each_machine_is_replaced_and_reported(endpoint: str) -> None:
+def test_a_loopback_endpoint_is_replaced_and_reported(endpoint: str) -> None:
     api = cluster({"controlPlaneEndpoint": endpoint})
     assert settings.read_spec(api).control_plane_endpoint is None
     assert [each.level for each in cluster_configuration.find_replaced_endpoint(api)] == ["warning"]
 
 
-def test_another_directory_of_certificates_is_named_with_the_link_to_it() -> None:
+def test_the_hint_for_a_custom_certificate_directory_suggests_a_symlink() -> None:
     host = control_plane("--service-account-key-file=/srv/pki/sa.pub")
     assert "ln -sT /srv/pki /etc/kubernetes/pki" in discover._find_certificates(host, ["ca.key", "sa.pub"])
     assert "ln" not in discover._find_certificates(host, ["ca.key"])
 
 
-def test_a_cluster_without_kubeadms_addons_is_known_by_its_manifest() -> None:
+def test_a_cluster_without_kubeadms_addons_is_recognized_by_its_manifest() -> None:
     api, host = cluster({"dns": {"disabled": True}, "proxy": {"disabled": True}}), control_plane()
     machine = ConnectedMachine(PLANE, host, Facts("cp-1"))
     facts = discover._read_any_facts(machine, settings.read_facts, api, b"")
@@ -120,7 +122,7 @@ def test_a_cluster_without_kubeadms_addons_is_known_by_its_manifest() -> None:
 
 
 @pytest.mark.parametrize("name", ["coredns", "kube-dns"])
-def test_another_dns_stays_and_new_machines_get_its_address(name: str) -> None:
+def test_a_custom_dns_is_kept_and_new_machines_get_its_address(name: str) -> None:
     api, metadata = cluster(), {"name": name, "namespace": "kube-system"}
     api.put({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"clusterIP": "10.96.0.3"}})
     kubelet = {**KUBELET, "clusterDNS": ["169.254.25.10"]}
@@ -132,7 +134,7 @@ def test_another_dns_stays_and_new_machines_get_its_address(name: str) -> None:
         existing_cluster.apply_changes(spec, existing_cluster.from_data({"dns": {"managed": True}}))
 
 
-def test_a_new_cluster_can_do_without_coredns() -> None:
+def test_a_new_cluster_can_be_created_without_coredns() -> None:
     spec = existing_cluster.from_data({"dns": {"managed": False}})
     plan = init.plan(spec, node_settings.derive(spec, seeds.FIT, "control_plane"), FakeSource(), ())
     assert graph.remaining_seconds(plan) and not [step.id for step in plan.steps if "dns" in step.id]
@@ -140,7 +142,7 @@ def test_a_new_cluster_can_do_without_coredns() -> None:
 
 
 @pytest.mark.parametrize(("flags", "is_owners"), [(HOST_ETCD, True), ((), False)])
-def test_the_group_etcd_may_name_the_owners_members(flags: tuple[str, ...], is_owners: bool) -> None:
+def test_the_etcd_group_may_list_user_managed_members(flags: tuple[str, ...], is_owners: bool) -> None:
     others = (Machine("w-1", frozenset({"worker", "etcd"})), Machine("e-1", frozenset({"etcd"})))
     inventory = Inventory("inventory.ini", (PLANE, *others))
     with Connector(lambda event: None, lambda machine: control_plane(*flags)) as connector:
@@ -162,7 +164,7 @@ OWN_PROXY = existing_cluster.from_data({"networking": {"kubeProxy": False}})
         (":v1.33.4", "v1.33.4", "v1.37.3", "error", "upgrade to 1.36 first"),
     ],
 )
-def test_the_owners_kube_proxy_may_be_three_minors_behind(
+def test_a_user_managed_kube_proxy_may_be_three_minor_versions_behind(
     tag: str, source: str, target: str, level: str, hint: str
 ) -> None:
     pod = {"spec": {"containers": [{"name": "kube-proxy", "image": f"mirror:5000/kube-proxy{tag}"}]}}
@@ -174,6 +176,6 @@ def test_the_owners_kube_proxy_may_be_three_minors_behind(
 
 
 @pytest.mark.parametrize(("server", "count"), [("127.0.0.1:6443", 1), ("127.0.0.1:8443", 0), ("lb:6443", 0)])
-def test_a_kube_proxy_that_needs_the_owners_proxy_is_named(server: str, count: int) -> None:
+def test_a_kube_proxy_that_depends_on_the_users_local_proxy_is_reported(server: str, count: int) -> None:
     api = FakeApi(config_map("kube-proxy", "kubeconfig.conf", f"    server: https://{server}\n"))
     assert len(list(owners_parts.find_local_proxy(api, OWN_PROXY))) == count

@@ -1,4 +1,4 @@
-"""kubespray's layout on machines in memory, with kube-proxy in ipvs mode."""
+"""kubespray's layout on in-memory machines, with kube-proxy in ipvs mode."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ def made_by_kubespray() -> KubeadmSite:
     return site
 
 
-def test_it_is_adopted_and_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The simulated servers read their files without following links, so these stay where they are."""
+def test_a_kubespray_cluster_is_adopted_and_rolled_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The simulated servers do not follow symlinks, so the certificate files stay where they are."""
     monkeypatch.setattr(certificate_directory, "find", lambda host: SSL)
     site = made_by_kubespray()
     before, owners = site.state(), (("Deployment", "coredns"), ("DaemonSet", "kube-proxy"))
@@ -64,7 +64,7 @@ def test_it_is_adopted_and_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
     assert site.state() == before
 
 
-def test_cluster_api_is_refused_whatever_is_ignored() -> None:
+def test_cluster_api_is_refused_even_if_all_preflight_errors_are_ignored() -> None:
     site = KubeadmSite()
     with site.editing("Node", "cp-1") as node:
         node["metadata"]["annotations"] = {"cluster.x-k8s.io/machine": "cp-1"}
@@ -93,7 +93,7 @@ def test_only_paths_below_the_directory_are_renamed() -> None:
 
 
 @pytest.mark.parametrize("target", [SSL, "ssl/"])
-def test_the_directory_is_where_the_link_leads(target: str) -> None:
+def test_the_certificate_directory_is_the_target_of_the_symlink(target: str) -> None:
     host = FakeHost()
     assert certificate_directory.find(host) is None
     host.symlink(PKI_DIRECTORY, target)

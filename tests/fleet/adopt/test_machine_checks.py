@@ -1,4 +1,4 @@
-"""What an adoption finds on one machine."""
+"""The checks that run on each machine before an adoption."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def findings(*seeded: Seed, own: Any = None, spec: ClusterSpec | None = None) ->
     return machine_checks.find_problems(context, KeptKubelet(own or {}))
 
 
-def test_what_stays_is_no_finding() -> None:
+def test_customizations_that_are_kept_cause_no_finding() -> None:
     assert not findings(
         kubelet("--max-pods=43", "--node-ip=192.0.2.11", "--v=2"),
         put("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--max-pods=43"),
@@ -79,13 +79,13 @@ def test_what_stays_is_no_finding() -> None:
         ("CNIConfig-00-multus.conf", [put("/etc/cni/net.d/00-multus.conf", "{}")]),
     ],
 )
-def test_what_would_be_lost_is_one_error(name: str, seeded: list[Seed]) -> None:
+def test_each_customization_that_would_be_lost_causes_one_error(name: str, seeded: list[Seed]) -> None:
     (finding,) = findings(*seeded)
     assert (finding.name, finding.level) == (name, "error")
     assert "reset" not in finding.hint and "mv /etc/cni" not in finding.hint
 
 
-def test_with_an_external_load_balancer_its_pods_stay() -> None:
+def test_with_an_external_load_balancer_an_existing_haproxy_pod_is_accepted() -> None:
     spec = ClusterSpec(load_balancer=LoadBalancer(mode="external"), control_plane_endpoint="192.0.2.100:8443")
     own = (listening(8443), put(f"{MANIFESTS}/haproxy.yaml", POD % ("haproxy", "-f")))
     assert not [
@@ -101,12 +101,12 @@ def test_with_an_external_load_balancer_its_pods_stay() -> None:
         ({"clusterDNS": ["169.254.20.10"], "maxPods": 42}, "KubeletDiffers", "warning"),
     ],
 )
-def test_a_kubelets_own_settings_are_named(own: dict[str, Any], name: str, level: str) -> None:
+def test_machine_specific_kubelet_settings_are_reported(own: dict[str, Any], name: str, level: str) -> None:
     assert [(finding.name, finding.level) for finding in findings(own=own)] == [(name, level)]
 
 
 @pytest.mark.parametrize(("status", "names"), [("install", ["KubeletPackage"]), ("hold", [])])
-def test_a_package_that_is_not_held_is_named(status: str, names: list[str]) -> None:
+def test_a_kubelet_package_that_is_not_on_hold_is_reported(status: str, names: list[str]) -> None:
     listed = put("/var/lib/dpkg/status", f"Package: kubelet\nStatus: {status} ok installed\n")
     assert [finding.name for finding in findings(listed, put("/var/lib/dpkg/info/kubelet.list", ""))] == names
 
@@ -122,7 +122,7 @@ def test_a_package_that_is_not_held_is_named(status: str, names: list[str]) -> N
         ("2.0.4", 30, "", False),
     ],
 )
-def test_an_old_containerd_on_a_full_disk_loses_images(
+def test_an_old_containerd_that_could_lose_images_on_a_full_disk_is_reported(
     version: str, free: int, config: str, is_found: bool
 ) -> None:
     def seed(stage: Stage) -> None:
@@ -140,6 +140,6 @@ def test_warnings_about_what_the_adoption_changes_are_shown() -> None:
     assert (found.name, found.level) == ("Firewall-ufw", "warning") and "--config" in found.hint
 
 
-def test_nobody_is_told_to_delete_ciliums_sysctl() -> None:
+def test_ciliums_sysctl_override_causes_no_finding() -> None:
     cilium = put("/etc/sysctl.d/99-zzz-override_cilium.conf", "net.ipv4.conf.all.rp_filter = 0\n")
     assert not findings(cilium, spec=ClusterSpec(networking=Networking(pod_network="none")))

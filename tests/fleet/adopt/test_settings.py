@@ -1,4 +1,4 @@
-"""A cluster that kubeadm made, as a configuration of kubeboot."""
+"""Reading the settings of a kubeadm cluster as a kubeboot configuration."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def workload(kind: str, name: str, namespace: str, replicas: int = 2) -> dict[st
 def cluster(
     kubeadm: dict[str, Any] | None = None, mode: str = "", backend: str = "", corefile: str = ""
 ) -> FakeApi:
-    """What kubeadm leaves, and with `backend` flannel."""
+    """Return an API with the objects that kubeadm creates, and with flannel if `backend` is set."""
     api = FakeApi(
         config_map("kubeadm-config", "ClusterConfiguration", render.dump({**KUBEADM, **(kubeadm or {})})),
         config_map("kubelet-config", "kubelet", render.dump(KUBELET)),
@@ -102,13 +102,13 @@ def test_a_cluster_with_flannel_keeps_its_ranges_and_kube_proxys_mode() -> None:
 
 
 @pytest.mark.parametrize("backend", ["", "host-gw"])
-def test_any_other_pod_network_stays_its_owners(backend: str) -> None:
+def test_any_other_pod_network_stays_user_managed(backend: str) -> None:
     spec = settings.read_spec(cluster(backend=backend))
     assert (spec.networking.pod_network, spec.networking.pod_subnet) == ("none", "")
     assert [str(problem) for problem in all_rules.check(spec)] == []
 
 
-def test_a_kube_proxy_in_ipvs_mode_stays_its_owners() -> None:
+def test_a_kube_proxy_in_ipvs_mode_stays_user_managed() -> None:
     spec = settings.read_spec(cluster(mode="ipvs"))
     assert settings.proxy_difference(cluster(mode="ipvs"), spec) == "kube-proxy runs in ipvs mode"
     assert not spec.networking.kube_proxy and spec.kube_proxy == {}
@@ -123,13 +123,13 @@ def test_name_servers_and_server_blocks_of_the_corefile_are_kept() -> None:
     assert coredns.corefile(found).strip() == coredns.corefile(asked).strip()
 
 
-def test_without_kubeadms_description_nothing_is_guessed() -> None:
+def test_without_the_kubeadm_config_configmap_nothing_is_guessed() -> None:
     with pytest.raises(errors.Unreachable, match="kubeadm-config") as told:
         settings.read_spec(FakeApi())
     assert told.value.reason == NOT_KUBEBOOT
 
 
-def test_any_other_corefile_is_kept_as_a_whole() -> None:
+def test_any_other_corefile_is_kept_verbatim() -> None:
     edited = coredns.corefile(ClusterSpec()).replace("    ready\n", "    ready\n    log\n")
     for text in (edited, "first.org {\n}\n" + coredns.corefile(ClusterSpec())):
         found = settings.read_spec(cluster(corefile=text))
@@ -137,7 +137,7 @@ def test_any_other_corefile_is_kept_as_a_whole() -> None:
         assert [str(problem) for problem in all_rules.check(found)] == []
 
 
-def test_what_no_cluster_can_share_is_left_to_each_machine() -> None:
+def test_machine_specific_kubelet_settings_are_left_out_of_the_cluster_settings() -> None:
     api = cluster()
     own = {
         "cgroupDriver": "cgroupfs",
@@ -157,7 +157,7 @@ def test_what_no_cluster_can_share_is_left_to_each_machine() -> None:
         ("[]", "not valid"),
     ],
 )
-def test_flannel_with_other_settings_stays_its_owners(network: str, why: str | None) -> None:
+def test_flannel_with_other_settings_stays_user_managed(network: str, why: str | None) -> None:
     api = cluster({"networking": SUBNET}, backend="vxlan")
     api.put(config_map("kube-flannel-cfg", "net-conf.json", network, "kube-flannel"))
     found = network_addons.flannel_difference(api, "10.42.0.0/16")
@@ -165,7 +165,7 @@ def test_flannel_with_other_settings_stays_its_owners(network: str, why: str | N
     assert settings.read_spec(api).networking.has_flannel is (why is None)
 
 
-def test_flannel_on_another_network_than_the_nodes_stays_its_owners() -> None:
+def test_flannel_on_a_different_network_than_the_nodes_stays_user_managed() -> None:
     api = cluster({"networking": SUBNET}, backend="vxlan")
     meta = {"name": "w-1", "annotations": {"flannel.alpha.coreos.com/public-ip": "10.9.0.2"}}
     status = {"addresses": [{"type": "InternalIP", "address": "10.0.0.2"}]}
@@ -173,7 +173,7 @@ def test_flannel_on_another_network_than_the_nodes_stays_its_owners() -> None:
     assert "flannel uses 10.9.0.2 on w-1" in str(network_addons.flannel_difference(api, "10.42.0.0/16"))
 
 
-def test_a_kube_proxy_that_kubeboot_cannot_run_stays_its_owners() -> None:
+def test_a_kube_proxy_that_kubeboot_cannot_run_stays_user_managed() -> None:
     api = cluster()
     api.put(config_map("kube-proxy", "config.conf", render.dump({**PROXY, "conntrack": {"min": 900_000}})))
     assert not settings.read_spec(api).networking.kube_proxy
@@ -189,7 +189,7 @@ def test_node_ports_on_the_loopback_address_get_their_sysctl() -> None:
     assert kernel.LOOPBACK not in kernel.settings(settings.read_spec(cluster(mode="nftables")), 2)
 
 
-def test_the_owner_may_keep_flannel_and_kube_proxy_but_not_get_them() -> None:
+def test_the_user_may_keep_managing_flannel_and_kube_proxy_but_not_opt_in_later() -> None:
     asked = existing_cluster.from_data({"networking": {"podNetwork": "none", "kubeProxy": False}})
     found = settings.read_spec(cluster({"networking": SUBNET}, backend="vxlan"))
     chosen = existing_cluster.apply_changes(existing_cluster.with_adoption_choices(found, asked), asked)

@@ -1,4 +1,4 @@
-"""Pods that a kubelet would end when it starts again."""
+"""Pods that a kubelet would terminate when it restarts."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def found(*specs: dict[str, Any], phase: str = "Running", added: Any = HAPROXY) 
         ),
     ],
 )
-def test_a_pod_that_fits_is_no_finding(spec: dict[str, Any]) -> None:
+def test_a_pod_that_fits_causes_no_finding(spec: dict[str, Any]) -> None:
     assert found(spec) == []
 
 
@@ -78,7 +78,9 @@ def test_a_pod_that_fits_is_no_finding(spec: dict[str, Any]) -> None:
         ([requiring({"key": "gone", "operator": "Exists"})], "labels required by shop/pod-0"),
     ],
 )
-def test_one_that_would_be_ended_is_one(specs: list[dict[str, Any]], words: str) -> None:
+def test_a_running_pod_that_would_be_terminated_causes_a_finding(
+    specs: list[dict[str, Any]], words: str
+) -> None:
     (finding,) = found(*specs)
     assert words in finding
     assert found(*specs, phase="Succeeded") == []
@@ -88,7 +90,7 @@ def test_a_machine_without_haproxy_may_be_full() -> None:
     assert found({"containers": [asking(cpu="2")]}, added={}) == []
 
 
-def test_a_node_port_can_be_haproxys_port_too() -> None:
+def test_a_node_port_that_conflicts_with_the_haproxy_port_is_reported() -> None:
     meta, spec = {"name": "web", "namespace": "shop"}, {"ports": [{"port": 443, "nodePort": 8443}]}
     api = FakeApi({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": spec})
     [finding] = workloads.find_problems(api, [NODE], HAPROXY, {8443})

@@ -1,4 +1,4 @@
-"""`kubeboot restore` with its real steps, on machines in memory: cp-1 is lost, w-1 survives, cp-2 is new."""
+"""`kubeboot restore` with its real steps on in-memory machines: cp-1 is lost, w-1 survives, cp-2 is new."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class NewMachine(_Machine):
 
 
 class Disaster(Site):
-    """The API server of cp-2 shows the backup's objects once it runs."""
+    """A site that has lost cp-1. Once the API server of cp-2 runs, it serves the backup's objects."""
 
     def __init__(self) -> None:
         super().__init__(backups.running_site().save())
@@ -105,7 +105,7 @@ def unchanged() -> Iterator[Disaster]:
     assert site.save() == before
 
 
-def test_the_cluster_returns_and_nothing_restarts_on_the_worker() -> None:
+def test_the_cluster_is_restored_and_nothing_restarts_on_the_worker() -> None:
     site = Disaster()
     processes = [site.worker.host.unit(f"{name}.service").pid for name in ("kubelet", "containerd")]
     for pid, parent in zip(HAPROXY_PIDS, (1, HAPROXY_PIDS[0]), strict=True):
@@ -126,7 +126,7 @@ def watched(callback: Recorder | Killer) -> contextlib.AbstractContextManager[ob
 
 
 def kill_and_continue(place: Place) -> bool:
-    """Whether the first run has reached the place."""
+    """Kill a restore at the failpoint and resume it. Return whether the first run reached the failpoint."""
     site, killer = Disaster(), Killer(place, threading.Event())
     with watched(killer), contextlib.suppress(Killed):
         site.run()
@@ -135,12 +135,12 @@ def kill_and_continue(place: Place) -> bool:
     return killer.done
 
 
-def test_a_restore_that_was_killed_with_half_of_its_data_continues() -> None:
+def test_a_restore_that_was_killed_halfway_through_its_data_resumes() -> None:
     assert kill_and_continue(("restore/data", "after-3"))
 
 
 @pytest.mark.chaos
-def test_a_restore_continues_from_each_of_its_own_places_and_a_sample_of_the_others() -> None:
+def test_a_restore_resumes_from_each_of_its_own_failpoints_and_a_sample_of_others() -> None:
     recorder, site = Recorder(), Disaster()
     with watched(recorder):
         site.run()
@@ -191,7 +191,7 @@ def test_a_small_disk_is_refused(unchanged: Disaster) -> None:
     assert unchanged.run().fleet.failed and "RestoreSpace" in str(unchanged.events)
 
 
-def test_one_machine_gets_the_files_of_a_rotation_but_no_others() -> None:
+def test_a_single_machine_restore_writes_rotation_files_but_no_unrelated_files() -> None:
     site = Disaster()
     del site.worlds["w-1"]
     wanted, foreign = (SIGNING_CERTIFICATE, f"{DIRECTORY}/new.key"), ("/etc/other", f"{DIRECTORY}/../other")
@@ -217,7 +217,7 @@ def test_one_machine_gets_the_files_of_a_rotation_but_no_others() -> None:
         (NodeInfo("replaced", addresses=("192.0.2.1",)), True),
     ],
 )
-def test_which_nodes_are_lost(node: NodeInfo, is_lost: bool) -> None:
+def test_nodes_are_classified_as_lost_by_role_name_and_address(node: NodeInfo, is_lost: bool) -> None:
     new = (NodeSettings("cp", "192.0.2.1", "control_plane"), NodeSettings("worker", "192.0.2.2", "worker"))
     assert bool(settings.lost_nodes((node,), {each.name: each for each in new})) == is_lost
 

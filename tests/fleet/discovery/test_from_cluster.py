@@ -1,4 +1,4 @@
-"""What a cluster keeps for a workstation that has nothing but SSH, and what that makes of it."""
+"""What a cluster stores for a workstation that has only SSH access, and how the workstation reads it."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ SPEC = ClusterSpec(
 
 
 class Cluster:
-    """A lead with an API in memory."""
+    """A primary control plane with an in-memory API."""
 
     def __init__(self, api: FakeApi) -> None:
         self.api = api
@@ -74,7 +74,7 @@ def opener(machine: Machine) -> Any:
     return host
 
 
-def test_machines_description_and_sums_come_from_the_cluster(api: FakeApi) -> None:
+def test_the_machines_configuration_and_checksums_are_read_from_the_cluster(api: FakeApi) -> None:
     keep(api, CP, ETCD)
     found = from_cluster.fetch("ops@192.0.2.1:2222", opener)
     assert found.inventory.machines == (CP, ETCD)
@@ -84,7 +84,7 @@ def test_machines_description_and_sums_come_from_the_cluster(api: FakeApi) -> No
     assert found.catalogs["amd64"] == FakeSource().catalog()
 
 
-def test_the_host_keys_that_were_seen_come_from_the_cluster(api: FakeApi) -> None:
+def test_the_recorded_host_keys_are_read_from_the_cluster(api: FakeApi) -> None:
     first, second = line("10.0.0.1"), line("[10.0.0.2]:2222", "B")
     keep(api, CP, ETCD, cp_1=first, e_1=second)
     keep(api, CP, ETCD)
@@ -95,7 +95,7 @@ def test_the_host_keys_that_were_seen_come_from_the_cluster(api: FakeApi) -> Non
 
 
 @pytest.mark.parametrize("bad", [["* ssh-ed25519 AAAA"], ["host"], "host", [7], {"a": "b"}])
-def test_host_keys_that_are_none_are_refused(api: FakeApi, bad: object) -> None:
+def test_malformed_host_keys_are_refused(api: FakeApi, bad: object) -> None:
     keep(api, CP, cp_1=line("10.0.0.1"))
     secret = dict(api.get("v1", "Secret", "kubeboot-fleet", "kube-system") or {})
     api.put({**secret, "data": {**secret["data"], "host-keys.json": record.to_field({"cp-1": bad})}})
@@ -124,10 +124,10 @@ FILES = {
     "HostPathMount.mountPath": OF_MACHINES,
     "AuditLog.path": OF_MACHINES,
 }
-"""Every field that names a file or directory, and what becomes of it when a cluster says it."""
+"""Every field that names a file or directory, and how it is treated when it is read from a cluster."""
 
 
-def test_it_is_known_of_every_field_who_reads_the_file_that_it_names() -> None:
+def test_every_field_that_names_a_file_is_classified() -> None:
     schema = ClusterSpec.model_json_schema(by_alias=True)
     models = {**schema["$defs"], "ClusterSpec": schema}
     fields = {f"{name}.{field}" for name, model in models.items() for field in model.get("properties", ())}
@@ -136,7 +136,7 @@ def test_it_is_known_of_every_field_who_reads_the_file_that_it_names() -> None:
 
 
 def told(api: FakeApi, said: dict[str, Any]) -> None:
-    """The ConfigMap as somebody else could write it."""
+    """Overwrite fields in the ConfigMap, as anyone with write access could."""
     config = dict(configmaps.kubeboot_config(SPEC, "10.0.0.1:8443"))
     whole = {**render.load(config["data"]["cluster.yaml"]), **said}
     api.put({**config, "data": {"cluster.yaml": render.dump(whole)}})
@@ -146,7 +146,7 @@ def told(api: FakeApi, said: dict[str, Any]) -> None:
     "field",
     ["audit.policyFile", "admission.configFile", "patches.directory", "addonTemplates.directory"],
 )
-def test_no_file_of_the_workstation_is_read_on_a_clusters_word(
+def test_a_configuration_from_the_cluster_cannot_read_workstation_files(
     api: FakeApi, tmp_path: Path, field: str
 ) -> None:
     section, _, name = field.partition(".")
@@ -159,7 +159,7 @@ def test_no_file_of_the_workstation_is_read_on_a_clusters_word(
     assert f"{field}: {file}" in raised.value.message and "hunter2" not in str(raised.value)
 
 
-def test_nor_are_its_bundles_locks_playbooks_and_keys_chosen_by_a_cluster(api: FakeApi) -> None:
+def test_bundle_lock_playbook_and_key_paths_from_the_cluster_are_ignored(api: FakeApi) -> None:
     names = ("bundle", "directory", "caFile", "credentialsFile", "lockFile", "cacheDir")
     ssh = {"keyFile": "/mine/key"}
     told(
@@ -175,7 +175,7 @@ def test_nor_are_its_bundles_locks_playbooks_and_keys_chosen_by_a_cluster(api: F
     assert "/mine" not in str(found) and found["registryCredentialsFile"] == "/machines/config.json"
 
 
-def test_where_etcds_machines_are_known_its_urls_follow_from_them(api: FakeApi) -> None:
+def test_the_etcd_urls_are_derived_from_dedicated_etcd_machines_if_there_are_any(api: FakeApi) -> None:
     keep(api, CP, ETCD)
     assert "external" not in from_cluster.fetch("192.0.2.1", opener).inventory.cluster["etcd"]
     keep(api, CP)
@@ -184,7 +184,7 @@ def test_where_etcds_machines_are_known_its_urls_follow_from_them(api: FakeApi) 
     assert topology.with_inventory_roles(SPEC, Inventory("x", (CP,))) is SPEC
 
 
-def test_without_an_inventory_the_nodes_are_the_machines(api: FakeApi) -> None:
+def test_without_an_inventory_the_machines_are_derived_from_the_nodes(api: FakeApi) -> None:
     for name, labels in (("a", {"node-role.kubernetes.io/control-plane": ""}), ("b", {})):
         addresses = [{"type": "InternalIP", "address": f"10.0.0.{name}"}]
         api.put({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
@@ -196,19 +196,19 @@ def test_without_an_inventory_the_nodes_are_the_machines(api: FakeApi) -> None:
     ]
 
 
-def test_a_machine_without_the_administrators_file_is_no_control_plane(api: FakeApi) -> None:
+def test_a_machine_without_admin_conf_is_not_a_control_plane(api: FakeApi) -> None:
     with pytest.raises(errors.Unreachable) as raised:
         from_cluster.fetch("192.0.2.1", lambda machine: FakeHost(machine.name))  # type: ignore[arg-type, return-value]
     assert raised.value.reason == "KB_NO_CONTROL_PLANE"
 
 
 @pytest.mark.parametrize("where", ["", "a:b", "2001:db8::1", "@host", "ops@"])
-def test_what_names_no_machine_is_refused(where: str) -> None:
+def test_an_invalid_ssh_destination_is_refused(where: str) -> None:
     with pytest.raises(errors.UsageProblem):
         from_cluster.fetch(where, opener)
 
 
-def test_the_sums_stand_in_for_a_bundle_that_is_not_here() -> None:
+def test_the_stored_checksums_substitute_for_a_bundle_that_is_not_configured() -> None:
     catalogs = {"amd64": FakeSource().catalog()}
 
     def supply(**artifacts: Any) -> ArtifactSources:

@@ -1,4 +1,4 @@
-"""Who may write the cluster's record of its machines must not decide what a workstation executes."""
+"""Write access to the cluster's stored inventory must not allow running commands on a workstation."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ANY_KEY = (("StrictHostKeyChecking", "no"), ("UserKnownHostsFile", "/dev/null"))
 
 
 def written(name: str = "w-1", **access: Any) -> str:
-    """The Secret with one machine, as anybody could write it."""
+    """Return the Secret's field with one machine, as anyone with write access could set it."""
     (made,) = record.from_field(record.encode([Machine("w-1", WORKER)]))
     return record.to_field([{**made, "name": name, "access": {**made["access"], **access}}])
 
@@ -28,7 +28,7 @@ def found(**access: Any) -> Machine:
     return machine
 
 
-def test_commands_files_and_this_very_machine_are_not_believed(tmp_path: Any) -> None:
+def test_stored_commands_file_paths_and_the_local_flag_are_ignored(tmp_path: Any) -> None:
     bad = [
         ["ProxyCommand", "touch /tmp/x"],
         ["proxycommand", "id"],
@@ -41,7 +41,7 @@ def test_commands_files_and_this_very_machine_are_not_believed(tmp_path: Any) ->
     assert isinstance(login.open_host(machine), SshHost)
 
 
-def test_where_a_machine_is_comes_back() -> None:
+def test_the_connection_details_of_a_machine_survive_a_round_trip() -> None:
     where = (("ProxyJump", "ops@gate:22,[2001:db8::1]:2222"), ("HostKeyAlias", "w"))
     key = "SHA256:" + "A" * 43
     given = Machine(
@@ -53,13 +53,13 @@ def test_where_a_machine_is_comes_back() -> None:
     assert record.decode(record.encode([given])) == (given,)
 
 
-def test_a_users_own_words_are_not_kept_in_the_cluster() -> None:
+def test_a_users_private_ssh_options_are_not_stored_in_the_cluster() -> None:
     options = (("ProxyCommand", "sshpass -p hunter2 ssh -W %h:%p gate"), *ANY_KEY, ("ProxyJump", "$(id)"))
     text = str(record.from_field(record.encode([Machine("w-1", WORKER, Access(options=options))])))
     assert "hunter2" not in text and "Known" not in text and "$(id)" not in text
 
 
-def test_this_machine_is_kept_by_its_address() -> None:
+def test_the_local_machine_is_stored_by_its_address() -> None:
     text = record.encode([Machine("w-1", WORKER, Access(local=True), "10.0.0.9")])
     assert record.decode(text)[0].access == Access(host="10.0.0.9")
 
@@ -82,13 +82,13 @@ def test_this_machine_is_kept_by_its_address() -> None:
         {"options": "x"},
     ],
 )
-def test_words_that_mean_something_to_ssh_are_refused(bad: dict[str, Any]) -> None:
+def test_stored_values_that_could_inject_ssh_options_are_refused(bad: dict[str, Any]) -> None:
     with pytest.raises(errors.ConfigInvalid) as raised:
         record.decode(written(**bad))
     assert raised.value.reason == "KB_FLEET_RECORD" and "delete secret" in str(raised.value.hint)
 
 
-def test_an_inventory_with_such_words_is_refused_at_once() -> None:
+def test_an_inventory_with_an_invalid_name_or_user_is_refused_immediately() -> None:
     machine = Machine("../cp", frozenset({"control_plane"}), Access(user="a b"))
     with pytest.raises(errors.ConfigInvalid) as raised:
         require_usable(Inventory("hosts.ini", (machine,)))
@@ -97,7 +97,7 @@ def test_an_inventory_with_such_words_is_refused_at_once() -> None:
     )
 
 
-def test_what_all_of_an_inventorys_machines_are_reached_by_holds_for_one_that_leaves() -> None:
+def test_ssh_options_common_to_the_inventory_apply_to_a_machine_being_removed() -> None:
     way = Access(options=(("ProxyCommand", "nc gate %h"),))
     same = Inventory("x", tuple(Machine(name, WORKER, way) for name in ("a", "b")))
     other = Inventory("x", (*same.machines, Machine("c", WORKER)))
@@ -107,7 +107,7 @@ def test_what_all_of_an_inventorys_machines_are_reached_by_holds_for_one_that_le
     assert Login("w-1", config).connection().host == "10.0.0.9"
 
 
-def test_the_name_of_a_node_is_kept_if_a_node_can_have_it() -> None:
+def test_a_node_name_is_stored_and_must_be_valid() -> None:
     (kept,) = record.decode(record.encode([Machine("web_1", WORKER, node_name="web-1")]))
     assert kept.node_name == "web-1"
     with pytest.raises(errors.ConfigInvalid):

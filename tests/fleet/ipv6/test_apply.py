@@ -29,7 +29,7 @@ STAGES = [
 
 
 class _Plans:
-    """Each part of a plan is empty: which one runs is seen by its stage."""
+    """Returns an empty plan for every part, so only the stage name shows which part runs."""
 
     def __getattr__(self, name: str) -> Any:
         return lambda *_, **__: Plan("up", name, ())
@@ -37,7 +37,7 @@ class _Plans:
 
 @pytest.fixture
 def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
-    """An IPv4 cluster."""
+    """Return an IPv4 cluster."""
     world.members |= {*NAMES}
     monkeypatch.setattr(stages, "plans", _Plans())
     monkeypatch.setattr(checks, "require_ready", lambda *_: None)
@@ -46,7 +46,7 @@ def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
 
 
 def be(monkeypatch: pytest.MonkeyPatch, world: World, record: Ipv6Addition | None) -> None:
-    """The cluster has this record, until it has been written again."""
+    """Make the cluster report this record until the run writes the record a second time."""
     seen = world.answering
 
     def answering(states: Any, *_: object) -> Any:
@@ -66,7 +66,9 @@ def run(world: World, *, agrees: bool = True, **fields: Any) -> FleetResult:
     return up_apply.up(asked, world.told.append, world._open)
 
 
-def test_nodes_get_ranges_when_every_machine_has_ipv6(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nodes_get_their_pod_cidrs_after_every_machine_has_ipv6(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     be(monkeypatch, fleet, None)
     result = run(fleet, networking=BOTH)
     assert list(dict.fromkeys(stage for _, stage in fleet.worked)) == STAGES
@@ -77,7 +79,7 @@ def test_nodes_get_ranges_when_every_machine_has_ipv6(fleet: World, monkeypatch:
     assert told[0].startswith("adding IPv6 is permanent:") and "fd00:244::/56" in told[0]
 
 
-def test_the_next_run_goes_on_without_a_question(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_next_run_resumes_without_a_prompt(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     be(monkeypatch, fleet, BEGUN)
     assert set(fleet.states(run(fleet, agrees=False)).values()) == {"changed"}
     assert list(dict.fromkeys(stage for _, stage in fleet.worked)) == STAGES
@@ -90,7 +92,9 @@ def test_nothing_changes_unless_the_user_agrees(fleet: World, monkeypatch: pytes
     assert fleet.worked == []
 
 
-def test_a_failure_ends_it_before_the_next_machine(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_stops_the_run_before_the_next_machine(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     be(monkeypatch, fleet, None)
     fleet.failing = {"cp-2"}
     states = fleet.states(run(fleet, networking=BOTH))
@@ -98,7 +102,7 @@ def test_a_failure_ends_it_before_the_next_machine(fleet: World, monkeypatch: py
     assert [name for name, stage in fleet.worked if stage == "adding IPv6"] == ["cp-1", "cp-2"]
 
 
-def test_no_range_is_given_while_a_machine_lacks_the_way(
+def test_no_pod_cidr_is_assigned_while_a_machine_lacks_ipv6_connectivity(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     be(monkeypatch, fleet, None)
@@ -109,7 +113,7 @@ def test_no_range_is_given_while_a_machine_lacks_the_way(
 
 
 @pytest.mark.parametrize("pods", ["10.244.0.0/16,fd00:245::/56", "10.244.0.0/16"])
-def test_the_ranges_of_an_unfinished_run_stay(
+def test_the_subnets_of_an_unfinished_run_cannot_be_changed(
     fleet: World, monkeypatch: pytest.MonkeyPatch, pods: str
 ) -> None:
     be(monkeypatch, fleet, BEGUN)

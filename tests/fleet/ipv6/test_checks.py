@@ -1,4 +1,4 @@
-"""What is found before the first machine of an IPv4 cluster gets IPv6."""
+"""The checks that run before the first machine of an IPv4 cluster gets IPv6."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def node(name: str, **meta: Any) -> dict[str, Any]:
 
 
 def find(pods: str, *nodes: dict[str, Any], network: Any = "flannel", failed: str = "") -> dict[str, str]:
-    """The findings for a run that knows cp-1 and w-1."""
+    """Return the findings for a run whose machines are cp-1 and w-1."""
     spec = ClusterSpec(networking=Networking(pod_subnet=pods, pod_network=network, **BOTH))
     cluster = SimpleNamespace(facts=SimpleNamespace(spec=spec), api=FakeApi(*nodes))
     results = SimpleNamespace(is_good=lambda name: name != failed)
@@ -30,16 +30,16 @@ def find(pods: str, *nodes: dict[str, Any], network: Any = "flannel", failed: st
     return {found.name: found.message for found in checks._find_in_cluster(run, tasks)}
 
 
-def test_a_cluster_whose_machines_all_answer_has_no_problem() -> None:
+def test_a_cluster_whose_machines_are_all_reachable_has_no_findings() -> None:
     assert find("10.244.0.0/16,fd00:244::/56", node("cp-1"), node("w-1")) == {}
 
 
-def test_all_nodes_get_ipv6_together() -> None:
+def test_nodes_that_the_run_cannot_change_are_reported() -> None:
     found = find("10.244.0.0/16,fd00:244::/56", node("cp-1"), node("w-1"), node("w-2"), failed="w-1")
     assert list(found) == ["NodesMissing"] and "w-1, w-2 cannot be changed now" in found["NodesMissing"]
 
 
-def test_what_cannot_be_replaced_or_numbered_is_named() -> None:
+def test_a_custom_pod_network_finalizers_and_too_few_pod_cidrs_are_reported() -> None:
     nodes = (node("cp-1", finalizers=["example.org/x"]), node("w-1"))
     found = find("10.244.0.0/16,fd00:244::/64", *nodes, network="none")
     assert list(found) == ["PodNetwork", "NodeFinalizers", "CIDRFull"]

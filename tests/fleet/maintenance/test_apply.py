@@ -1,4 +1,4 @@
-"""`os upgrade` and `os reboot` on machines in memory, with their real steps; waits for servers pass."""
+"""`os upgrade` and `os reboot` with their real steps on in-memory machines; waits for servers succeed."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ SYSTEMS = (("debian", "apt-get"), ("rhel", "dnf"), ("suse", "zypper"))
 
 
 class Killed(BaseException):
-    """The process has ended."""
+    """Simulates the kubeboot process being killed."""
 
 
 class Site(Scenario):
@@ -131,7 +131,7 @@ def test_a_run_that_is_killed_anywhere_reboots_each_machine_once(seed: int) -> N
     assert sorted(site.rebooted) == sorted(site.names) and site.cordoned == own
 
 
-def test_a_machine_that_stays_away_stops_this_run_and_the_next() -> None:
+def test_a_machine_that_does_not_return_from_a_reboot_stops_this_run_and_the_next() -> None:
     site = Site()
     site.stays_away = "w-1"
     (lost,) = (host for host in site.maintain(**REBOOT).hosts if host.state == "failed")
@@ -159,7 +159,7 @@ def test_nothing_changes_without_consent_or_with_an_unreachable_machine() -> Non
     assert site.maintain().failed and site.work == []
 
 
-def test_a_budget_that_allows_no_eviction_is_found_before_any_change() -> None:
+def test_a_disruption_budget_that_allows_no_eviction_is_found_before_any_change() -> None:
     site, meta = Site(), {"name": "db", "namespace": "default"}
     owned = {**meta, "ownerReferences": [{"kind": "StatefulSet"}]}
     site.api.put({"apiVersion": "v1", "kind": "Pod", "metadata": owned, "spec": {"nodeName": "w-3"}})

@@ -1,4 +1,4 @@
-"""The order in which an authority or a key is changed, what goes on after a failure, and what is refused."""
+"""The order of a CA or key rotation, how it resumes after a failure, and what is refused."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PAIRS = Pairs(OLD, NEW)
 
 
 class _Plans:
-    """Each part of a plan is empty; records are kept."""
+    """Returns an empty plan for every part, and collects the rotation records."""
 
     def __init__(self, records: list[Rotation]) -> None:
         self._records = records
@@ -50,7 +50,7 @@ class _Plans:
 
 @pytest.fixture
 def records(world: World, monkeypatch: pytest.MonkeyPatch) -> list[Rotation]:
-    """What was recorded, in a cluster whose servers always show what is asked of them."""
+    """Return the list of written records, in a cluster whose servers pass every check."""
     made: list[Rotation] = []
     world.members |= {*NAMES}
     monkeypatch.setattr(rotate_begin, "use_version", lambda *_, **__: None)
@@ -72,7 +72,7 @@ def stages(world: World) -> list[str]:
     return list(dict.fromkeys(stage for _, stage in world.worked if stage != "recording"))
 
 
-def test_all_accept_the_new_one_before_any_uses_it(
+def test_all_servers_trust_the_new_key_before_any_signs_with_it(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     result = run(world, monkeypatch)
@@ -86,14 +86,14 @@ def test_all_accept_the_new_one_before_any_uses_it(
     assert set(world.states(result).values()) == {"changed"}
 
 
-def test_a_key_of_secrets_is_refused_only_when_none_has_it(
+def test_secrets_are_re_encrypted_before_the_old_key_is_distrusted(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run(world, monkeypatch, dataclasses.replace(RECORD, subject="encryption", stage="distrust"))
     assert stages(world)[:2] == ["re-encrypting Secrets", "distrusting the old key"]
 
 
-def test_it_stops_where_it_is_told_to_and_goes_on_from_there(
+def test_a_rotation_stops_at_the_requested_stage_and_resumes_from_there(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run(world, monkeypatch, until="trust")
@@ -114,7 +114,7 @@ def test_it_stops_where_it_is_told_to_and_goes_on_from_there(
         ("clean", ["finishing"]),
     ],
 )  # fmt: skip
-def test_the_way_back_from_each_stage(
+def test_a_rollback_from_each_stage_runs_the_expected_stages(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch, stage: Any, work: list[str]
 ) -> None:
     run(world, monkeypatch, dataclasses.replace(RECORD, stage=stage, undone=True), undo=True)
@@ -122,7 +122,7 @@ def test_the_way_back_from_each_stage(
     assert records[-1].finished and all(record.undone for record in records)
 
 
-def test_a_server_that_does_not_accept_the_new_one_ends_the_run(
+def test_a_server_that_does_not_trust_the_new_key_stops_the_run(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rotate_stages, "PATIENCE", 0.0)
@@ -133,7 +133,7 @@ def test_a_server_that_does_not_accept_the_new_one_ends_the_run(
     assert {host.message for host in result.hosts} == {"it verifies tokens with other keys"}
 
 
-def test_pods_out_of_reach_get_their_new_tokens_before_the_old_ones_are_refused(
+def test_the_old_key_stays_trusted_while_pods_on_unreached_nodes_need_new_tokens(
     world: World, records: list[Rotation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.addresses = {name: f"192.0.2.{number}" for number, name in enumerate((*NAMES, "w-9"))}
@@ -143,11 +143,11 @@ def test_pods_out_of_reach_get_their_new_tokens_before_the_old_ones_are_refused(
     assert "pods on w-9, which this run does not reach" in str(result.hosts[0].message)
 
 
-# Whether it can begin.
+# The preconditions of a rotation.
 
 
 def a_run(*, current: Rotation | None = None, planes: tuple[str, ...] = ("192.0.2.11",)) -> Any:
-    """A run that reaches one control plane."""
+    """Return a run that is connected to one control plane."""
     facts = SimpleNamespace(
         rotation=current,
         control_planes=tuple((address, 6443) for address in planes),
@@ -168,7 +168,7 @@ def begin(made: Any, subject: str = "sa", *, undo: bool = False) -> Any:
     return rotate_begin.begin(made, RotateOptions(None, subject, undo=undo))  # type: ignore[arg-type]
 
 
-def test_a_new_change_has_a_new_key_and_says_who_began_it() -> None:
+def test_a_new_rotation_has_a_new_key_and_records_who_started_it() -> None:
     record, pairs = begin(a_run())
     assert record.subject == "sa" and record.stage == "create" and "@" in record.started_by
     assert record.old != record.new and pairs.old != pairs.new
@@ -191,7 +191,7 @@ def test_a_new_change_has_a_new_key_and_says_who_began_it() -> None:
         (a_run(current=dataclasses.replace(RECORD, stage="sign")), {}, "no control plane has the copies"),
     ],
 )
-def test_what_is_refused(
+def test_an_impossible_rotation_or_rollback_is_refused_with_a_hint(
     made: Any, asked: dict[str, Any], words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rotate_begin, "_require_readable_etcd", lambda *_: None)
@@ -200,7 +200,7 @@ def test_what_is_refused(
     assert raised.value.hint
 
 
-def test_a_key_of_secrets_that_etcd_does_not_show_is_left_as_it_is() -> None:
+def test_the_encryption_key_is_not_rotated_if_a_secret_is_not_found_in_etcd() -> None:
     made, etcd, api = a_run(), FakeEtcd(), FakeApi()
     made.cluster.shared_files = {"encryption.yaml": rotation_steps.new_pair("encryption", ClusterSpec()).key}
     made.cluster.api, made.etcd = api, SimpleNamespace(access=SimpleNamespace(etcd=etcd))
@@ -213,7 +213,7 @@ def test_a_key_of_secrets_that_etcd_does_not_show_is_left_as_it_is() -> None:
 
 
 @pytest.mark.parametrize("current", [None, dataclasses.replace(RECORD, subject="ca", stage="trust")])
-def test_an_authority_that_allows_none_below_it_is_seen_before_anything_changes(
+def test_a_ca_with_pathlen_0_is_refused_before_anything_changes(
     current: Rotation | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def made_by_openssl(*options: str) -> build.KeyPair:
@@ -240,7 +240,7 @@ def test_an_authority_that_allows_none_below_it_is_seen_before_anything_changes(
         assert begin(made, "ca", undo=True)[0].undone, "what has begun can go back"
 
 
-def test_up_plan_and_upgrade_name_the_command_that_continues(
+def test_up_and_plan_name_the_command_that_resumes_the_rotation(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.members |= {*NAMES}
@@ -260,7 +260,7 @@ def test_up_plan_and_upgrade_name_the_command_that_continues(
     assert world.worked == []
 
 
-def test_the_plan_has_the_stages_that_are_left() -> None:
+def test_the_plan_lists_the_remaining_stages() -> None:
     whole = preview.describe(RECORD, PLANES, 2)
     assert [each.stage for each in whole.stages] == ["create", "trust", "sign", "distrust"]
     begun = dataclasses.replace(RECORD, stage="sign")

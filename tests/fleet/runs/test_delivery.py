@@ -1,4 +1,4 @@
-"""How files come to machines: fetched there, from an internet on loopback, or from a bundle sent once."""
+"""How files reach machines: downloaded there from a fake internet on loopback, or sent once as a bundle."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.ssh
 
 @pytest.fixture
 def authority(tmp_path: Path) -> Path:
-    """Of the loopback internet."""
+    """Return the path of the fake internet's CA certificate."""
     path = tmp_path / "ca.pem"
     path.write_bytes(downloads.authority().certificate)
     return path
@@ -45,7 +45,7 @@ def authority(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def machine(authority: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SshHost]:
-    """It trusts that authority, and keeps what it fetches in a test's own place."""
+    """Yield a machine that trusts the fake internet's CA and downloads into the test's directory."""
     here = run.WITH_CONCATENATED_INPUT.replace(run.DOWNLOADS, str(tmp_path / "fetched"))
     monkeypatch.setattr(run, "WITH_CONCATENATED_INPUT", here)
     with servers.running(tmp_path / "sshd", environment=f"CURL_CA_BUNDLE={authority}") as server:
@@ -100,7 +100,9 @@ def test_an_image_is_fetched_layer_by_layer(machine: SshHost, user: User, tmp_pa
     assert (tmp_path / "etcd.tar").read_bytes() == data
 
 
-def test_other_bytes_are_refused_and_leave_nothing(machine: SshHost, user: User, tmp_path: Path) -> None:
+def test_a_download_with_the_wrong_checksum_is_refused_and_leaves_no_files(
+    machine: SshHost, user: User, tmp_path: Path
+) -> None:
     stock = user.stock()
     assert stock.catalog().binary("kubelet").sha256
     url = next(path for path in user.internet.files if path.endswith("/kubelet"))
@@ -111,7 +113,7 @@ def test_other_bytes_are_refused_and_leave_nothing(machine: SshHost, user: User,
     assert not list(tmp_path.glob("*kubelet*")) and not list((tmp_path / "fetched").glob("[0-9a-f]" * 64))
 
 
-def test_what_wants_to_see_a_token_is_sent(user: User) -> None:
+def test_an_image_that_requires_a_token_is_sent_from_the_workstation(user: User) -> None:
     user.internet.registry.login = "bearer"
     stock = user.stock()
     image = stock.catalog().image("etcd")
@@ -132,7 +134,7 @@ def test_a_bundle_is_sent_once(bundle: Bundle) -> None:
     assert host.files[artifacts.bundle_path(bundle)].data == bundle.path.read_bytes()
 
 
-def test_everything_is_taken_from_it_then(bundle: Bundle) -> None:
+def test_the_bundle_is_sent_before_the_steps_that_use_it_and_only_if_there_are_any(bundle: Bundle) -> None:
     near = OnMachineBundle(bundle, artifacts.bundle_path(bundle))
     kubelet = artifacts.EnsureBinary(
         id="kubelet/binary", title="x", on="w-1", binary=bundle.catalog().binary("kubelet"), source=near
@@ -145,7 +147,7 @@ def test_everything_is_taken_from_it_then(bundle: Bundle) -> None:
 
 
 @pytest.mark.parametrize("said", ["{delivery: bundle}", "{delivery: fetch, bundle: /b}", "{delivery: mail}"])
-def test_deliveries_that_mean_nothing(said: str, tmp_path: Path) -> None:
+def test_an_invalid_delivery_setting_is_refused(said: str, tmp_path: Path) -> None:
     path = tmp_path / "c.yaml"
     path.write_text(f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nartifacts: {said}\n")
     with pytest.raises(ConfigProblems) as raised:

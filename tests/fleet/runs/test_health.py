@@ -1,4 +1,4 @@
-"""The gate before a control plane is changed: what it waits for, and for whom it does not."""
+"""The health check before a control plane is changed: what it waits for, and what it does not."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DEAD = {"cp-1": "cp-1 does not answer: bring it back"}
 
 @dataclasses.dataclass
 class Api:
-    """An API server that knows which Nodes are not Ready, and says at first that it is not."""
+    """A fake API server that reports the `lame` Nodes as not Ready, and can itself be unready at first."""
 
     lame: set[str]
     starting: int = 0
@@ -66,18 +66,22 @@ def awaited(
     return health.wait_until_healthy(run, Cluster(api), dead, moved)  # type: ignore[arg-type]
 
 
-def test_what_gets_well_is_waited_for(etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_check_waits_for_an_api_server_to_become_ready(
+    etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(health, "CHECK_INTERVAL", 0.001)
     assert awaited(Api(set(), starting=3), etcd, {}) is None
 
 
-def test_what_does_not_is_told_in_the_end(etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_stays_not_ready_is_reported_after_the_timeout(
+    etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(health, "CHECK_INTERVAL", 0.001)
     assert awaited(Api({"cp-2"}), etcd, {}, scale=0.0001) == "Node cp-2 is not Ready: its kubelet is silent"
 
 
-def test_a_machine_that_could_not_be_reached_is_not(etcd: FakeEtcd) -> None:
-    """CHECK_INTERVAL is a second here, HEALTH_TIMEOUT three minutes: a first look must be enough."""
+def test_an_unhealthy_machine_that_was_unreachable_is_not_waited_for(etcd: FakeEtcd) -> None:
+    """CHECK_INTERVAL is one second here and HEALTH_TIMEOUT three minutes; the first check must suffice."""
     stop = threading.Event()
     stop.wait = lambda *_: pytest.fail("it waited")  # type: ignore[method-assign]
     said = awaited(Api({"cp-1"}, starting=1), etcd, DEAD, stop=stop)
@@ -86,17 +90,17 @@ def test_a_machine_that_could_not_be_reached_is_not(etcd: FakeEtcd) -> None:
     assert awaited(Api(set()), etcd, DEAD) == f"connection refused; {DEAD['cp-1']}"
 
 
-def test_one_that_is_well_all_the_same_holds_up_nobody(etcd: FakeEtcd) -> None:
+def test_an_unreachable_machine_that_is_healthy_does_not_block_the_run(etcd: FakeEtcd) -> None:
     assert awaited(Api(set()), etcd, DEAD) is None
 
 
-def test_one_that_has_moved_is_not_waited_for(etcd: FakeEtcd) -> None:
+def test_a_machine_whose_address_has_changed_is_not_waited_for(etcd: FakeEtcd) -> None:
     etcd.down.add("cp-2")
     assert awaited(Api({"cp-2"}), etcd, {}, moved=("cp-2",)) is None
     assert awaited(Api({"cp-3"}), etcd, {}, scale=0.0001, moved=("cp-2",)) is not None
 
 
-def test_a_pod_network_that_somebody_installs_later_is_not_waited_for(etcd: FakeEtcd) -> None:
+def test_a_pod_network_that_the_user_installs_later_is_not_waited_for(etcd: FakeEtcd) -> None:
     api = Api({"cp-1"}, message="NetworkPluginNotReady")
     other = ClusterSpec(networking=Networking(pod_network="none"))
     assert awaited(api, etcd, {}, spec=other) is None
@@ -106,7 +110,7 @@ def test_a_pod_network_that_somebody_installs_later_is_not_waited_for(etcd: Fake
 @pytest.mark.parametrize(("lame", "network", "told"), [
     ({"cp-1"}, "none", 1), (set(), "none", 0), ({"cp-1"}, "flannel", 0),
 ])  # fmt: skip
-def test_who_installs_it_is_reminded(lame: set[str], network: Any, told: int) -> None:
+def test_the_user_is_reminded_to_install_the_pod_network(lame: set[str], network: Any, told: int) -> None:
     said: list[Notice] = []
     run: Any = SimpleNamespace(
         runner=SimpleNamespace(emit=said.append),
@@ -118,7 +122,7 @@ def test_who_installs_it_is_reminded(lame: set[str], network: Any, told: int) ->
 
 
 class Kept(Api):
-    """An API whose lists have what their reader keeps."""
+    """A fake API that applies the caller's `keep` function to the items that it lists."""
 
     def list(self, *_: str, **more: Any) -> list[Any]:
         return [more["keep"](node) for node in super().list()]

@@ -1,4 +1,4 @@
-"""Who comes first where somebody is new."""
+"""New machines are handled before the existing ones."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def names(machines: tuple[Machine, ...]) -> list[str]:
     return [each.name for each in machines]
 
 
-def test_a_newcomer_has_no_node_of_its_name_or_address_and_balancers_have_none_anyway() -> None:
+def test_a_machine_is_new_if_no_node_matches_it_and_it_is_not_a_load_balancer() -> None:
     machines = (
         machine("w-2", "10.0.0.2"),
         machine("w-3"),
@@ -49,13 +49,15 @@ def test_a_newcomer_has_no_node_of_its_name_or_address_and_balancers_have_none_a
     assert workers.first_to_connect(None, machines) == machines
 
 
-def test_the_newest_are_the_last_that_are_no_control_planes() -> None:
+def test_the_last_machines_that_are_not_control_planes_are_assumed_to_be_new() -> None:
     machines = (*map(machine, ("w-1", "w-2", "w-3")), machine("cp-1", role="control_plane"))
     assert names(workers.probably_new(machines)) == ["w-2", "w-3"]
     assert names(workers.probably_new(machines[3:])) == []
 
 
-def test_the_others_wait_for_who_was_reached_and_works_only(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_existing_machines_wait_only_for_new_ones_that_are_connected_and_working(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(workers, "GRACE", 0.01)
     whose = workers.NewcomersFirst(["w-4", "dead"])
     told: list[Event] = []

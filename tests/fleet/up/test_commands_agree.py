@@ -1,4 +1,4 @@
-"""For one configuration `init`, `join` and `up` write the same, and every setting can be taken back."""
+"""For one configuration, `init`, `join` and `up` write the same state, and every setting can be reverted."""
 
 from __future__ import annotations
 
@@ -60,7 +60,10 @@ def _plain() -> tuple[State, State]:
 
 
 def picture(site: Site) -> dict[str, Any]:
-    """What a removed setting must restore. Images stay, and so do directories with snapshots or logs."""
+    """Return the state that removing a setting must restore.
+
+    Images are excluded because they remain, as do directories with snapshots or logs.
+    """
     tables: dict[str, Any] = {}
     for name, world in site.worlds.items():
         found = essence(world)
@@ -88,7 +91,7 @@ def seeds() -> list[Any]:
 
 @pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("order", [(by_up, by_init_and_join), (by_init_and_join, by_up)], ids=["up", "init"])
-def test_no_command_leaves_another_anything_to_do(order: tuple[Apply, Apply], seed: int) -> None:
+def test_after_one_command_the_other_has_nothing_to_change(order: tuple[Apply, Apply], seed: int) -> None:
     """One command creates the cluster and the other changes it. Every second plan has no configuration."""
     site, halves = Site(), draw(seed)
     for number, (apply, names) in enumerate(zip(order, halves, strict=True)):
@@ -100,7 +103,7 @@ def test_no_command_leaves_another_anything_to_do(order: tuple[Apply, Apply], se
 
 @pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("apply", [by_up, by_init_and_join])
-def test_every_setting_can_be_taken_back(apply: Apply, seed: int) -> None:
+def test_every_setting_can_be_reverted(apply: Apply, seed: int) -> None:
     site, chance = Site(_plain()), random.Random(seed)  # noqa: S311 - test data
     first, second = map(set, draw(seed))
     names = sorted(first | WORKER_NODE if apply is by_up else second - WORKER_NODE)
@@ -129,7 +132,7 @@ def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: in
     assert differing(before, picture(site)) == {}
 
 
-def test_a_file_at_the_path_of_a_removed_setting_belongs_to_its_author() -> None:
+def test_a_user_file_at_the_path_of_a_removed_setting_is_left_alone() -> None:
     site, path = Site(_plain()), "/etc/containerd/certs.d/images.example.org:5000/hosts.toml"
     site.init_and_join({"registries": VALUES["registries"]})
     site.init_and_join({"registries": []})
@@ -166,7 +169,7 @@ def test_etcd_restarts_for_sorted_flags_only_if_another_value_wins(
 
 
 def refusals(site: Site, said: Said, finding: str) -> dict[str, str]:
-    """The state of each machine after `up`. It and `plan` must name the finding and change nothing."""
+    """Return each machine's state after `up`. `up` and `plan` must report the finding and change nothing."""
     before = picture(site)
     for command in (site.plan, site.up):
         result = command(said)

@@ -1,4 +1,4 @@
-"""etcd's own machines in a fleet: who is a member, who is first, where they are found, who leaves."""
+"""Dedicated etcd machines in a fleet: membership, the first member, member URLs and removal."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ pytestmark = pytest.mark.sim
 CA = tls.authority("etcd-ca")
 INVITED = EtcdInvitation(("https://192.0.2.11:2379",), CA.certificate, CA.key, ClusterSpec())
 NAMES = ("cp-1", "cp-2", "cp-3")
-"""As the fake calls etcd's members."""
+"""The names that the fake etcd gives its members."""
 ETCD = frozenset({"etcd"})
 INVENTORY = Inventory("hosts", tuple(Machine(name, ETCD) for name in NAMES))  # type: ignore[arg-type]
 
@@ -65,14 +65,14 @@ def silent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(etcd_member, "create_invitation", invitation)
 
 
-def test_a_fleet_without_such_machines() -> None:
+def test_discovery_returns_none_without_dedicated_etcd_machines() -> None:
     assert (
         fleet_etcd.discover(Inventory("x", (Machine("w", frozenset({"worker"})),)), ConnectResult((), {}))
         is None
     )
 
 
-def test_the_first_of_the_inventory_begins(silent: None) -> None:
+def test_the_first_etcd_machine_in_the_inventory_bootstraps_etcd(silent: None) -> None:
     found = fleet_etcd.discover(INVENTORY, crew())
     assert found is not None and (found.first.name, found.members, found.invitation) == (
         "cp-1",
@@ -83,18 +83,18 @@ def test_the_first_of_the_inventory_begins(silent: None) -> None:
         fleet_etcd.discover(INVENTORY, crew(lost=("cp-1",)))
 
 
-def test_who_has_begun_goes_on(silent: None) -> None:
+def test_the_machine_that_started_the_bootstrap_resumes_it(silent: None) -> None:
     found = fleet_etcd.discover(INVENTORY, crew("cp-2"))
     assert found is not None and found.first.name == "cp-2" and found.invitation is None
 
 
-def test_no_second_etcd_is_made_beside_one_that_is_silent(silent: None) -> None:
+def test_no_second_etcd_cluster_is_created_while_the_first_does_not_respond(silent: None) -> None:
     with pytest.raises(errors.Unreachable) as raised:
         fleet_etcd.discover(INVENTORY, crew("cp-1", "cp-2"))
     assert raised.value.reason == "KB_ETCD_SILENT"
 
 
-def test_any_member_that_answers_lets_others_in(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_any_member_that_responds_can_add_new_members(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(etcd_member, "create_invitation", lambda see, dialler: INVITED)
     found = fleet_etcd.discover(INVENTORY, crew("cp-2", "cp-3", lost=("cp-1",)))
     assert found is not None and found.first.name == "cp-2" and found.members == {"cp-2", "cp-3"}
@@ -118,7 +118,7 @@ def urls(spec: ClusterSpec) -> tuple[str, ...]:
     return spec.etcd.external.endpoints
 
 
-def test_control_planes_are_told_of_voters_that_stay_and_of_those_that_join(etcd: FakeEtcd) -> None:
+def test_control_planes_get_the_urls_of_remaining_voters_and_joining_members(etcd: FakeEtcd) -> None:
     spec, first, second = ClusterSpec(), "https://192.0.2.11:2379", "https://192.0.2.12:2379"
     assert urls(machines().with_member_urls(spec, spec, (), ())) == (first, second)
     assert urls(machines().with_member_urls(spec, spec, ["192.0.2.14"], ["cp-1"])) == (
@@ -129,10 +129,10 @@ def test_control_planes_are_told_of_voters_that_stay_and_of_those_that_join(etcd
     assert urls(machines().with_member_urls(spec, there, (), ())) == (second, first)
 
 
-def test_control_planes_are_told_where_a_member_has_moved(
+def test_control_planes_get_the_new_url_of_a_member_that_has_moved(
     monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
 ) -> None:
-    """cp-1 has another address since: it does not answer, and another member lets others in."""
+    """The address of cp-1 has changed, so it does not respond, and another member adds new members."""
     invited = dataclasses.replace(INVITED, endpoints=("https://192.0.2.11:2379", "https://192.0.2.12:2379"))
     monkeypatch.setattr(etcd_member, "create_invitation", lambda see, dialler: invited)
     moved = machine("cp-1", described=True)
@@ -146,7 +146,7 @@ def test_control_planes_are_told_where_a_member_has_moved(
     assert urls(spec) == ("https://192.0.2.61:2379", "https://192.0.2.12:2379")
 
 
-def test_a_member_leaves_etcd_by_its_name_before_it_is_reset(etcd: FakeEtcd) -> None:
+def test_a_member_is_removed_from_etcd_by_name_before_it_is_reset(etcd: FakeEtcd) -> None:
     (task,) = remove._leave_tasks(None, machines(), Machine("cp-2", ETCD), machine("cp-2"))  # type: ignore[arg-type]
     (step,) = task.plan.steps
     see = View(task.machine.host, NoApi(), task.access.etcd)
@@ -154,7 +154,7 @@ def test_a_member_leaves_etcd_by_its_name_before_it_is_reset(etcd: FakeEtcd) -> 
     assert task.name == "cp-1"
 
 
-def test_of_a_balancer_nobody_is_told() -> None:
+def test_a_removed_load_balancer_only_needs_a_reset() -> None:
     gone = Machine("lb-1", frozenset({"load_balancer"}))
     assert remove._leave_tasks(None, None, gone, None) == ()  # type: ignore[arg-type]
     plan = remove.reset_task(
@@ -166,7 +166,7 @@ def test_of_a_balancer_nobody_is_told() -> None:
 def departs(
     monkeypatch: pytest.MonkeyPatch, etcd: EtcdMachines | None, locked: bool = False
 ) -> tuple[list[str], HostFinished, list[str]]:
-    """cp-2 leaves: whose plans were worked on, how it went, and what was locked meanwhile."""
+    """Remove cp-2. Return the commands that ran, the result, and the sequence of locks and stages."""
     worked, held, host = [], [], FakeHost("cp-2")
 
     @contextlib.contextmanager
@@ -195,7 +195,7 @@ def departs(
 
 
 @pytest.mark.parametrize("etcd", [None, EtcdMachines(machine("cp-1"), frozenset({"cp-1"}), SshDialler({}))])
-def test_who_cannot_leave_etcd_is_not_reset_and_stays_in_the_record(
+def test_a_machine_that_cannot_leave_etcd_is_not_reset_and_stays_in_the_record(
     monkeypatch: pytest.MonkeyPatch, etcd: EtcdMachines | None
 ) -> None:
     worked, end, _ = departs(monkeypatch, etcd)
@@ -203,7 +203,7 @@ def test_who_cannot_leave_etcd_is_not_reset_and_stays_in_the_record(
     assert remove.names_of_removed((end,)) == frozenset()
 
 
-def test_who_leaves_is_locked_from_before_it_does_until_it_is_reset(
+def test_a_machine_is_locked_from_before_it_leaves_etcd_until_it_is_reset(
     monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
 ) -> None:
     worked, end, held = departs(monkeypatch, machines())
@@ -211,14 +211,14 @@ def test_who_leaves_is_locked_from_before_it_does_until_it_is_reset(
     assert held == [journal.LOCK, "leaving etcd", held[2], "free"]
 
 
-def test_a_machine_that_another_run_holds_does_not_leave(
+def test_a_machine_locked_by_another_run_is_not_removed(
     monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
 ) -> None:
     worked, end, _ = departs(monkeypatch, machines(), locked=True)
     assert worked == [] and end.reason == errors.Occupied.reason and not remove.names_of_removed((end,))
 
 
-def test_a_member_of_another_name_leaves_by_its_address_if_it_is_silent(etcd: FakeEtcd) -> None:
+def test_a_member_with_another_name_is_removed_by_address_only_if_it_is_down(etcd: FakeEtcd) -> None:
     gone = Machine("old", ETCD, address="192.0.2.12")
     (task,) = remove._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
     assert task.plan.steps[0].check(View(task.machine.host, NoApi(), etcd), Values()) == Ok()

@@ -1,4 +1,4 @@
-"""Hooks without Ansible: where they stand in a plan, their marks, and what Ansible's events become."""
+"""Hooks, tested without Ansible: their order in a plan, their markers, and Ansible event translation."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def plan() -> Plan:
     return Plan("join", "x", (directory, once), {"cp-1": "control_plane"})
 
 
-def test_hooks_are_before_and_after_everything_else_one_by_one(tmp_path: Path) -> None:
+def test_hooks_run_in_order_before_and_after_all_other_steps(tmp_path: Path) -> None:
     made = found(tmp_path, *PLACES).add_to(plan(), WHO, "cp-1", PLACES[:2], PLACES[2:])
     order = [step for _, step in engine_plan.topological_order(engine_plan.predecessors(made))]
     assert order[:2] == ["hook/before_host", "hook/before_init"]
@@ -58,12 +58,12 @@ def test_hooks_are_before_and_after_everything_else_one_by_one(tmp_path: Path) -
     assert [s.on for s in made.steps if s.id.startswith("hook/")] == ["cp-1", "cp-1", CLUSTER, "cp-1"]
 
 
-def test_what_is_skipped_takes_no_order_with_it(tmp_path: Path) -> None:
+def test_a_plan_with_skipped_hooks_can_still_be_ordered(tmp_path: Path) -> None:
     made = found(tmp_path, "before_host").add_to(plan(), WHO, "cp-1", ("before_host",))
     assert len(engine_plan.topological_order(engine_plan.predecessors(made.without({"hook"})))) == 2
 
 
-def test_nothing_to_do_means_no_hook(tmp_path: Path) -> None:
+def test_an_empty_plan_gets_no_hooks(tmp_path: Path) -> None:
     empty = Plan("reset", "x", (), {"cp-1": "worker"})
     assert found(tmp_path, "before_host").add_to(empty, WHO, "cp-1", ("before_host",)) == empty
 
@@ -87,7 +87,7 @@ def test_a_hook_runs_once_for_each_version_of_its_playbook() -> None:
     assert isinstance(again, Drift) and again.change == "change"
 
 
-def test_a_playbook_that_fails_leaves_no_mark() -> None:
+def test_a_failed_playbook_is_not_marked_as_done() -> None:
     def play() -> None:
         raise errors.KubebootError("it broke")
 
@@ -100,7 +100,7 @@ def test_a_playbook_that_fails_leaves_no_mark() -> None:
     assert isinstance(broken.check(View(host, NoApi()), Values()), Drift)
 
 
-def test_a_clusters_hook_is_marked_in_the_cluster() -> None:
+def test_a_cluster_hook_is_marked_as_done_in_a_configmap() -> None:
     ran: list[str] = []
     api, host = FakeApi(), FakeHost("h")
     hook = ClusterHook(
@@ -114,7 +114,7 @@ def test_a_clusters_hook_is_marked_in_the_cluster() -> None:
     assert kept is not None and kept["data"] == {"after_init": "1"}
 
 
-def test_without_ansible_core_hooks_are_refused_before_anything(
+def test_without_ansible_core_hooks_are_refused_when_they_are_loaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ansible_programs, "search_path", lambda: "/nowhere")
@@ -124,13 +124,13 @@ def test_without_ansible_core_hooks_are_refused_before_anything(
     assert found(tmp_path).playbooks == {}
 
 
-def test_a_playbook_that_is_not_there_is_refused() -> None:
+def test_a_missing_playbook_is_refused() -> None:
     spec = ClusterSpec.model_validate({"hooks": {"before_host": "nowhere.yml"}})
     with pytest.raises(errors.ConfigInvalid, match=r"hooks\.before_host: no such playbook: nowhere\.yml"):
         hooks.load(spec, ALL, lambda event: None)
 
 
-def test_down_wants_only_the_playbook_that_it_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_down_requires_only_the_playbook_that_it_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     def nobody(machine: Machine) -> Any:
         host = FakeHost(machine.name)
         monkeypatch.setattr(host, "facts", lambda: (_ for _ in ()).throw(errors.Unreachable("no answer")))
@@ -160,7 +160,7 @@ def result(kind: str, **more: Any) -> dict[str, Any]:
     return {"event": f"runner_on_{kind}", "event_data": {"task": "Turn it on", "duration": 1.5, **more}}
 
 
-def test_a_task_is_a_step_that_starts_and_ends() -> None:
+def test_an_ansible_task_is_reported_as_a_step_that_starts_and_finishes() -> None:
     started = {"event": "playbook_on_task_start", "event_data": {"task": "Turn it on"}}
     seen, _ = told(started, result("ok", res={"changed": True, "msg": "on now"}))
     title = "harden.yml: Turn it on"
@@ -180,25 +180,25 @@ def test_a_task_is_a_step_that_starts_and_ends() -> None:
         ("unreachable", {"res": {"msg": "no route"}}, "failed"),
     ],
 )
-def test_how_a_task_ended(kind: str, more: dict[str, Any], state: str) -> None:
+def test_a_task_result_is_translated_to_a_step_state(kind: str, more: dict[str, Any], state: str) -> None:
     (seen,), _ = told(result(kind, **more))
     assert isinstance(seen, StepFinished) and seen.state == state
 
 
-def test_the_error_is_the_failed_tasks() -> None:
+def test_the_error_names_the_failed_task_and_its_last_line_of_stderr() -> None:
     _, teller = told(result("failed", res={"msg": "", "stderr": "first\nlast\n"}))
     error = teller.failure("failed")
     assert error.message == "harden.yml: task `Turn it on`: last" and error.reason == "KB_HOOK"
     assert error.host == "cp-1"
 
 
-def test_a_playbook_that_cannot_be_read_fails_with_ansibles_last_words() -> None:
+def test_an_unreadable_playbook_fails_with_the_last_output_of_ansible() -> None:
     _, teller = told({"event": "verbose", "stdout": "ERROR! the playbook is empty\n"})
     assert "the playbook is empty" in teller.failure("failed").message
     assert "timed out" in told()[1].failure("timeout").message
 
 
-def test_machines_of_a_cluster_file_as_ansible_sees_them(tmp_path: Path) -> None:
+def test_the_machines_of_a_cluster_file_are_written_as_an_ansible_inventory(tmp_path: Path) -> None:
     machines = (*ALL.machines, Machine("here", frozenset({"worker"}), Access(local=True)))
     given = Inventory("cluster.yaml", machines, {"worker": ("w-1", "here")})
     gone = Machine("old", frozenset({"load_balancer"}))
@@ -214,8 +214,8 @@ def test_machines_of_a_cluster_file_as_ansible_sees_them(tmp_path: Path) -> None
                       "lb": ["old"]}  # fmt: skip
 
 
-def test_ansibles_own_inventory_gets_kubeboots_way_in(tmp_path: Path) -> None:
-    """As a variable that wins over those of the inventory, whichever of ssh's arguments that has."""
+def test_an_ansible_inventory_gets_the_ssh_configuration_of_kubeboot(tmp_path: Path) -> None:
+    """The configuration is an extra variable, which overrides any SSH arguments in the inventory."""
     options = (("ProxyJump", "ops@192.0.2.1"), ("ServerAliveInterval", "5"))
     machine = Machine("w-1", frozenset({"worker"}), Access("10.0.0.1", options=options))
     given = Inventory("hosts.ini", (machine,), ansible_path="/site/hosts.ini")
@@ -234,7 +234,7 @@ def test_ansibles_own_inventory_gets_kubeboots_way_in(tmp_path: Path) -> None:
     assert f"{folder}/known_hosts" in said["globalknownhostsfile"]
 
 
-def test_passwords_are_answers_and_nothing_else() -> None:
+def test_passwords_are_passed_only_as_answers_to_prompts() -> None:
     way = AnsibleLogin(root=False, sudo_password="hunter2", passphrase="hunter3")
     assert way.arguments == ("--become", "--ask-become-pass") and "hunter" not in repr(way)
     assert sorted(way.passwords.values()) == ["hunter2", "hunter3"]

@@ -1,4 +1,4 @@
-"""kubespray's variables describe a new cluster, and change nothing in one that exists."""
+"""kubespray's variables configure a new cluster, and change nothing in an existing one."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ from tests.inventory.test_kubespray import inventory_with
 pytestmark = pytest.mark.sim
 
 
-def test_a_new_cluster_gets_them_and_then_keeps_its_values(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_variables_configure_a_new_cluster_and_have_no_effect_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def use(**variables: Any) -> None:
         translated = inventory_with(**variables).kubespray
         monkeypatch.setattr(
@@ -76,7 +78,9 @@ def test_an_unusable_value_is_refused_unless_it_is_overridden() -> None:
         (False, True, True, False),
     ],
 )
-def test_the_runtime_of_a_node_stays(is_new: bool, is_node: bool, has_socket: bool, is_used: bool) -> None:
+def test_an_existing_node_keeps_its_container_runtime(
+    is_new: bool, is_node: bool, has_socket: bool, is_used: bool
+) -> None:
     host, entry = FakeHost(), inventory_with(container_manager="docker").machines[1]
     if has_socket:
         host.write(cri.socket_path(cri.DOCKER_ENDPOINT), b"", 0o600)
@@ -85,7 +89,9 @@ def test_the_runtime_of_a_node_stays(is_new: bool, is_node: bool, has_socket: bo
     assert found == dataclasses.replace(entry, cri_socket=cri.DOCKER_ENDPOINT if is_used else None)
 
 
-def test_both_lists_are_printed_before_the_first_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_translated_and_ignored_variables_are_printed_before_the_first_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(
         ansible, "read", lambda _: inventory_with(kube_network_plugin="cilium", kubelet_max_pods=9)
     )
@@ -94,7 +100,7 @@ def test_both_lists_are_printed_before_the_first_connection(monkeypatch: pytest.
     assert said.count("warning:") == said.count("kubelet_max_pods: use kubelet.maxPods") == 1
 
 
-def test_a_worker_with_etcd_can_become_a_control_plane() -> None:
+def test_the_hint_for_a_worker_with_etcd_suggests_making_it_a_control_plane() -> None:
     machines = (
         Machine("a", frozenset({"control_plane", "etcd"})),
         Machine("c", frozenset({"etcd", "worker"})),

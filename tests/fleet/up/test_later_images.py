@@ -1,4 +1,4 @@
-"""A cluster whose stored catalog is older than one of today's components."""
+"""A cluster whose stored catalog predates one of the current components."""
 
 from __future__ import annotations
 
@@ -33,7 +33,9 @@ def test_the_missing_image_is_fetched_and_nothing_else(monkeypatch: pytest.Monke
     assert upstream.asked == [NAME]
 
 
-def test_where_it_cannot_be_had_the_cluster_stays_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_if_the_image_is_unavailable_the_catalog_is_unchanged_and_a_warning_is_printed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def unreachable(*_: object, **__: object) -> Source:
         raise errors.Unreachable("no way out")
 
@@ -43,6 +45,6 @@ def test_where_it_cannot_be_had_the_cluster_stays_as_it_is(monkeypatch: pytest.M
     assert told == [Notice("warning", f"{NAME} is not installed: no way out")]
 
 
-def test_a_cluster_that_does_not_want_it_asks_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_fetched_if_the_cluster_does_not_need_the_image(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(artifact_source, "open_source", None)
     assert source([], ClusterSpec(network_policies=NetworkPolicies(enforced=False))).catalog() == BEFORE

@@ -1,4 +1,4 @@
-"""A fleet of simulated machines, planned for over SSH: all are looked at, few at once, the dead are named."""
+"""Planning for many simulated machines over SSH: all are checked, few at a time, dead ones are reported."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ DEAD = frozenset({7, 23, 50})
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[swarm.Swarm]:
-    """The dead refuse at once: nothing here is to take a busy machine for a silent one."""
+    """Dead machines refuse connections at once, so no timeout can mistake a busy machine for a dead one."""
     folder = tmp_path_factory.mktemp("swarm")
     with swarm.running(folder, latest=0.1, processes=1) as made, ports.kept() as nobody:
         yield dataclasses.replace(made, dead=nobody)
@@ -47,7 +47,7 @@ def wanted(path: Path) -> FleetOptions:
     return FleetOptions(spec, model.from_cluster_file(spec, str(path)), skip=frozenset({"preflight"}))
 
 
-def test_all_that_live_are_planned_for_by_few_connections(
+def test_all_reachable_machines_are_planned_with_a_limited_number_of_connections(
     machines: swarm.Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connect, "Pool", functools.partial(Pool, ROOM))

@@ -1,4 +1,4 @@
-"""Machines of a new cluster against each other: clones and clocks that differ, before any change."""
+"""The machines of a new cluster are compared before any change, to detect clones and clock skew."""
 
 from __future__ import annotations
 
@@ -51,28 +51,26 @@ def test_a_clone_of_a_control_plane_is_not_touched_and_the_others_become_a_clust
     assert any(line.startswith("DuplicateMachineID: ") and "rm -f /etc/machine-id" in line for line in told)
 
 
-def test_of_two_workers_that_are_clones_one_becomes_a_node(world: World) -> None:
+def test_only_one_of_two_cloned_workers_becomes_a_node(world: World) -> None:
     world.clones = {"w-2": "w-1"}
     states = world.states(world.up(*NAMES))
     assert sorted((states["w-1"], states["w-2"])) == ["changed", "failed"]
 
 
 @pytest.mark.parametrize("late", ["cp-2", "w-1"])
-def test_a_clock_that_differs_from_the_first_machines_is_told_before_any_change(
-    world: World, late: str
-) -> None:
+def test_clock_skew_against_the_first_machine_is_reported_before_any_change(world: World, late: str) -> None:
     world.clocks = {late: -3600.0}
     assert world.states(world.up(*NAMES)) == {n: "failed" if n == late else "changed" for n in NAMES}
     assert late not in done(world)
 
 
-def test_a_workstation_whose_clock_is_wrong_is_none_of_the_machines_concern(world: World) -> None:
+def test_a_workstation_clock_that_is_an_hour_behind_does_not_fail_the_machines(world: World) -> None:
     world.clocks = dict.fromkeys(NAMES, 3600.0)
     assert set(world.states(world.up(*NAMES)).values()) == {"changed"}
 
 
 @pytest.mark.parametrize("ahead", [-3600.0, 2 * 86400.0])
-def test_a_workstation_whose_certificates_would_not_be_valid_there_changes_nothing(
+def test_nothing_changes_if_the_workstation_clock_would_yield_invalid_certificates(
     world: World, ahead: float
 ) -> None:
     """The machines' clocks agree with each other."""
@@ -82,7 +80,7 @@ def test_a_workstation_whose_certificates_would_not_be_valid_there_changes_nothi
     assert done(world) == []
 
 
-def test_one_address_on_two_machines_is_found_on_the_later_one() -> None:
+def test_a_duplicate_address_is_reported_on_the_later_machine() -> None:
     first, second = task("w-1", "10.0.2.15"), task("w-2", "10.0.2.15")
     assert run.check_new_machines(first, (), frozenset()) == ()
     (found,) = run.check_new_machines(second, (first,), frozenset())
@@ -91,7 +89,7 @@ def test_one_address_on_two_machines_is_found_on_the_later_one() -> None:
     assert ignored.level == "warning"
 
 
-def test_each_is_compared_with_those_before_it_however_often_it_is_asked_for() -> None:
+def test_a_machine_is_compared_only_with_earlier_ones_even_if_added_twice() -> None:
     one, two = task("w-1"), task("w-2")
     known = run.NewMachines()
     assert [known.add(each) for each in (one, two, one, two)] == [(), (one,), (), (one,)]
@@ -103,8 +101,10 @@ class There:
 
 
 @pytest.mark.parametrize(("here", "ahead"), [(0.0, 0.0), (-100.0, 100.0), (252.0, -252.0)])
-def test_the_cluster_sees_a_machines_clock_and_not_the_workstations(here: float, ahead: float) -> None:
-    """`here`: this computer's against the cluster's; `ahead`: the machine's against this computer's."""
+def test_clock_skew_against_the_cluster_uses_the_machines_clock_not_the_workstations(
+    here: float, ahead: float
+) -> None:
+    """`here` is the workstation's offset from the cluster; `ahead` is the machine's from the workstation."""
     there: Any = There(ClusterToJoin(clock_skew=here))
     around = tasks._surroundings(task("w-1", ahead=ahead).machine, there)
     assert around is not None and around.clock_skew == 0.0

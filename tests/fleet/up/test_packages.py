@@ -1,4 +1,4 @@
-"""`up --install-packages` and `plan`: real preflight on machines of several families, whose work is noted."""
+"""`up --install-packages` and `plan` with real preflight checks on fake machines of several OS families."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ALL = {
 
 
 class Fleet:
-    """Three new machines. `up` ends when they are prepared."""
+    """Three new machines. `up` stops once they are prepared."""
 
     def __init__(self) -> None:
         self.hosts: dict[str, FakeHost] = {}
@@ -105,7 +105,7 @@ def test_nothing_is_installed_where_another_error_stops_the_run(
 
 
 @pytest.mark.parametrize(("broken", "prepared"), [("cp-1", set()), ("w-1", {"cp-1", "cp-2"})])
-def test_a_package_manager_that_fails_ends_its_machine(fleet: Fleet, broken: str, prepared: set[str]) -> None:
+def test_a_package_manager_failure_fails_its_machine(fleet: Fleet, broken: str, prepared: set[str]) -> None:
     fleet.hosts[broken].repository.clear()
     result = fleet.run(apply.up, install_packages=True)[broken]
     assert (result.state, result.reason) == ("failed", "KB_PACKAGES")

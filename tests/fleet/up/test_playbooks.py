@@ -1,4 +1,4 @@
-"""Playbooks by the real ansible-runner, on a real sshd."""
+"""Playbooks run by the real ansible-runner against a real sshd."""
 
 from __future__ import annotations
 
@@ -49,9 +49,9 @@ BAD = """\
 
 @pytest.fixture
 def sshd(tmp_path: Path) -> Iterator[Sshd]:
-    """Its key is in no known-hosts file of ssh's: kubeboot alone has been told of it.
+    """Start an sshd whose host key is known only to kubeboot, and is in none of ssh's known_hosts files.
 
-    The path of the client's key has blanks.
+    The path of the client's key contains spaces.
     """
     with servers.running(tmp_path / "sshd", "w-1") as server:
         text = server.ssh_config.replace(f"{server.folder}/known_hosts", "/dev/null")
@@ -89,11 +89,11 @@ def part(server: Sshd, text: str, inventory: Inventory, who: ConnectedMachine) -
     return PlaybookRun(inventory, who, book(server, text), "w-1", "hook/before_host")
 
 
-def test_ansible_is_here() -> None:
+def test_ansible_is_installed() -> None:
     assert importlib.util.find_spec("ansible"), "the development environment has the extra `ansible`"
 
 
-def test_a_machine_of_the_cluster_file_is_reached_as_kubeboot_reaches_it(
+def test_ansible_connects_to_a_machine_of_the_cluster_file_as_kubeboot_does(
     sshd: Sshd, who: ConnectedMachine
 ) -> None:
     dead = Machine("w-2", frozenset({"worker"}), Access(host="192.0.2.1"))
@@ -104,7 +104,7 @@ def test_a_machine_of_the_cluster_file_is_reached_as_kubeboot_reaches_it(
     assert (sshd.folder / "written").read_text() == "w-1"
 
 
-def test_ansibles_own_inventory_is_taken_as_it_is_and_a_failure_has_the_tasks_words(
+def test_an_ansible_inventory_is_used_unchanged_and_a_failure_names_the_task(
     sshd: Sshd, who: ConnectedMachine
 ) -> None:
     options = "-o UserKnownHostsFile=/dev/null -o IdentitiesOnly=yes"

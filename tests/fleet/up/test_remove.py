@@ -1,4 +1,4 @@
-"""Which Node a machine is that left the inventory: never another one's."""
+"""Finding the Node of a machine that was removed from the inventory, and never another machine's Node."""
 
 from __future__ import annotations
 
@@ -57,10 +57,8 @@ def of(name: str, address: str | None = None, host: str | None = None, *, ready:
 
 
 @pytest.mark.parametrize(("seconds", "is_gone"), [(100, True), (10, False)])
-def test_a_node_that_counts_as_ready_is_gone_if_its_kubelet_reports_no_more(
-    seconds: int, is_gone: bool
-) -> None:
-    """As after etcd was recovered: nobody has looked at the Nodes meanwhile."""
+def test_a_ready_node_counts_as_down_if_its_lease_is_stale(seconds: int, is_gone: bool) -> None:
+    """This happens after an etcd recovery, when the status of the Nodes has not been updated yet."""
     found, now = cluster("ip-10-0-0-1"), datetime.datetime(2026, 12, 22, 11, 33, tzinfo=datetime.UTC)
     renewed = now - datetime.timedelta(seconds=seconds)
     spec = {"renewTime": renewed.strftime("%Y-%m-%dT%H:%M:%S.%fZ")}
@@ -75,13 +73,13 @@ def test_a_node_that_counts_as_ready_is_gone_if_its_kubelet_reports_no_more(
             remove.find_node(found, machine, None)
 
 
-def test_a_dead_machine_is_the_node_at_its_address_whatever_that_is_called() -> None:
+def test_a_dead_machine_is_matched_to_a_node_by_address_regardless_of_name() -> None:
     assert of("w-1", "10.0.0.1") == "ip-10-0-0-1"
     assert of("w-1", host="10.0.0.1") == "ip-10-0-0-1"
     assert of("x", "2001:0db8:0::2") == "w-2"
 
 
-def test_one_that_answers_is_the_node_with_its_machine_id() -> None:
+def test_a_reachable_machine_is_matched_to_a_node_by_machine_id() -> None:
     host: Any = FakeHost("w-2")
     reached = ConnectedMachine(Machine("w-2", WORKER), host, Facts("w-2", machine_id="id-1", joined=True))
     assert remove.find_node(cluster(), reached.entry, reached) is NODES[0]
@@ -103,7 +101,7 @@ def test_a_clone_is_not_the_machine_that_it_was_cloned_from(
     assert cluster().node_of(facts) is whose_id
 
 
-def test_a_name_tells_only_while_nothing_speaks_against_it() -> None:
+def test_a_node_is_matched_by_name_if_nothing_contradicts_the_match() -> None:
     assert of("w-2", host="w2.example.org") == "w-2"
     assert of("bare", "10.0.0.3") == "bare"
 
@@ -113,25 +111,27 @@ def test_a_name_tells_only_while_nothing_speaks_against_it() -> None:
     [("w-2", "10.0.0.9", ()), ("w-2", None, ("w-2",)), ("w-9", None, ())],
     ids=["another one's name", "that one is well", "no such Node"],
 )
-def test_another_machines_node_is_never_meant(name: str, address: str | None, ready: tuple[str, ...]) -> None:
+def test_an_ambiguous_match_is_refused_to_protect_another_machines_node(
+    name: str, address: str | None, ready: tuple[str, ...]
+) -> None:
     with pytest.raises(errors.KubebootError) as raised:
         of(name, address, ready=ready)
     assert raised.value.reason == "KB_WHICH_NODE" and name in raised.value.message
 
 
-def test_one_that_is_gone_already_still_leaves_etcd_by_its_address() -> None:
+def test_a_machine_whose_node_is_already_deleted_keeps_its_address_for_etcd_removal() -> None:
     found = remove.find_node(cluster(), Machine("w-9", WORKER, address="10.0.0.9"), None)
     assert (found.name, found.addresses) == ("w-9", ("10.0.0.9",))
 
 
-def test_whoever_lives_at_its_address_by_now_is_not_removed_in_its_place() -> None:
-    """w-1 is gone, and another machine was made at its address."""
+def test_another_machine_that_now_has_the_address_is_not_removed_instead() -> None:
+    """w-1 no longer exists, and another machine was created at its address."""
     found = remove.find_node(cluster("ip-10-0-0-1"), Machine("w-1", WORKER, address="10.0.0.1"), None)
     assert (found.name, found.addresses) == ("w-1", ())
 
 
 class Reached:
-    """Machines that answer with these machine-ids, by name."""
+    """A fake connector whose machines report the given machine IDs, by name."""
 
     def __init__(self, **ids: str) -> None:
         self._ids = ids
@@ -157,15 +157,17 @@ def of_planes() -> Any:
     return dataclasses.replace(cluster(), surroundings=Around(PLANES))
 
 
-def test_a_worker_at_a_control_planes_address_is_no_control_plane() -> None:
-    """cp-2 is switched off, and w-9 has its address; or it is cp-2, by another name."""
+def test_a_worker_at_a_control_planes_address_is_demoted_only_if_it_is_that_machine() -> None:
+    """Either cp-2 is powered off and w-9 has its address, or w-9 is cp-2 under another name."""
     worker = Machine("w-9", WORKER, address="10.0.0.2")
     for machine_id, demoted in (("id-9", ()), ("id-2", (worker,))):
         assert remove.find_demoted(of_planes(), (worker,), Reached(**{"w-9": machine_id})) == demoted  # type: ignore[arg-type]
     assert remove.find_demoted(of_planes(), (worker,), Reached()) == (), "it does not answer"  # type: ignore[arg-type]
 
 
-def test_a_machine_has_left_though_another_has_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_machine_counts_as_removed_even_if_another_one_has_its_address(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     stored = Machine("cp-2", frozenset({"control_plane"}), address="10.0.0.2")
     monkeypatch.setattr(record, "read_machines", lambda api: (stored,))
     heir = dataclasses.replace(stored, name="cp-4")
@@ -174,7 +176,7 @@ def test_a_machine_has_left_though_another_has_its_address(monkeypatch: pytest.M
         assert remove.find_removed(of_planes(), Inventory("hosts", (heir,)), way) == removed
 
 
-def test_a_machine_that_is_called_by_its_address_has_not_left_when_that_changes(
+def test_a_machine_named_after_its_address_is_not_removed_when_the_address_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     stored = Machine("10.0.0.2", frozenset({"control_plane"}), address="10.0.0.2")
@@ -190,7 +192,7 @@ def test_a_machine_that_is_called_by_its_address_has_not_left_when_that_changes(
     [("id-2", True, True), ("id-1", True, False), ("id-9", False, False)],
     ids=["itself", "cp-1", "a new machine"],
 )
-def test_who_is_at_the_address_of_one_that_left_is_reset_only_if_it_is_that_one(
+def test_the_machine_at_a_removed_machines_address_is_reset_only_if_it_is_the_same(
     machine_id: str, joined: bool, same: bool
 ) -> None:
     there = reached(Machine("cp-2", WORKER, address="10.0.0.2"), machine_id, joined=joined)
@@ -206,18 +208,18 @@ def test_who_is_at_the_address_of_one_that_left_is_reset_only_if_it_is_that_one(
         Machine("first", WORKER),
     ],
 )
-def test_a_machine_that_another_inventory_calls_otherwise_has_not_left(called: Machine) -> None:
+def test_a_machine_with_a_different_name_in_another_inventory_is_not_removed(called: Machine) -> None:
     known = (Machine("first", WORKER, address="10.0.0.1"), Machine("w-2", WORKER, Access(host="w-2.example")))
     assert remove.not_in_inventory(cluster(), known, Inventory("hosts.ini", (called,))) == known[1:]
 
 
-def test_ports_of_this_computer_lead_to_several_machines() -> None:
+def test_machines_that_share_the_loopback_address_are_distinguished() -> None:
     one, two = (Machine(name, WORKER, Access(host="127.0.0.1")) for name in ("vm-1", "vm-2"))
     assert remove.not_in_inventory(cluster(), (one, two), Inventory("hosts.ini", (one,))) == (two,)
 
 
 class Way:
-    """Machines that are reached at once; those of no facts do not answer."""
+    """A fake connector that connects immediately. Machines without facts are unreachable."""
 
     def __init__(self, **facts: Facts) -> None:
         self._facts = facts
@@ -244,19 +246,19 @@ def refused_names(way: Way, there: Any, *names: str) -> list[str]:
     return []
 
 
-def test_names_that_no_new_node_can_have_come_out_together() -> None:
+def test_all_invalid_names_for_new_nodes_are_reported_together() -> None:
     said = refused_names(Way(web_1=Facts("a", machine_id="new")), None, "web_1", "w-1", "web_2")
     assert [line.partition(":")[0] for line in said] == ["web_1", "web_2"]
     assert all("set kube_override_hostname" in line for line in said)
 
 
-def test_a_machine_that_is_a_node_already_may_have_any_name_of_its_own() -> None:
+def test_a_machine_that_is_already_a_node_may_have_any_inventory_name() -> None:
     known = Facts("a", machine_id="id-1", nics=(Nic("eth0", ("10.0.0.1/24",)),))
     assert refused_names(Way(web_1=known), cluster(), "web_1") == []
     both = Way(web_1=known, web_2=Facts("b", machine_id="new"))
     assert [line[:6] for line in refused_names(both, cluster(), "web_1", "web_2")] == ["web_2:"]
 
 
-def test_a_machine_that_left_is_known_by_the_name_that_its_node_was_given() -> None:
+def test_a_removed_machine_is_identified_by_its_stored_node_name() -> None:
     gone = Machine("web_1", WORKER, node_name="w-2", address="2001:db8::9")
     assert remove.node_name(gone) == "w-2"

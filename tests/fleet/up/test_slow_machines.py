@@ -1,4 +1,4 @@
-"""Who is dead, slow or hangs is waited for by nobody who need not."""
+"""Dead, slow or hung machines delay only the work that depends on them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.fakes.fleet import PLANES, WORKERS, Silent, World, done
 pytestmark = pytest.mark.sim
 
 
-def test_one_dead_machine_stops_nobody_and_is_left_for_the_next_run(world: World) -> None:
+def test_a_dead_machine_does_not_stop_the_others_and_is_left_for_the_next_run(world: World) -> None:
     world.members.clear()
     world.dead.add("w-1")
     result = world.up("cp-1", "w-1", "w-2")
@@ -31,7 +31,7 @@ def test_one_dead_machine_stops_nobody_and_is_left_for_the_next_run(world: World
     assert world.states(world.up("cp-1", "w-1", "w-2"))["w-1"] == "changed" and done(world) == ["w-1"]
 
 
-def test_a_dead_machine_is_waited_for_by_nobody(world: World) -> None:
+def test_a_dead_machine_does_not_delay_the_others(world: World) -> None:
     world.members |= {*PLANES}
     world.dead.add("w-1")
     world.slow["w-1"] = ("w-2", "joining")
@@ -39,7 +39,7 @@ def test_a_dead_machine_is_waited_for_by_nobody(world: World) -> None:
     assert (world.held_up, world.states(result)["w-1"]) == ([], "unreachable")
 
 
-def test_a_dead_control_plane_is_waited_for_by_nobody_and_a_plan_tells_of_it(world: World) -> None:
+def test_a_dead_control_plane_does_not_delay_the_others_and_is_reported_by_plan(world: World) -> None:
     world.members |= {*PLANES}
     world.dead.add("cp-3")
     world.slow["cp-3"] = ("w-1", "joining")
@@ -50,7 +50,7 @@ def test_a_dead_control_plane_is_waited_for_by_nobody_and_a_plan_tells_of_it(wor
 
 
 @pytest.mark.parametrize(("living", "held_up"), [(("10.0.0.2", "10.0.0.3"), []), (("10.0.0.1",), ["cp-1"])])
-def test_a_dead_control_plane_that_could_lead_is_waited_for_unless_the_cluster_says_that_it_is_silent(
+def test_a_dead_candidate_for_primary_is_awaited_unless_the_cluster_reports_it_down(
     world: World, living: tuple[str, ...], held_up: list[str]
 ) -> None:
     world.members |= {*PLANES}
@@ -64,7 +64,7 @@ def test_a_dead_control_plane_that_could_lead_is_waited_for_unless_the_cluster_s
     assert world.states(result) == {"cp-1": "unreachable", "cp-2": "ok", "cp-3": "ok", "w-1": "changed"}
 
 
-def test_a_control_plane_that_comes_late_is_changed_in_its_turn(world: World) -> None:
+def test_a_control_plane_that_connects_late_is_changed_in_its_turn(world: World) -> None:
     world.members |= {*PLANES, *WORKERS}
     world.dirty |= {*PLANES, "w-1"}
     world.slow["cp-2"] = ("w-4", "joining")
@@ -86,7 +86,7 @@ def test_a_dead_control_plane_is_not_waited_for_before_the_others_are_changed(wo
     assert world.states(result) == {"cp-1": "unreachable", "cp-2": "skipped", "cp-3": "ok"}
 
 
-def test_a_machine_that_was_taken_out_leaves_first_if_it_is_dead_and_last_if_not(
+def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_last(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
@@ -108,7 +108,7 @@ def test_a_machine_that_was_taken_out_leaves_first_if_it_is_dead_and_last_if_not
     assert world.states(result)["cp-8"] == world.states(result)["cp-9"] == "changed"
 
 
-def test_a_new_control_plane_that_comes_late_joins_when_the_others_are_changed(world: World) -> None:
+def test_a_new_control_plane_that_connects_late_joins_after_the_others_are_changed(world: World) -> None:
     world.members |= {"cp-1", "cp-2"}
     world.dirty |= {"cp-2"}
     world.slow["cp-3"] = ("w-1", "joining")
@@ -116,7 +116,7 @@ def test_a_new_control_plane_that_comes_late_joins_when_the_others_are_changed(w
     assert world.held_up == [] and done(world) == ["w-1", "cp-2", "cp-3"]
 
 
-def test_a_new_cluster_is_made_before_a_dead_machine_is_given_up(world: World) -> None:
+def test_a_new_cluster_is_created_before_a_dead_machine_times_out(world: World) -> None:
     world.members.clear()
     world.dead.add("w-1")
     world.slow["w-1"] = ("cp-1", "creating the cluster")
@@ -125,7 +125,9 @@ def test_a_new_cluster_is_made_before_a_dead_machine_is_given_up(world: World) -
     assert world.states(result) == {"cp-1": "changed", "w-1": "unreachable", "w-2": "changed"}
 
 
-def test_down_and_exec_wait_for_no_dead_machine(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_down_and_exec_are_not_delayed_by_a_dead_machine(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world.dead.add("w-1")
     world.slow["w-1"] = ("w-2", "resetting")
     monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
@@ -143,13 +145,13 @@ def test_down_and_exec_wait_for_no_dead_machine(world: World, monkeypatch: pytes
 
 
 def one_is_known_to_be_new(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """w-2, since the Nodes tell where all others are; it has all the time to answer."""
+    """Make w-2 identifiably new, as the Nodes have all other addresses, and give it ample time to respond."""
     monkeypatch.setattr(workers, "GRACE", 60.0)
     world.members |= {*PLANES, "w-1"}
     world.addresses = {name: f"10.0.0.{number}" for number, name in enumerate((*PLANES, "w-1"), 1)}
 
 
-def test_new_machines_join_before_the_others_are_looked_at(
+def test_new_machines_join_before_the_others_are_checked(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one_is_known_to_be_new(world, monkeypatch)
@@ -158,7 +160,7 @@ def test_new_machines_join_before_the_others_are_looked_at(
     assert done(world) == ["w-2"]
 
 
-def test_the_others_are_looked_at_while_a_new_machine_waits_for_its_node(
+def test_the_others_are_checked_while_a_new_machine_waits_for_its_node(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one_is_known_to_be_new(world, monkeypatch)

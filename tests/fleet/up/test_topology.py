@@ -1,4 +1,4 @@
-"""Machines of their own for etcd and balancers, and what follows for the description of the cluster."""
+"""Dedicated etcd and load balancer machines, and their effect on the cluster configuration."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ def inventory(**roles: str) -> Inventory:
     )
 
 
-def test_without_such_machines_nothing_changes() -> None:
+def test_without_dedicated_machines_the_configuration_is_unchanged() -> None:
     spec = ClusterSpec()
     assert topology.with_inventory_roles(spec, inventory(cp="control_plane+etcd+worker", w="worker")) is spec
 
 
-def test_balancers_choose_the_mode_and_the_first_is_the_endpoint() -> None:
+def test_load_balancer_machines_set_the_mode_and_the_first_is_the_default_endpoint() -> None:
     made = topology.with_inventory_roles(ClusterSpec(), inventory(cp="control_plane", lb="load_balancer"))
     assert made.load_balancer.mode == "machines" and made.control_plane_endpoint == "192.0.2.2:8443"
     named = ClusterSpec(control_plane_endpoint="k8s.example.org:443")
@@ -59,12 +59,14 @@ def test_balancers_choose_the_mode_and_the_first_is_the_endpoint() -> None:
         ),
     ],
 )
-def test_what_disagrees_is_refused(spec: dict[str, Any], roles: dict[str, str], why: str) -> None:
+def test_conflicting_roles_and_settings_are_refused(
+    spec: dict[str, Any], roles: dict[str, str], why: str
+) -> None:
     with pytest.raises(errors.ConfigInvalid, match=why) as raised:
         machines = inventory(**roles)
         topology.require_etcd_roles(topology.with_inventory_roles(ClusterSpec(**spec), machines), machines)
     assert raised.value.reason == "KB_FLEET_ROLE"
 
 
-def test_urls_in_another_order_are_no_change() -> None:
+def test_existing_urls_keep_their_order() -> None:
     assert topology.in_existing_order(("b", "a", "gone"), ("a", "b", "new")) == ("b", "a", "new")

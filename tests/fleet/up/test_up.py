@@ -1,4 +1,4 @@
-"""The order in which `up` goes through a fleet, on machines whose work is only noted."""
+"""The order in which `up` processes a fleet, on fake machines that only record their work."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Verb = Callable[..., FleetResult]
 
 
 @pytest.mark.parametrize("verb", [apply.up, plan.plan])
-def test_a_bundle_that_is_not_there_is_told_before_any_machine_is_reached(world: World, verb: Verb) -> None:
+def test_a_missing_bundle_is_reported_before_any_connection(world: World, verb: Verb) -> None:
     wanted = world.options(("cp-1", "w-1"), ())
     lacking = ClusterSpec(artifacts=Artifacts(bundle="/nonexistent/k.bundle"))
     with pytest.raises(errors.ConfigInvalid, match=r"bundle /nonexistent/k\.bundle does not exist"):
@@ -40,7 +40,7 @@ def _nobody(machine: Machine) -> Any:
     raise AssertionError(f"{machine.name} was reached")
 
 
-def test_a_new_cluster_is_made_while_the_others_get_ready_and_they_join_then(world: World) -> None:
+def test_other_machines_are_prepared_during_cluster_creation_and_join_afterwards(world: World) -> None:
     world.members.clear()
     result = world.up("cp-1", "cp-2", "w-1")
     stages = {name: [s for n, s in world.worked if n == name] for name in ("cp-1", "cp-2", "w-1")}
@@ -50,7 +50,7 @@ def test_a_new_cluster_is_made_while_the_others_get_ready_and_they_join_then(wor
     assert world.worked[-1] == ("kept", "finishing")
 
 
-def test_no_machine_joins_a_cluster_that_was_not_made(world: World) -> None:
+def test_no_machine_joins_if_cluster_creation_fails(world: World) -> None:
     world.members.clear()
     world.failing.add("cp-1")
     result = world.up("cp-1", "cp-2", "w-1")
@@ -58,7 +58,7 @@ def test_no_machine_joins_a_cluster_that_was_not_made(world: World) -> None:
     assert not any(stage == "joining" for _, stage in world.worked)
 
 
-def test_an_api_server_of_which_init_has_not_finished_is_not_asked(
+def test_the_api_server_is_not_queried_if_init_has_not_finished(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.members.clear()
@@ -72,7 +72,7 @@ def test_an_api_server_of_which_init_has_not_finished_is_not_asked(
 
 
 @pytest.mark.parametrize("status", [401, 403])
-def test_only_a_missing_description_counts_as_an_unfinished_creation(status: int) -> None:
+def test_only_a_missing_configuration_counts_as_an_unfinished_creation(status: int) -> None:
     api = FakeApi()
     assert discover._read_facts(api, b"") is None
     api.get = lambda *_: _raise(ApiAccessDenied("no", status=status))  # type: ignore[method-assign]
@@ -97,7 +97,7 @@ def test_workers_that_need_a_new_balancer_join_after_it(world: World) -> None:
     assert done(world) == ["lb-1", "w-1"]
 
 
-def test_another_run_keeps_the_whole_fleet(world: World) -> None:
+def test_another_runs_lock_on_the_primary_control_plane_blocks_the_whole_run(world: World) -> None:
     world.members |= {"cp-1"}
     world.occupied.add("cp-1")
     with pytest.raises(errors.Occupied):
@@ -113,7 +113,7 @@ def test_another_run_keeps_the_whole_fleet(world: World) -> None:
         (set(), "KB_NO_CONTROL_PLANE", "put that cluster's control planes into the group kube_control_plane"),
     ],
 )
-def test_no_second_cluster_is_made_beside_one_whose_control_plane_is_in_another_group_or_missing(
+def test_no_second_cluster_is_created_if_the_control_plane_is_misgrouped_or_missing(
     world: World, limit: tuple[str, ...], serving: set[str], reason: str, hint: str
 ) -> None:
     world.members.clear()
@@ -127,7 +127,7 @@ def test_no_second_cluster_is_made_beside_one_whose_control_plane_is_in_another_
         world.plan("cp-1", "w-1", "w-2")
 
 
-def test_down_leaves_no_part_of_a_living_cluster_behind(
+def test_down_refuses_an_inventory_that_lacks_live_machines_of_the_cluster(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
@@ -141,7 +141,7 @@ def test_down_leaves_no_part_of_a_living_cluster_behind(
     assert sorted(done(world)) == ["cp-1", "cp-2"]
 
 
-def test_nothing_to_do_locks_and_touches_nothing(world: World) -> None:
+def test_a_run_with_nothing_to_do_locks_and_changes_nothing(world: World) -> None:
     world.members |= {*PLANES, *WORKERS}
     result = world.up(*PLANES, *WORKERS)
     assert result.clean and world.worked == [] and world.locked == []
@@ -153,7 +153,7 @@ def test_new_machines_join_and_no_other_is_touched(world: World) -> None:
     assert done(world) == ["w-2"] and world.locked == ["cp-1", "w-2"]
 
 
-def test_a_change_rolls_the_lead_first_then_control_planes_then_one_worker_then_the_rest(
+def test_a_rollout_changes_the_primary_then_control_planes_then_one_worker_then_the_rest(
     world: World,
 ) -> None:
     world.members |= {*PLANES, *WORKERS}
@@ -163,7 +163,7 @@ def test_a_change_rolls_the_lead_first_then_control_planes_then_one_worker_then_
     assert done(world)[:4] == ["cp-2", "cp-1", "cp-3", "w-1"] and set(done(world)[4:]) == {"w-2", "w-3"}
 
 
-def test_all_machines_have_new_images_before_the_lead_applies_the_daemon_sets(world: World) -> None:
+def test_all_machines_have_new_images_before_the_primary_applies_the_daemon_sets(world: World) -> None:
     for machines in (world.members, world.dirty, world.without_images):
         machines |= {*PLANES, *WORKERS}
     world.up(*PLANES, *WORKERS)
@@ -180,7 +180,7 @@ def test_no_machine_changes_if_one_cannot_import_the_new_images(world: World) ->
     assert {stage for name, stage in world.worked if name != "kept"} == {"preparing"}
 
 
-def test_a_failure_ends_the_roll(world: World) -> None:
+def test_a_failure_stops_the_rollout(world: World) -> None:
     world.members |= {*PLANES, *WORKERS}
     world.dirty |= {*PLANES, *WORKERS}
     world.failing.add("cp-2")
@@ -190,7 +190,7 @@ def test_a_failure_ends_the_roll(world: World) -> None:
     assert world.states(result) == {"cp-1": "changed", "cp-2": "failed", **skipped}
 
 
-def test_a_worker_that_fails_does_not_hide_what_was_done_on_those_beside_it(world: World) -> None:
+def test_a_failed_worker_does_not_hide_the_results_of_the_others_in_its_batch(world: World) -> None:
     world.members |= {"cp-1", *WORKERS}
     world.dirty |= {*WORKERS}
     world.failing.add("w-3")
@@ -198,7 +198,7 @@ def test_a_worker_that_fails_does_not_hide_what_was_done_on_those_beside_it(worl
     assert states == {"cp-1": "ok", "w-1": "changed", "w-2": "changed", "w-3": "failed"}
 
 
-def test_no_control_plane_is_changed_while_the_cluster_is_ill(world: World) -> None:
+def test_no_control_plane_is_changed_while_the_cluster_is_unhealthy(world: World) -> None:
     world.members |= {*PLANES}
     world.dirty |= {*PLANES}
     world.unhealthy = "Node cp-3 is not Ready"
@@ -207,7 +207,7 @@ def test_no_control_plane_is_changed_while_the_cluster_is_ill(world: World) -> N
     assert "Node cp-3 is not Ready" in result.hosts[0].message
 
 
-def test_a_machine_that_another_run_holds_is_out_and_the_others_are_not(world: World) -> None:
+def test_a_machine_locked_by_another_run_fails_and_the_others_continue(world: World) -> None:
     world.members |= {"cp-1"}
     world.occupied.add("w-1")
     result = world.up("cp-1", "w-1", "w-2")
@@ -220,7 +220,7 @@ def test_a_limit_leaves_the_others_alone(world: World) -> None:
     assert done(world) == ["w-2"] and "w-1" not in world.states(result)
 
 
-def test_a_plan_tells_what_differs_and_works_on_nothing(world: World) -> None:
+def test_plan_reports_drift_and_changes_nothing(world: World) -> None:
     world.members |= {*PLANES, "w-1"}
     world.dirty.add("cp-2")
     world.dead.add("cp-3")
@@ -229,7 +229,7 @@ def test_a_plan_tells_what_differs_and_works_on_nothing(world: World) -> None:
     assert world.states(result) == wanted and world.worked == [] and not result.clean
 
 
-def test_a_plan_of_a_new_cluster_on_machines_of_all_kinds(world: World) -> None:
+def test_the_plan_for_a_new_cluster_covers_machines_of_all_roles(world: World) -> None:
     world.members.clear()
     world.dirty |= {"cp-1", "e-1"}
     result = world.plan("cp-1", *VOTERS, "lb-1", "w-1")
@@ -239,7 +239,7 @@ def test_a_plan_of_a_new_cluster_on_machines_of_all_kinds(world: World) -> None:
                      "lb-1": "Join as a load balancer", "w-1": "Join as a worker"}  # fmt: skip
 
 
-def test_a_hook_that_fails_on_the_first_control_plane_stops_only_that(world: World) -> None:
+def test_a_failed_hook_on_the_first_control_plane_fails_only_that_machine(world: World) -> None:
     world.members.clear()
     world.failing.add("cp-1")
     world.reasons["cp-1"] = "KB_HOOK"
@@ -247,7 +247,7 @@ def test_a_hook_that_fails_on_the_first_control_plane_stops_only_that(world: Wor
     assert world.states(result) == {"cp-1": "failed", "w-1": "changed"}
 
 
-def test_a_plan_refuses_an_address_that_a_node_has_as_the_run_does(world: World) -> None:
+def test_plan_refuses_an_address_that_an_existing_node_has(world: World) -> None:
     world.members |= {"cp-1"}
     taken = f"10.0.0.{sum(b'w-9') % 250}"
     world.addresses, world.living = {"cp-1": "192.0.2.11", "w-1": taken}, ("192.0.2.11",)
@@ -258,7 +258,7 @@ def test_a_plan_refuses_an_address_that_a_node_has_as_the_run_does(world: World)
 
 
 @pytest.mark.parametrize("verb", ["plan", "up"])
-def test_a_copy_of_a_machine_is_refused_by_plan_and_by_up(
+def test_a_clone_of_a_machine_is_refused_by_plan_and_by_up(
     world: World, verb: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(task: Task, *_: object) -> None:
@@ -276,7 +276,7 @@ def test_a_copy_of_a_machine_is_refused_by_plan_and_by_up(
     assert (failed.host, failed.message, failed.reason) == ("w-1", "w-1 is a copy", "KB_NODE_NAME_TAKEN")
 
 
-def test_a_plan_lets_a_machine_have_the_address_of_one_that_leaves(
+def test_plan_allows_reusing_the_address_of_a_machine_that_is_being_removed(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.members |= {"cp-1"}
@@ -288,7 +288,7 @@ def test_a_plan_lets_a_machine_have_the_address_of_one_that_leaves(
 
 
 @pytest.mark.parametrize("command", [apply.up, plan.plan])
-def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted(
+def test_a_new_cluster_cannot_use_a_version_that_is_supported_only_for_adoption(
     world: World, command: Callable[..., FleetResult]
 ) -> None:
     asked = world.options(PLANES, ())

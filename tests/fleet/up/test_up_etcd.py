@@ -1,4 +1,4 @@
-"""`up` where etcd has machines of its own: made first, told of, and what stops when they are silent."""
+"""`up` with dedicated etcd machines: creation order, updating control planes, and an unresponsive etcd."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.fakes.fleet import PLANES, VOTERS, World, done
 pytestmark = pytest.mark.sim
 
 
-def test_etcd_is_made_first_then_the_first_control_plane_then_balancers_then_workers(world: World) -> None:
+def test_etcd_is_created_first_then_the_first_control_plane_then_balancers_then_workers(world: World) -> None:
     world.members.clear()
     result = world.up("cp-1", "cp-2", *VOTERS, "lb-1", "w-1")
     stages = [stage for name, stage in world.worked if name in ("e-1", "e-2", "cp-1", "lb-1", "w-1")]
@@ -26,7 +26,7 @@ def test_etcd_is_made_first_then_the_first_control_plane_then_balancers_then_wor
     assert set(world.states(result).values()) == {"changed"}
 
 
-def test_without_etcd_there_is_no_control_plane(world: World) -> None:
+def test_no_control_plane_is_created_if_etcd_fails(world: World) -> None:
     world.members.clear()
     world.failing.add("e-1")
     result = world.up("cp-1", "e-1", "e-2", "w-1")
@@ -34,7 +34,7 @@ def test_without_etcd_there_is_no_control_plane(world: World) -> None:
 
 
 @pytest.mark.parametrize("unfit", ["cp-1", "e-1"])
-def test_a_cluster_whose_first_machines_are_not_fit_is_not_begun_and_each_machine_is_reported(
+def test_nothing_starts_if_a_first_machine_fails_preflight_and_all_are_reported(
     world: World, monkeypatch: pytest.MonkeyPatch, unfit: str
 ) -> None:
     world.members.clear()
@@ -48,7 +48,7 @@ def test_a_cluster_whose_first_machines_are_not_fit_is_not_begun_and_each_machin
     assert world.states(result) == {name: "failed" if name == unfit else "skipped" for name in names}
 
 
-def test_a_member_more_joins_before_the_control_planes_are_told(world: World) -> None:
+def test_a_new_member_joins_before_the_control_planes_are_updated(world: World) -> None:
     world.members |= {*PLANES, "e-1", "e-2", "lb-1", "w-1"}
     world.dirty |= {*PLANES, "e-1", "lb-1", "w-1"}
     world.up(*PLANES, *VOTERS, "lb-1", "w-1")
@@ -65,7 +65,7 @@ def test_control_planes_are_left_alone_when_a_member_cannot_join(world: World) -
     assert world.states(result) == {**dict.fromkeys(PLANES, "skipped"), "e-1": "ok", "e-2": "failed"}
 
 
-def test_control_planes_are_told_of_no_member_that_is_not_fit_to_be_one(
+def test_control_planes_do_not_get_the_url_of_a_member_that_fails_preflight(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.members |= {*PLANES, "e-1"}
@@ -78,7 +78,7 @@ def test_control_planes_are_told_of_no_member_that_is_not_fit_to_be_one(
     assert world.states(result) == {**dict.fromkeys(PLANES, "ok"), "e-1": "ok", "e-2": "failed"}
 
 
-def test_an_inventory_without_any_of_etcds_machines_is_refused(
+def test_an_inventory_that_drops_all_dedicated_etcd_machines_is_refused(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.members |= {*PLANES}
@@ -90,7 +90,7 @@ def test_an_inventory_without_any_of_etcds_machines_is_refused(
     assert world.worked == []
 
 
-def test_silent_machines_of_etcd_stop_only_what_is_about_etcd(
+def test_unresponsive_etcd_machines_stop_only_the_work_that_needs_them(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def silent(*_: object) -> None:

@@ -52,7 +52,7 @@ def machine(files: dict[str, str]) -> FakeHost:
 
 
 def replace_unit(host: FakeHost, node: NodeSettings = NODE) -> unit_files.UnitSettings:
-    """The first step runs twice, as after an interruption."""
+    """Replace the unit and return its settings. The first step runs twice, as after an interruption."""
     steps, target = {step.id: step for step in plan(node).steps}, Target(host, NoApi())
     assert unit.STEP in steps["runtime/unit"].requires
     for name in (unit.STEP, unit.STEP, "runtime/unit"):
@@ -61,7 +61,7 @@ def replace_unit(host: FakeHost, node: NodeSettings = NODE) -> unit_files.UnitSe
     return unit_files.read_unit(host, UNIT)
 
 
-def test_every_setting_of_the_owners_unit_stays_in_effect() -> None:
+def test_every_setting_of_the_users_unit_stays_in_effect() -> None:
     draw = random.Random(20)  # noqa: S311 - test data
     for _ in range(40):
         start = START + draw.choice(("", " --config /srv/own.toml", " $FLAGS"))
@@ -78,7 +78,7 @@ def test_every_setting_of_the_owners_unit_stays_in_effect() -> None:
             assert set(before.values(*key)) <= set(after.values(*key)), files
 
 
-def test_a_proxy_of_the_configuration_wins_over_that_of_the_owners_unit() -> None:
+def test_a_configured_proxy_overrides_the_one_in_the_users_unit() -> None:
     host = machine({PACKAGED: f"{START}\nEnvironment=HTTPS_PROXY=http://old OWN=1"})
     node = dataclasses.replace(NODE, proxy_variables=(("HTTPS_PROXY", "http://new"),))
     found = replace_unit(host, node).environment
@@ -105,7 +105,9 @@ def test_a_proxy_of_the_configuration_wins_over_that_of_the_owners_unit() -> Non
         ({CONFIG: f'{SANDBOX}runtimes.a.runtime_type = "io.containerd.runc.v1"'}, "error ContainerdSetting"),
     ],
 )
-def test_the_plan_names_what_changes(files: dict[str, str], found: str) -> None:
+def test_the_plan_reports_containerd_changes_only_for_the_first_upgrade(
+    files: dict[str, str], found: str
+) -> None:
     host = machine(files)
     findings = kept_containerd.find_problems(host, plan(), OFFLINE)
     assert " ".join(f"{each.level} {each.name}" for each in findings) == found
@@ -133,7 +135,7 @@ def test_a_runtime_that_the_new_containerd_ignores_stops_the_upgrade() -> None:
         ("3.6.16", 'Error: unknown command "check"', ""),
     ],
 )
-def test_keys_of_version_2_stop_the_upgrade_to_etcd_3_6(
+def test_v2_api_keys_stop_the_upgrade_to_etcd_3_6(
     version: str, log: str, error: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     flags = ("name", "data-dir", "advertise-client-urls", "initial-advertise-peer-urls")

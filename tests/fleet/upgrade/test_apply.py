@@ -1,4 +1,4 @@
-"""The order of an upgrade's stages, and what a failure leaves, on machines whose work is only noted."""
+"""The order of an upgrade's stages and the state after a failure, on fake machines that record work."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ UNKNOWN_PATCH = "v1.37.42"
 
 
 class _Plans:
-    """Each part of a plan is empty: which one runs is seen by its stage."""
+    """Returns an empty plan for every part, so only the stage name shows which part runs."""
 
     def __getattr__(self, name: str) -> Callable[..., Plan]:
         return lambda *_, **__: Plan("upgrade", name, ())
@@ -48,7 +48,7 @@ class _Plans:
 
 @pytest.fixture
 def fleet(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
-    """A cluster of 1.36 of which every machine still has to be changed."""
+    """Return a 1.36 cluster in which no machine has been upgraded yet."""
     world.members |= {*NAMES}
     world.dirty |= {*NAMES}
     catalog = SimpleNamespace(image=lambda component: SimpleNamespace(name=f"{component}:2"))
@@ -74,7 +74,7 @@ def apply(world: World, *names: str, **changed: Any) -> FleetResult:
 
 
 def stages(world: World) -> list[str]:
-    """The stages in their order, each once."""
+    """Return the distinct stages in the order in which they ran."""
     return list(dict.fromkeys(stage for _, stage in world.worked))
 
 
@@ -82,7 +82,7 @@ def machines(world: World, stage: str) -> list[str]:
     return [name for name, at in world.worked if at == stage]
 
 
-def test_api_servers_are_new_before_any_kubelet_is(fleet: World) -> None:
+def test_api_servers_are_upgraded_before_any_kubelet(fleet: World) -> None:
     result = apply(fleet)
     assert stages(fleet) == [
         "preparing", "recording", "replacing the API server", "updating the cluster's objects", "draining",
@@ -116,10 +116,10 @@ def test_each_stage_works_on_the_machines_that_the_plan_names(
 
 
 @pytest.mark.parametrize("saves", [True, False])
-def test_etcds_data_are_saved_before_the_first_member_changes(
+def test_an_etcd_snapshot_is_saved_before_the_first_member_changes(
     fleet: World, monkeypatch: pytest.MonkeyPatch, saves: bool
 ) -> None:
-    """There is no place if a member has the new version: then an earlier run has done it."""
+    """There is no snapshot location if a member has the new version, because an earlier run saved one."""
 
     def find_place(run: Any, cluster: Any, tasks: Any) -> Any:
         task = next(task for task in tasks if task.name == "cp-1")
@@ -138,7 +138,7 @@ def test_etcds_data_are_saved_before_the_first_member_changes(
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
-def test_the_way_back_begins_with_etcds_data_and_ends_with_the_api_servers(
+def test_a_rollback_starts_with_the_etcd_data_and_finishes_with_the_api_servers(
     fleet: World, has_ended: bool
 ) -> None:
     asked = options(fleet)
@@ -156,7 +156,7 @@ def test_the_way_back_begins_with_etcds_data_and_ends_with_the_api_servers(
     assert order == ["preparing etcd", "replacing the kubelet", "replacing the API server"]
 
 
-def test_without_an_upgrade_there_is_no_way_back(fleet: World) -> None:
+def test_abort_is_refused_without_an_upgrade(fleet: World) -> None:
     with pytest.raises(errors.ConfigInvalid, match="no upgrade to abort"):
         upgrade.abort(options(fleet), fleet.told.append, fleet._open)
     assert fleet.worked == []
@@ -172,7 +172,7 @@ def test_without_an_upgrade_there_is_no_way_back(fleet: World) -> None:
         ("x", "KB_VERSION"),
     ],
 )
-def test_a_version_that_cannot_be_is_refused_before_anything_happens(
+def test_an_invalid_target_version_is_refused_before_any_change(
     fleet: World, version: str, reason: str
 ) -> None:
     with pytest.raises(errors.ConfigInvalid) as raised:
@@ -180,7 +180,7 @@ def test_a_version_that_cannot_be_is_refused_before_anything_happens(
     assert (raised.value.reason, fleet.worked) == (reason, [])
 
 
-def test_a_failure_ends_the_run_before_the_next_machine(
+def test_a_failure_stops_the_run_before_the_next_machine(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     work = fleet.work
@@ -196,7 +196,7 @@ def test_a_failure_ends_the_run_before_the_next_machine(
     assert states == {**dict.fromkeys(NAMES, "skipped"), "cp-2": "failed"}
 
 
-def test_a_node_whose_pods_do_not_move_is_uncordoned(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_whose_drain_fails_is_uncordoned(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     work = fleet.work
 
     def blocked(runner: execute.TaskRunner, task: Any, stage: str) -> Any:
@@ -213,7 +213,7 @@ def test_a_node_whose_pods_do_not_move_is_uncordoned(fleet: World, monkeypatch: 
     assert machines(fleet, "draining")[-1] == "w-1"
 
 
-def test_a_new_machine_joins_by_up(fleet: World) -> None:
+def test_an_upgrade_is_refused_if_a_machine_has_not_joined_yet(fleet: World) -> None:
     fleet.members.discard("w-3")
     with pytest.raises(errors.ConfigInvalid, match="not in the cluster yet: w-3"):
         apply(fleet)
@@ -222,7 +222,10 @@ def test_a_new_machine_joins_by_up(fleet: World) -> None:
 
 @pytest.fixture
 def two_minors(fleet: World, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The cluster has 1.35, and each upgrade's end changes that. The versions whose artifacts were opened."""
+    """Make each finished upgrade advance the cluster's version, which starts at 1.35.
+
+    Return the list of versions whose artifacts were opened.
+    """
     opened: list[str] = []
     finish = upgrade_stages.ClusterUpgrade.finish
 
@@ -257,7 +260,7 @@ def test_an_upgrade_over_two_minors_is_two_upgrades(fleet: World, two_minors: li
     assert set(fleet.states(result).values()) == {"changed"}
 
 
-def test_the_checks_know_the_etcd_of_each_minor_on_the_way(
+def test_the_checks_get_the_etcd_version_of_each_minor_in_the_upgrade_path(
     fleet: World, two_minors: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def source_for(sources: ArtifactSources, machine: object) -> Source:
@@ -312,7 +315,7 @@ def test_a_bundle_without_one_of_the_minors_is_refused_before_anything_happens(
 @pytest.mark.parametrize(
     ("under_way", "asked", "goes_on"), [("v1.36.8", "1.37", True), ("v1.37.3", "1.36", False)]
 )
-def test_an_upgrade_to_a_minor_on_the_way_is_continued(
+def test_an_unfinished_upgrade_is_resumed_only_if_its_target_is_on_the_path(
     fleet: World,
     two_minors: list[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -339,7 +342,10 @@ def test_an_upgrade_to_a_minor_on_the_way_is_continued(
 
 @pytest.fixture
 def published(fleet: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[internet.Internet]:
-    """Upstream has a patch that is newer than this kubeboot, which keeps its connections until it ends."""
+    """Serve a patch release that is newer than this kubeboot.
+
+    kubeboot keeps its connections open until it exits, so this fixture closes them.
+    """
     create = HttpClient.__init__
 
     def create_and_close_later(client: HttpClient, *given: Any, **more: Any) -> None:
@@ -365,7 +371,7 @@ def apply_unknown_patch(world: World, upstream: internet.Internet, authority: st
     return upgrade.apply(made, UNKNOWN_PATCH, world.told.append, world._open)
 
 
-def test_a_patch_that_this_kubeboot_does_not_know_is_installed_by_its_published_sums(
+def test_an_unknown_patch_release_is_installed_using_its_published_checksums(
     fleet: World, published: internet.Internet, authority: str, tmp_path: Path
 ) -> None:
     result = apply_unknown_patch(fleet, published, authority, tmp_path)
@@ -377,7 +383,7 @@ def test_a_patch_that_this_kubeboot_does_not_know_is_installed_by_its_published_
 
 
 @pytest.mark.parametrize("sums", [None, b"0" * 64], ids=["none", "others"])
-def test_such_a_patch_is_refused_before_anything_happens_unless_its_sums_are_right(
+def test_an_unknown_patch_with_missing_or_wrong_checksums_is_refused_before_any_change(
     fleet: World, published: internet.Internet, authority: str, tmp_path: Path, sums: bytes | None
 ) -> None:
     place = f"/dl.k8s.io/release/{UNKNOWN_PATCH}/bin/linux/amd64/kubelet.sha256"
@@ -389,11 +395,11 @@ def test_such_a_patch_is_refused_before_anything_happens_unless_its_sums_are_rig
 
 
 @pytest.mark.parametrize(("share", "at_once"), [("10%", 1), ("50%", 5), ("3", 3), ("1%", 1)])
-def test_how_many_workers_are_replaced_at_once(world: World, share: str, at_once: int) -> None:
+def test_max_unavailable_sets_the_worker_batch_size(world: World, share: str, at_once: int) -> None:
     assert options(world, max_unavailable=share).batch_size(10) == at_once
 
 
-def test_plan_and_up_say_that_an_upgrade_is_under_way(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plan_and_up_report_an_upgrade_in_progress(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
     record, seen = Upgrade("v1.36.8", "v1.37.3", "alice@ws1"), fleet.answering
 
     def upgrading(states: Any, *_: object) -> Any:
@@ -414,7 +420,7 @@ def node(name: str, version: str = "v1.36.8", *taints: str) -> Any:
 
 
 class CountingApi(FakeApi):
-    """Counts the lists of Nodes."""
+    """Counts the requests that list Nodes."""
 
     node_lists = 0
 
@@ -424,7 +430,7 @@ class CountingApi(FakeApi):
 
 
 def find_draining(api: FakeApi, *names: str) -> frozenset[str]:
-    """Which of these workers are drained for v1.37.3."""
+    """Return those of the named workers that are drained for the upgrade to v1.37.3."""
     tasks = [
         SimpleNamespace(name=name, node=SimpleNamespace(name=name), machine=SimpleNamespace(role="worker"))
         for name in names
@@ -448,7 +454,7 @@ def find_draining(api: FakeApi, *names: str) -> frozenset[str]:
         ((), "v1.36.8", False),
     ],
 )
-def test_pods_move_if_the_minor_changes_and_another_node_takes_them(
+def test_a_node_is_drained_if_the_minor_changes_and_another_node_can_take_its_pods(
     others: tuple[Any, ...], version: str, moves: bool
 ) -> None:
     api = FakeApi(node("w-1", version), *others)
@@ -461,7 +467,7 @@ def test_nodes_are_read_once_for_all_workers_that_change_together() -> None:
     assert find_draining(api, *names) == {*names} and api.node_lists == 1
 
 
-def test_daemon_sets_of_others_are_named_when_kubeboots_own_are_complete(
+def test_a_warning_names_the_unmanaged_daemon_sets_that_are_not_waited_for(
     fleet: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(staged_run.upgrade_steps, "describe_other_daemon_sets", lambda api: "kube-system/gpu")
@@ -475,10 +481,10 @@ def test_daemon_sets_of_others_are_named_when_kubeboots_own_are_complete(
 
 
 @pytest.mark.parametrize("offline", [True, False])
-def test_a_machine_that_was_off_is_named_and_gets_no_pods_without_services(
+def test_a_powered_off_node_is_reported_and_is_cordoned_in_an_offline_cluster(
     fleet: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, offline: bool
 ) -> None:
-    """Offline it lacks the image of the new kube-proxy when it is back."""
+    """In an offline cluster, the machine lacks the new kube-proxy image, and so Services, when it returns."""
     asked, seen, held = options(fleet), fleet.answering, []
     artifacts = Artifacts(directory=str(tmp_path) if offline else None)
     spec = asked.fleet.spec.model_copy(update={"artifacts": artifacts})
@@ -524,7 +530,9 @@ def test_an_api_server_that_an_interrupted_upgrade_stopped_starts_first(
     assert started == ["cp-2", "resume/kubelet", "resume/api-server"]
 
 
-def test_the_only_api_server_may_still_start(fleet: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_upgrade_waits_for_the_only_api_server_to_start(
+    fleet: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     answers = iter([None, "the cluster"])
 
     def look(machine: Any, *, adopting: bool) -> Any:

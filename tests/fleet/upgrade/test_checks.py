@@ -1,4 +1,4 @@
-"""The checks of an upgrade on a control plane in memory, and the commands that they name."""
+"""The upgrade checks on an in-memory control plane, and the commands that their hints suggest."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ STEPS = tuple(f"control-plane/kube-{name}" for name in ("apiserver", "controller
 
 
 class Cluster:
-    """One control plane, and a worker beside it."""
+    """A cluster with one control plane and one worker."""
 
     def __init__(self, text: str = "{}") -> None:
         fields = {"kubernetesVersion": "v1.37.3", **render.load(text)}
@@ -97,12 +97,12 @@ class Cluster:
 EVENTS = ('    - "--allow-privileged=true"\n', '    - "--allow-privileged=true"\n    - --event-ttl=2h0m0s\n')
 
 
-def test_a_cluster_as_kubeboot_made_it_has_no_findings() -> None:
+def test_an_unmodified_cluster_has_no_findings() -> None:
     cluster = Cluster()
     assert cluster.check() == () and cluster.emitted == []
 
 
-def test_an_edited_manifest_stops_the_upgrade_before_it_is_written_anew() -> None:
+def test_an_edited_manifest_stops_the_upgrade_before_it_is_overwritten() -> None:
     cluster = Cluster()
     cluster.edit(*EVENTS)
     with pytest.raises(errors.PreflightFailed) as raised:
@@ -116,7 +116,7 @@ def test_an_edited_manifest_stops_the_upgrade_before_it_is_written_anew() -> Non
     assert f"to keep it, run `kubeboot up` with `{line}`, then run this command again" in output
 
 
-def test_what_a_later_minor_refuses_is_found_before_the_first_one_begins() -> None:
+def test_a_flag_removed_in_a_later_minor_is_found_before_the_first_upgrade() -> None:
     argument = "{name: experimental-corrupt-check-time, value: 5h}"
     cluster = Cluster(f"{{kubernetesVersion: v1.36.8, etcd: {{extraArgs: [{argument}]}}}}")
     first = Upgrade("v1.35.12", "v1.36.8")
@@ -125,7 +125,7 @@ def test_what_a_later_minor_refuses_is_found_before_the_first_one_begins() -> No
     assert finding.name == "RemovedFlag" and "etcd 3.7 has no flag" in finding.message
 
 
-def test_a_stop_of_etcd_that_a_later_minor_would_skip_is_found_before_the_first_one_begins() -> None:
+def test_a_skipped_required_etcd_version_is_found_before_the_first_upgrade() -> None:
     cluster = Cluster("{kubernetesVersion: v1.36.8}")
     cluster.etcd = FakeEtcd(member(1))
     first, later = Upgrade("v1.35.12", "v1.36.8"), ("v1.37.3",)
@@ -147,7 +147,7 @@ def test_a_stop_of_etcd_that_a_later_minor_would_skip_is_found_before_the_first_
         ("experimental-watch-progress-notify-interval", "use `watch-progress-notify-interval`"),
     ],
 )
-def test_flags_with_which_etcd_3_6_would_not_start(name: str, instead: str) -> None:
+def test_flags_that_would_keep_etcd_3_6_from_starting_are_reported(name: str, instead: str) -> None:
     cluster = Cluster(f"{{kubernetesVersion: v1.34.12, etcd: {{extraArgs: [{{name: {name}, value: a}}]}}}}")
     (finding,) = cluster.check(Upgrade("v1.33.13", "v1.34.12"))
     assert finding.name == "RemovedFlag" and f"--{name}" in finding.message and instead in finding.hint
@@ -161,13 +161,13 @@ def test_flags_with_which_etcd_3_6_would_not_start(name: str, instead: str) -> N
         "{extraArgs: [{name: feature-gates, value: SetMemberLocalAddr=true}]}",
     ],
 )
-def test_settings_that_etcd_3_5_lacks_stop_the_way_back(etcd: str) -> None:
+def test_settings_that_etcd_3_5_lacks_stop_the_rollback(etcd: str) -> None:
     cluster = Cluster(f"{{kubernetesVersion: v1.33.13, etcd: {etcd}}}")
     (finding,) = cluster.check(Upgrade("v1.33.13", "v1.34.12", aborted=True))
     assert finding.level == "error" and "etcd 3.5 has no " in finding.message
 
 
-def test_who_ignores_an_edit_is_still_told_what_is_lost() -> None:
+def test_an_ignored_edit_still_causes_a_warning_about_what_is_lost() -> None:
     cluster = Cluster()
     cluster.edit(*EVENTS)
     cluster.require_ready(frozenset({"EditedManifest"}))
@@ -175,7 +175,7 @@ def test_who_ignores_an_edit_is_still_told_what_is_lost() -> None:
     assert notice.level == "warning" and "--event-ttl=2h0m0s" in notice.message
 
 
-def test_an_edited_corefile_stops_the_upgrade_before_it_is_changed_back() -> None:
+def test_an_edited_corefile_stops_the_upgrade_before_it_is_reverted() -> None:
     cluster = Cluster()
     meta = {"name": "coredns", "namespace": "kube-system"}
     wanted = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": {"Corefile": ". {}"}}
@@ -192,8 +192,8 @@ def test_an_edited_corefile_stops_the_upgrade_before_it_is_changed_back() -> Non
     assert "`kubectl -n kube-system get configmap coredns -o yaml`" in finding.hint
 
 
-def test_an_edited_configuration_of_a_kubelet_stops_the_upgrade() -> None:
-    """Patches are no edits: the machine has the shared configuration with them."""
+def test_an_edited_kubelet_configuration_stops_the_upgrade() -> None:
+    """Patches do not count as edits: the machine has the shared configuration with the patches applied."""
     patch = "{target: kubeletconfiguration, patch: 'imageGCHighThresholdPercent: 70'}"
     cluster = Cluster(f"patches: {{inline: [{patch}]}}")
     cluster.api.put(configmaps.kubelet_config({"kind": "KubeletConfiguration", "maxPods": 110}))
@@ -206,8 +206,8 @@ def test_an_edited_configuration_of_a_kubelet_stops_the_upgrade() -> None:
     assert "differs from the cluster's kubelet configuration in maxPods" in finding.message
 
 
-def test_a_run_that_is_under_way_says_what_it_loses() -> None:
-    """A further control plane gets its turn by `upgrade node`, after the checks of the first one."""
+def test_an_upgrade_in_progress_warns_about_edits_that_it_overwrites() -> None:
+    """An additional control plane is upgraded with `upgrade node`, after the checks ran on the first one."""
     cluster = Cluster()
     cluster.edit(*EVENTS)
     run, _, tasks, *_ = cluster._given(APPLY, frozenset(), {})
@@ -228,7 +228,7 @@ def test_a_run_that_is_under_way_says_what_it_loses() -> None:
     ],
     ids=["before", "without an inventory", "after the last one", "while it is under way"],
 )
-def test_hints_name_what_is_possible_at_this_moment(
+def test_hints_name_a_command_that_works_in_the_current_state(
     current: Upgrade | None, options: dict[str, Any], command: str
 ) -> None:
     cluster = Cluster(
@@ -257,7 +257,7 @@ def test_a_flag_in_a_patch_is_found() -> None:
     ],
     ids=["apply", "apply --no-drain", "abort after the end"],
 )
-def test_pods_are_looked_at_if_they_move(
+def test_pods_are_checked_only_if_their_nodes_are_drained(
     record: Upgrade, version: str, drains: bool, names: list[str]
 ) -> None:
     cluster = Cluster()

@@ -39,11 +39,11 @@ SKEW = {
     KUBELET: (0, 3),
     "proxy/daemonset-kube-proxy": (0, 3),
 }
-"""By the step that installs a component: how many minors it may be behind any API server."""
+"""How many minor versions a component may be behind any API server, keyed by the step that installs it."""
 
 
 class Versioned(Scenario):
-    """Follows the minor of each component, and checks the version skew policy after every change."""
+    """Tracks each component's minor version, and checks the version skew policy after every change."""
 
     def __init__(self, minor: int, names: tuple[str, ...] = ("cp-1", "w-1", "w-2")) -> None:
         super().__init__(names)
@@ -73,7 +73,7 @@ class Versioned(Scenario):
         return result
 
     def fail_at(self, number: int) -> None:
-        """Upgrade to 1.37 until this piece of work fails."""
+        """Upgrade to 1.37, and make the work item with the given number fail."""
         count = itertools.count(1)
         self.fails = lambda work: next(count) == number
         assert self.upgrade().failed
@@ -93,20 +93,20 @@ def test_each_node_is_drained_once_for_three_minors() -> None:
     assert cluster.has_only(37) and cluster.drains == dict.fromkeys(cluster.names, 1)
 
 
-def test_a_kubelet_that_is_behind_brings_the_stop_forward() -> None:
+def test_a_kubelet_that_is_already_behind_needs_an_extra_intermediate_upgrade() -> None:
     cluster = Versioned(35, ("cp-1", "w-1"))
     cluster.set_kubelet("w-1", 33)
     cluster.upgrade()
     assert cluster.has_only(37) and cluster.drains["w-1"] == 2
 
 
-def test_kubelets_stop_once_on_the_way_over_four_minors() -> None:
+def test_four_minors_need_one_intermediate_kubelet_upgrade() -> None:
     way = kubelet_stops.list_upgrades(Upgrade(V[33], V[34], kubelet_target=V[36]), (V[35], V[36], V[37]))
     assert [record.target for record in way if not record.defers_kubelets] == [V[36], V[37]]
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2, *(pytest.param(n, marks=pytest.mark.chaos) for n in range(3, 60))])
-def test_a_failed_upgrade_continues_ends_early_or_rolls_back(seed: int) -> None:
+def test_a_failed_upgrade_can_resume_finish_at_an_earlier_minor_or_roll_back(seed: int) -> None:
     draw = random.Random(seed)  # noqa: S311 - repeatable
     cluster = Versioned(35 if seed < 3 else draw.randint(33, 35), ("cp-1", "w-1"))
     cluster.fail_at(draw.randint(4, 20))
@@ -118,7 +118,7 @@ def test_a_failed_upgrade_continues_ends_early_or_rolls_back(seed: int) -> None:
 
 
 @pytest.mark.parametrize("rolls_back", [False, True])
-def test_the_record_of_an_earlier_kubeboot_means_that_kubelets_get_its_minor(rolls_back: bool) -> None:
+def test_a_record_from_an_earlier_kubeboot_upgrades_kubelets_to_its_target_minor(rolls_back: bool) -> None:
     cluster = Versioned(35, ("cp-1", "w-1"))
     fields = {"source": V[35], "target": V[36], "aborted": False, "finished": False}
     with mock.patch.object(Upgrade, "encode", lambda _: json.dumps(fields)):

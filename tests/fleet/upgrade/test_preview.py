@@ -1,4 +1,4 @@
-"""What `upgrade plan` prints beside its findings."""
+"""What `upgrade plan` prints in addition to its findings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 
 
 @pytest.mark.parametrize(("target", "has_notes"), [("v1.37.3", True), ("v1.36.9", False)])
-def test_another_minor_has_notes_that_users_must_read(target: str, has_notes: bool) -> None:
+def test_only_a_minor_upgrade_links_to_the_urgent_upgrade_notes(target: str, has_notes: bool) -> None:
     plan = UpgradePlan("v1.36.8", target, (VersionChange("kubelet", ("v1.36.8",), target),), (), ())
     page = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.37.md#urgent-upgrade-notes"
     assert command._plan_data(plan)["notes"] == (page if has_notes else "")
@@ -27,7 +27,7 @@ def test_another_minor_has_notes_that_users_must_read(target: str, has_notes: bo
 
 
 @pytest.mark.parametrize(("phase", "counts"), [("Running", True), ("Succeeded", False), ("Failed", False)])
-def test_the_image_of_a_pod_that_has_ended_is_not_a_running_version(phase: str, counts: bool) -> None:
+def test_the_image_of_a_terminated_pod_is_not_a_running_version(phase: str, counts: bool) -> None:
     pod = {"spec": {"containers": [{"image": "coredns:v1"}]}, "status": {"phase": phase}}
     assert preview._read_images(pod) == ((("coredns", "v1"),) if counts else ())
 
@@ -52,7 +52,7 @@ def test_a_plan_over_two_minors_names_both_and_the_notes_of_both() -> None:
         ("v1.36.8", ("control_plane", "etcd"), ["kubelet", "save", "etcd:"]),
     ],
 )
-def test_etcds_data_are_saved_before_the_stage_that_changes_it(
+def test_the_etcd_snapshot_is_saved_before_the_stage_that_changes_etcd(
     source: str, roles: tuple[str, ...], end: list[str]
 ) -> None:
     tasks: dict[str, Any] = {

@@ -1,4 +1,4 @@
-"""On which machine an upgrade saves etcd's data, and whether it has room for them."""
+"""The machine on which an upgrade saves its etcd snapshot, and whether it has enough disk space."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def find(*tasks: Any, members: FakeEtcd | None) -> str | None:
     return f"{place.task.name}:{place.path('v1.37.3')}" if place else None
 
 
-def test_one_machine_saves_them_before_any_member_changes() -> None:
+def test_one_machine_saves_the_snapshot_before_any_member_changes() -> None:
     planes, old = (task("cp-1"), task("cp-2")), etcd("3.6.16", "3.6.16")
     assert find(*planes, members=old) == f"cp-2:{DIRECTORY}/before-v1.37.3.db"
     assert find(*planes, members=etcd("3.7.3", "3.6.16")) is None, "an earlier run has begun"
@@ -50,7 +50,9 @@ def test_one_machine_saves_them_before_any_member_changes() -> None:
 @pytest.mark.parametrize(
     ("others", "own_disk", "fits"), [(0, False, True), (5, False, False), (5, True, True)]
 )
-def test_the_snapshot_needs_room_beside_what_else_is_copied(others: int, own_disk: bool, fits: bool) -> None:
+def test_the_snapshot_needs_disk_space_in_addition_to_the_other_copied_files(
+    others: int, own_disk: bool, fits: bool
+) -> None:
     machine = task("cp-2")
     host = machine.machine.view()
     host.free, host.files["/var/lib/etcd/member/snap/db"] = 20 << 20, File(bytes(8 << 20))
