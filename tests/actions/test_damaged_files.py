@@ -1,4 +1,4 @@
-"""Files that a power loss has emptied: the command that set the machine up, typed again, makes them again."""
+"""Running a machine's setup command again recreates the files that a power loss has damaged."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ MADE_BY_KUBEBOOT = (
     "/var/lib/kubelet/pki/",
 )  # fmt: skip
 ONLY_COPIES = ("encryption.yaml", "ca.key", "sa.key", "kubeboot-config.yaml", "bin/theirs")
-"""Nothing else on the machine has what is in them."""
+"""Files whose content cannot be recreated from anything else on the machine."""
 LEFT: dict[str, Callable[[bytes], bytes]] = {
     "nothing": lambda data: b"",
     "zeros": lambda data: bytes(len(data)),
@@ -47,7 +47,7 @@ def lose(world: World, left: Callable[[bytes], bytes]) -> None:
 
 @pytest.mark.parametrize("left", LEFT)
 @pytest.mark.parametrize(("make", "again"), [(lambda: a_cluster(SETTINGS), type_init), (a_member, type_join)])
-def test_all_that_can_be_made_again_is(
+def test_all_reproducible_files_are_recreated(
     make: Callable[[], World], again: Callable[[World], object], left: str
 ) -> None:
     world = make()
@@ -86,7 +86,9 @@ def test_a_node_keeps_its_name_when_its_certificate_is_empty() -> None:
 
 
 @pytest.mark.parametrize("description", [None, File(b"")], ids=["none", "empty"])
-def test_a_cluster_whose_settings_are_lost_is_not_made_anew_with_others(description: File | None) -> None:
+def test_a_cluster_whose_settings_are_lost_is_not_recreated_with_other_settings(
+    description: File | None,
+) -> None:
     world = a_cluster(SETTINGS)
     lose(world, LEFT["nothing"])
     del world.host.files["/etc/kubernetes/kubeboot-config.yaml"]

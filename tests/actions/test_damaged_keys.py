@@ -1,4 +1,4 @@
-"""A control plane whose keys are damaged, as by a power cut: every command says so, and none is a bug."""
+"""Keys of a control plane are damaged, as by a power loss: every command reports it, and none crashes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ TORN = [b"", b"-----BEGIN CERTIFICATE-----\nMII\n-----END CERTIFICATE-----\n"]
 
 @pytest.fixture(scope="module")
 def keys() -> dict[str, bytes]:
-    """What a control plane shares, by its names."""
+    """Return the certificates and keys that control planes share, by file name."""
     made = build.new_key()
     found = {"sa.key": pem.encode_key(made), "sa.pub": pem.encode_public_key(made.public_key())}
     for row in profiles.AUTHORITIES:
@@ -43,7 +43,7 @@ def keys() -> dict[str, bytes]:
 
 
 def damaged(keys: dict[str, bytes], file: str, data: bytes = b"") -> FakeHost:
-    """A control plane with another one, which does not answer."""
+    """Return a control plane with one damaged file and an unreachable second control plane."""
     host = FakeHost("cp-1", Facts(hostname="cp-1", nics=(Nic("eth0", addresses=("192.0.2.11/24",)),)))
     for name in sealed.shared_files(False):
         host.write(f"{profiles.PKI_DIRECTORY}/{name}", keys[name])
@@ -62,14 +62,16 @@ def refused(address: str, port: int, timeout: float = 0.0) -> None:
 
 @pytest.mark.parametrize("data", TORN, ids=["empty", "torn"])
 @pytest.mark.parametrize("file", HALVES)
-def test_who_leaves_is_told_which_file_it_is(keys: dict[str, bytes], file: str, data: bytes) -> None:
+def test_leaving_the_cluster_reports_which_file_is_damaged(
+    keys: dict[str, bytes], file: str, data: bytes
+) -> None:
     with pytest.raises(errors.KubebootError, match=f"/etc/kubernetes/pki/{file} is damaged") as caught:
         leave_cluster.plan_leaving(damaged(keys, file, data), refused)  # type: ignore[arg-type]
     assert caught.value.reason == "KB_CA_DAMAGED"
     assert "reset --force" in str(caught.value.hint)
 
 
-def test_by_force_a_machine_is_reset_that_cannot_tell_the_cluster(keys: dict[str, bytes]) -> None:
+def test_force_resets_a_machine_that_cannot_leave_the_cluster(keys: dict[str, bytes]) -> None:
     host, told = damaged(keys, "ca.crt"), list[Event]()
     with mock.patch.object(reset, "LocalView", lambda timeout_scale: host):
         with pytest.raises(errors.KubebootError, match=r"pki/ca\.crt is damaged"):
@@ -89,7 +91,7 @@ def test_a_join_with_damaged_keys_is_refused(keys: dict[str, bytes], file: str) 
 
 
 @pytest.mark.parametrize("data", TORN, ids=["empty", "torn"])
-def test_a_damaged_kubeconfig_is_told_by_its_name(
+def test_a_damaged_kubeconfig_is_reported_with_its_path(
     keys: dict[str, bytes], tmp_path: Path, data: bytes
 ) -> None:
     host, own = damaged(keys, "ca.crt"), tmp_path / "config"
@@ -103,13 +105,13 @@ def test_a_damaged_kubeconfig_is_told_by_its_name(
 
 
 class Kubelets(FakeApi):
-    """The API to a kubelet: it reads its own Node, and lists none."""
+    """The API with a kubelet's permissions: it may read its own Node, but may not list Nodes."""
 
     def list(self, *asked: object, **more: object) -> NoReturn:
         raise ApiAccessDenied("nodes is forbidden", status=403)
 
 
-def test_a_worker_tells_its_own_node_and_certificates(keys: dict[str, bytes]) -> None:
+def test_status_on_a_worker_shows_its_own_node_and_certificates(keys: dict[str, bytes]) -> None:
     profile, key = profiles.kubelet_profile("worker-1"), build.new_key()
     host, now = FakeHost("its-hostname"), datetime.datetime.now(datetime.UTC)
     signer = build.KeyPair(keys["ca.crt"], keys["ca.key"])
@@ -123,7 +125,7 @@ def test_a_worker_tells_its_own_node_and_certificates(keys: dict[str, bytes]) ->
 
 
 @pytest.mark.parametrize("data", TORN, ids=["empty", "torn"])
-def test_a_status_has_the_others_too(keys: dict[str, bytes], data: bytes) -> None:
+def test_status_shows_the_other_certificates_if_one_is_damaged(keys: dict[str, bytes], data: bytes) -> None:
     now = datetime.datetime.now(datetime.UTC)
     found = status.read_status(damaged(keys, "etcd/ca.crt", data), NoApi(), now)
     days = {one.name: one.days_left and round(one.days_left, 2) for one in found.certificates}

@@ -41,7 +41,7 @@ PKI = "/etc/kubernetes/pki"
 
 
 def subject_used_by(connect: Callable[[], object]) -> str:
-    """The subject of the certificate that a client presents."""
+    """Return the subject of the certificate that the client presents."""
     with mock.patch.object(client, "connect") as connected:
         connect()
     return pem.certificates(connected.call_args.args[0].certificate)[0].subject.rfc4514_string()
@@ -53,7 +53,7 @@ def warnings_of_init(world: World) -> list[str]:
     return [event.message for event in events if isinstance(event, Notice) and "admin.conf" in event.message]
 
 
-def test_each_rbac_object_of_the_plan_is_named_and_restored() -> None:
+def test_each_deleted_rbac_object_of_the_plan_is_reported_and_restored() -> None:
     world = made_with({})
     plan = init.plan(ClusterSpec(), NodeSettings("cp-1", ADDRESS, "control_plane"), FakeSource(), ())
     objects = {
@@ -84,7 +84,7 @@ def test_repairs_use_credentials_that_need_no_rbac_object() -> None:
 
 
 @pytest.mark.parametrize("is_rotating", [False, True])
-def test_admin_conf_is_used_without_the_key_of_its_issuer(is_rotating: bool) -> None:
+def test_admin_conf_is_used_if_the_key_of_its_issuer_is_unavailable(is_rotating: bool) -> None:
     host, other = made_with({}).host, tls.authority()
     host.remove(SUPER_ADMIN)
     host.write(f"{PKI}/ca.key", other.key if is_rotating else b"")
@@ -94,7 +94,7 @@ def test_admin_conf_is_used_without_the_key_of_its_issuer(is_rotating: bool) -> 
     assert rbac.ADMINISTRATORS in subject_used_by(api.resolve)
 
 
-def test_restoring_the_administrators_warns_and_super_admin_conf_stays_away() -> None:
+def test_restoring_the_admin_binding_warns_and_does_not_recreate_super_admin_conf() -> None:
     world = World("cp-1")
     assert warnings_of_init(world) == []
     world.host.remove(SUPER_ADMIN)
@@ -105,7 +105,7 @@ def test_restoring_the_administrators_warns_and_super_admin_conf_stays_away() ->
 
 
 @pytest.mark.parametrize("user", ["kubernetes-admin", "system:node:worker-1"])
-def test_only_a_refused_administrator_is_told_of_the_binding(user: str) -> None:
+def test_only_a_refused_administrator_gets_a_hint_about_the_binding(user: str) -> None:
     body = json.dumps({"message": f'nodes is forbidden: User "{user}" cannot list resource "nodes"'})
     hint = answers.response_error("https://cp-1", Response(403, body.encode())).hint or ""
     assert (rbac.ADMINISTRATORS in hint and "kubeboot init" in hint) == (user == "kubernetes-admin")
@@ -123,7 +123,7 @@ DEFAULTS: list[Object] = [
 
 
 @every("deleted", DEFAULTS, ids=object_key)
-def test_a_deleted_default_restarts_the_api_server(deleted: Object) -> None:
+def test_a_deleted_default_rbac_object_restarts_the_api_server(deleted: Object) -> None:
     host, api, step = FakeHost(), FakeApi(*DEFAULTS), default_rbac.step("cp-1", frozenset())
     host.write(restarts.API_SERVER, b"spec: {containers: [{command: [x, --advertise-address=192.0.2.7]}]}")
     for pid in (7, 8):  # the second one is a pod with another cluster's API server

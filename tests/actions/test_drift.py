@@ -1,4 +1,4 @@
-"""What changes behind kubeboot's back: a dry run names all that a rerun then does, restarts too."""
+"""After changes made outside kubeboot, a dry run reports everything that a rerun does, including restarts."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def disable(unit: str) -> Change:
 
 
 def old_settings(unit: str) -> Change:
-    """The process was started before the present files were written."""
+    """Return a change that makes the unit's process predate its current files."""
 
     def act(world: World) -> None:
         found = world.host.systemd.units[unit]
@@ -88,7 +88,7 @@ def both(*changes: Change) -> Change:
 
 
 def reread(path: str) -> Change:
-    """Edited, and systemd has read it."""
+    """Return a change that edits a unit file and reloads systemd."""
     return both(edit(path, b"Description=by hand\n"), lambda world: world.host.systemd.reload())
 
 
@@ -97,7 +97,7 @@ def sysctl(key: str, value: str) -> Change:
 
 
 def processes(world: World) -> dict[str, object]:
-    """What tells one process from the one that it was before: units' pids, static pods' manifests."""
+    """Return the values that change with a restart: the PIDs of units and the manifests of static pods."""
     pids = {step: world.host.unit(unit).pid for step, unit in UNITS.items()}
     pods = {name: world.host.read(f"{MANIFEST_DIR}/{name}") for name in world.host.listdir(MANIFEST_DIR)}
     return {**pids, **pods}
@@ -156,13 +156,13 @@ def restarted(step: str, before: dict[str, object], now: dict[str, object]) -> b
     return before[name] != now[name]
 
 
-def test_after_a_clean_run_a_dry_run_names_nothing() -> None:
+def test_after_a_clean_run_a_dry_run_reports_nothing() -> None:
     world = after(INIT)()
     assert look(world, init_plan(world)) == {}
 
 
 @pytest.mark.parametrize("name", DRIFTS)
-def test_a_dry_run_names_what_the_rerun_does(name: str) -> None:
+def test_a_dry_run_reports_what_the_rerun_does(name: str) -> None:
     change, restarts = DRIFTS[name]
     world, plan = after(INIT)(), INIT.steps
     change(world)
@@ -181,7 +181,7 @@ def test_a_dry_run_names_what_the_rerun_does(name: str) -> None:
 
 
 def later(plan: Plan, days: int) -> Plan:
-    """The plan of a run so many days from now."""
+    """Return the plan with its clock advanced by `days`."""
 
     def clock() -> datetime.datetime:
         return build.utc_now() + datetime.timedelta(days=days)
@@ -190,7 +190,7 @@ def later(plan: Plan, days: int) -> Plan:
     return dataclasses.replace(plan, steps=tuple(steps))
 
 
-def test_of_certificates_that_end_only_the_kubelets_needs_a_restart() -> None:
+def test_only_the_kubelet_is_restarted_when_expired_certificates_are_renewed() -> None:
     world = after(INIT)()
     plan = later(init_plan(world), 400)
     said = look(world, plan)
@@ -203,7 +203,7 @@ def test_of_certificates_that_end_only_the_kubelets_needs_a_restart() -> None:
     assert look(world, plan) == {}
 
 
-def test_a_mended_haproxy_config_is_read_by_whatever_read_the_other() -> None:
+def test_a_repaired_haproxy_config_is_reloaded_immediately() -> None:
     world = after(INIT)()
     world.host.write(haproxy.LOADED, b"of the good one\n")
     edit(haproxy.CONFIG)(world)
@@ -213,7 +213,7 @@ def test_a_mended_haproxy_config_is_read_by_whatever_read_the_other() -> None:
     assert entries.Change("start", haproxy.SERVICE) in world.host.changes, "and that is now"
 
 
-def test_a_kill_between_mending_a_file_and_starting_its_reader_is_no_harm() -> None:
+def test_a_run_that_is_interrupted_while_repairing_a_file_still_restarts_its_service_later() -> None:
     world = after(INIT)()
     plan = init_plan(world)
     edit("/var/lib/kubelet/config.yaml")(world)

@@ -1,4 +1,4 @@
-"""Files of static pods that somebody changed: what may have read them is started anew, as a dry run says."""
+"""A static pod that may have read a manually edited file is restarted, as the dry run announces."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NODE = NodeSettings("cp-1", "192.0.2.11", "control_plane", interface="eth0")
 
 
 def files_and_pod(kind: str, policy: Audit = POLICY, router: int = 7) -> Plan:
-    """A file that a static pod reads at its start, and the pod."""
+    """Return a plan with a static pod and a file that the pod reads at startup."""
     if kind == "keepalived":
         virtual = VirtualIp(address="192.0.2.100", router_id=router)
         spec = ClusterSpec(load_balancer=LoadBalancer(virtual_ip=virtual))
@@ -50,7 +50,7 @@ FILES = {"keepalived": keepalived.CONFIG, "kube-apiserver": derived.AUDIT_POLICY
 
 @pytest.mark.parametrize("kind", FILES)
 @pytest.mark.parametrize("kill", ["", "between"])
-def test_a_pod_that_may_have_read_what_somebody_wrote_is_started_anew(kind: str, kill: str) -> None:
+def test_a_pod_that_may_have_read_a_manually_edited_file_is_restarted(kind: str, kill: str) -> None:
     world, plan = World("cp-1"), files_and_pod(kind)
     host = world.host
     config, manifest = FILES[kind], f"{MANIFEST_DIR}/{kind}.yaml"
@@ -74,7 +74,7 @@ def test_a_pod_that_may_have_read_what_somebody_wrote_is_started_anew(kind: str,
 
 
 @pytest.mark.parametrize("kind", FILES)
-def test_another_description_is_announced_with_the_restart_that_it_brings(kind: str) -> None:
+def test_a_configuration_change_is_announced_with_the_restart_that_it_causes(kind: str) -> None:
     world = World("cp-1")
     rerun(world, files_and_pod(kind))
     other = files_and_pod(kind, Audit(policy={**POLICY.policy, "omitStages": ["RequestReceived"]}), 8)

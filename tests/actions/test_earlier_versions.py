@@ -1,4 +1,4 @@
-"""Machines that an earlier kubeboot made are understood, changed and reset by today's."""
+"""The current kubeboot can inspect, change and reset machines that an earlier version created."""
 
 from __future__ import annotations
 
@@ -102,12 +102,12 @@ CHANGED = {
     "renewal/timer": "start kubeboot-certificates.timer",
     "renewal/timer-unit": "create /etc/systemd/system/kubeboot-certificates.timer",
 }
-"""All that today's init does to such a machine: no existing key, no data."""
+"""Every change that the current init makes to such a machine. None touches an existing key or data."""
 VERIFIES = {"control-plane/kube-apiserver", "cluster/kubeadm-config"}
-"""What follows from the fact that no kubelet of the cluster signs for itself any more: init decides that."""
+"""Steps that change because no kubelet has a self-signed certificate any more, which init determines."""
 
 TIMER = "load-balancer/timer"
-"""Its service's file has changed, but systemd has read all files again when the kubelet started."""
+"""The file of this timer's service has changed, but systemd reloaded all files when the kubelet started."""
 
 
 def test_init_changes_what_is_new_and_nothing_else() -> None:
@@ -130,7 +130,7 @@ def test_init_changes_what_is_new_and_nothing_else() -> None:
     assert type_init(world).changed == 0
 
 
-def test_its_settings_stay() -> None:
+def test_init_keeps_the_existing_settings_and_keys() -> None:
     world = revive()
     keys = {path: file for path, file in world.host.files.items() if "/pki/" in path}
     type_init(world)
@@ -146,7 +146,7 @@ def test_its_settings_stay() -> None:
 def test_a_worker_joins_again_and_keeps_its_taint() -> None:
     world = revive("worker-1")
     before = essence(world)
-    # haproxy's manifest, ten files, three services, an image, the MTU; a timer, unless systemd has read it
+    # haproxy's manifest, ten files, three services, an image, the MTU; a timer, unless already reloaded
     assert type_join(world).changed in (16, 17)
     changed = {
         path for path in differing(before, essence(world))["files"] if not path.startswith(journal.STATE_DIR)
@@ -171,13 +171,13 @@ def test_a_worker_joins_again_and_keeps_its_taint() -> None:
     assert type_join(world).changed == 0
 
 
-def test_a_setting_is_changed_as_in_a_new_one() -> None:
+def test_a_setting_can_be_changed_as_in_a_new_cluster() -> None:
     world = revive()
     type_init(world, "kubelet: {maxPods: 70}")
     assert render.load(world.host.files["/var/lib/kubelet/config.yaml"].data)["maxPods"] == 70
 
 
-def test_status_and_doctor_understand_it() -> None:
+def test_status_and_doctor_work_on_a_machine_of_an_earlier_version() -> None:
     world = revive()
     shown = status.read_status(world.host, world.api, datetime.datetime.now(datetime.UTC))
     assert [(node.name, node.ready) for node in shown.nodes] == [("cp-1", True)]
@@ -193,7 +193,7 @@ def test_status_and_doctor_understand_it() -> None:
     assert found == {f"Drift-{step}" for step in {*CHANGED, TIMER} - VERIFIES}
 
 
-def test_reset_gives_back_the_machine_as_it_was() -> None:
+def test_reset_restores_the_original_state_of_the_machine() -> None:
     for made in (revive, _changed):
         world = made()
         assert commands.go(commands.reset_plan(world), world).failures == ()

@@ -1,4 +1,4 @@
-"""A control plane whose etcd has lost its disk says so in every command, and none creates a new cluster."""
+"""If etcd's disk is missing on a control plane, every command reports it, and none creates a new cluster."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ MISSING = "etcd's data is missing: /dev/sdb1 is not mounted at /var/lib/etcd-ssd
 
 
 def without_its_disk(world: World) -> World:
-    """After a boot at which it was not mounted."""
+    """Return the machine as it is after a boot in which etcd's disk was not mounted."""
     world.host.write(data.MOUNT, b"/dev/sdb1 /var/lib/etcd-ssd\n")
     world.host.remove(world.host.symlinks[data.LINK])
     world.api.unavailable = "connection refused"
     return world
 
 
-def test_init_plans_nothing_anew() -> None:
+def test_init_is_refused_and_changes_nothing() -> None:
     world = without_its_disk(a_cluster())
     before = essence(world)
     with pytest.raises(errors.PreflightFailed, match="is not mounted") as raised:
@@ -47,7 +47,7 @@ def test_init_plans_nothing_anew() -> None:
     assert differing(before, essence(world)) == {}
 
 
-def test_an_etcd_machine_makes_no_new_etcd() -> None:
+def test_etcd_init_does_not_create_a_new_etcd() -> None:
     world = World("etcd-1")
     type_etcd(world)
     world.host.remove(world.host.symlinks[data.LINK])
@@ -55,7 +55,7 @@ def test_an_etcd_machine_makes_no_new_etcd() -> None:
         type_etcd(world)
 
 
-def test_status_says_it_first() -> None:
+def test_status_reports_the_missing_data_first() -> None:
     world = without_its_disk(a_cluster())
     found = status.read_status(world.host, world.api, NOW)
     assert found.missing_data is not None and not found.healthy
@@ -66,13 +66,13 @@ def test_status_says_it_first() -> None:
     assert (about["problem"], about["mount"]) == (MISSING, "/var/lib/etcd-ssd")
 
 
-def test_doctor_advises_to_repeat_no_command() -> None:
+def test_doctor_does_not_advise_rerunning_a_command() -> None:
     world = without_its_disk(a_cluster())
     plan = mock.Mock(side_effect=AssertionError)
     assert list(drift.by_plan(plan, "cp-1", world.host, world.api, "sudo kubeboot init")) == []
 
 
-def test_etcd_status_says_why_this_member_is_silent() -> None:
+def test_etcd_status_reports_why_the_local_member_is_unavailable() -> None:
     world = without_its_disk(a_cluster())
     mine = dataclasses.replace(THREE[0], name="first")
     others = Told(mine, *THREE[1:], m2=SAID, m3=SAID)

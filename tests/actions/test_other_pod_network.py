@@ -1,4 +1,4 @@
-"""A cluster without flannel: somebody installs another pod network, or another kube-proxy, and both stay."""
+"""A cluster without flannel: the user installs another pod network or kube-proxy, and kubeboot keeps both."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ def _made(text: str) -> State:
 
 
 def a_cluster(text: str = OTHER) -> World:
-    """A control plane that was made with these lines."""
+    """Return a control plane that was created with this configuration."""
     world = World("cp-1")
     world.restore(_made(text))
     return world
 
 
 def traces(world: World) -> list[str]:
-    """Everything with flannel's name on the machine and in its cluster."""
+    """Return every path, link and API object that has "flannel" in its name."""
     paths = [*world.host.files, *world.host.dirs, *world.host.symlinks, *world.host.link_table]
     objects = [f"{kind} {space}/{name}" for _, kind, space, name in world.api.objects]
     return [text for text in (*paths, *objects) if "flannel" in text]
@@ -66,7 +66,7 @@ def get(world: World, *key: str) -> Object:
     return found
 
 
-def test_init_ends_when_the_node_is_registered_and_says_what_is_missing() -> None:
+def test_init_finishes_when_the_node_is_registered_and_reports_the_missing_network() -> None:
     world = World("cp-1")
     assert type_init(world, OTHER).lacks_pod_network
     node = get(world, "v1", "Node", "cp-1")
@@ -75,7 +75,7 @@ def test_init_ends_when_the_node_is_registered_and_says_what_is_missing() -> Non
     assert get(world, "apps/v1", "Deployment", "coredns", "kube-system")
 
 
-def test_once_the_network_is_there_the_same_command_finds_a_ready_node_and_changes_nothing() -> None:
+def test_once_the_network_is_installed_init_finds_a_ready_node_and_changes_nothing() -> None:
     world = a_cluster()
     world.host.write(CNI, b"{}", 0o644)
     before = essence(world)
@@ -84,7 +84,7 @@ def test_once_the_network_is_there_the_same_command_finds_a_ready_node_and_chang
     assert differing(before, essence(world)) == {}
 
 
-def test_the_controller_manager_gives_nodes_ranges_only_if_there_is_one() -> None:
+def test_the_controller_manager_allocates_node_cidrs_only_with_a_pod_subnet() -> None:
     for text, expected in (
         (OTHER, set()),
         ("networking: {podNetwork: none, podSubnet: 10.9.0.0/16}", {"cluster-cidr", "allocate-node-cidrs"}),
@@ -107,7 +107,7 @@ def test_kube_proxy_in_iptables_mode_gets_what_iptables_needs() -> None:
     assert render.load(world.host.files["/var/lib/kubelet/config.yaml"].data)["makeIPTablesUtilChains"]
 
 
-def test_without_kube_proxy_there_is_none_also_later() -> None:
+def test_a_disabled_kube_proxy_is_not_installed_by_a_later_init() -> None:
     world = a_cluster(NO_PROXY)
     for _ in range(2):
         assert world.api.get("apps/v1", "DaemonSet", "kube-proxy", "kube-system") is None
@@ -116,7 +116,7 @@ def test_without_kube_proxy_there_is_none_also_later() -> None:
 
 
 @pytest.mark.parametrize("said", ["networking: {podNetwork: flannel}", "networking: {kubeProxy: false}"])
-def test_neither_can_change(said: str) -> None:
+def test_the_pod_network_and_kube_proxy_settings_are_immutable(said: str) -> None:
     world = a_cluster()
     before = essence(world)
     with pytest.raises(errors.ConfigInvalid) as caught:
@@ -125,7 +125,7 @@ def test_neither_can_change(said: str) -> None:
     assert differing(before, essence(world)) == {}
 
 
-def test_without_records_the_manifests_tell_that_flannel_is_not_wanted() -> None:
+def test_without_records_the_manifests_show_that_flannel_is_disabled() -> None:
     world = a_cluster()
     del world.host.files["/etc/kubernetes/kubeboot-config.yaml"]
     world.host.stop(KUBELET_UNIT)
@@ -134,7 +134,7 @@ def test_without_records_the_manifests_tell_that_flannel_is_not_wanted() -> None
     assert traces(world) == []
 
 
-def test_plugins_of_another_version_stay() -> None:
+def test_existing_cni_plugins_of_another_version_are_kept() -> None:
     world = World("cp-1")
     world.host.write("/opt/cni/bin/portmap", b"theirs", 0o755)
     type_init(world, OTHER)
@@ -156,7 +156,7 @@ def test_a_worker_joins_without_flannel() -> None:
 
 
 def waiting(*, other_is_ready: bool, age: float, message: str = "cni plugin not initialized") -> str | None:
-    """Why a Node without a pod network is waited for."""
+    """Return the reason for waiting for a Node without a pod network, or None if the wait is over."""
     api, host = FakeApi(), FakeHost()
     for name, ready in (("cp-1", other_is_ready), ("worker-1", False)):
         conditions = [{"type": "Ready", "status": str(ready), "message": message}]
@@ -169,7 +169,7 @@ def waiting(*, other_is_ready: bool, age: float, message: str = "cni plugin not 
     return waits.NodeReadyOrWithoutNetwork("worker-1").unmet_reason(View(host, api), Values())
 
 
-def test_the_network_of_other_nodes_has_a_minute_to_reach_a_new_one() -> None:
+def test_an_installed_pod_network_has_a_minute_to_reach_a_new_node() -> None:
     assert waiting(other_is_ready=True, age=10) is not None
     assert waiting(other_is_ready=True, age=70) is None
     assert waiting(other_is_ready=False, age=10) is None, "it is not installed yet"
@@ -186,7 +186,7 @@ def a_daemon_set(name: str, namespace: str, path: str) -> Object:
     }
 
 
-def test_the_pods_of_the_other_network_learn_of_a_new_authority_too() -> None:
+def test_a_ca_rotation_restarts_the_pods_of_the_other_network() -> None:
     api = FakeApi()
     api.put(a_daemon_set("calico-node", "calico-system", "/opt/cni/bin"))
     api.put(a_daemon_set("node-exporter", "monitoring", "/proc"))
@@ -200,7 +200,7 @@ def test_the_pods_of_the_other_network_learn_of_a_new_authority_too() -> None:
     assert dataclasses.replace(step, has_flannel=True, authority="2").check(target.view, Values()) == Ok()
 
 
-def test_a_reset_removes_its_own_and_names_what_the_other_network_leaves() -> None:
+def test_a_reset_reports_the_leftovers_of_the_other_network_without_removing_them() -> None:
     world = a_cluster()
     host = world.host
     assert other_pod_network.describe_leftovers(host) is None
@@ -222,7 +222,7 @@ def test_only_what_kubeboot_installs_is_waited_for_and_restored() -> None:
     assert used == ["CoreDNS", "haproxy on nodes that joined with kubeadm"]
 
 
-def test_status_shows_the_other_network_s_pods() -> None:
+def test_status_shows_the_pods_of_the_other_network() -> None:
     world = a_cluster()
     world.api.put(a_daemon_set("calico-node", "calico-system", "/etc/cni/net.d"))
     meta = {"name": "calico-node-1", "namespace": "calico-system"}
@@ -231,7 +231,7 @@ def test_status_shows_the_other_network_s_pods() -> None:
     assert "calico-node-1" in {pod.name for pod in found.pods}
 
 
-def test_doctor_says_what_a_node_without_a_network_needs_and_looks_for_nothing_of_flannel_s() -> None:
+def test_doctor_advises_installing_a_pod_network_and_skips_the_flannel_checks() -> None:
     world = a_cluster("networking: {podNetwork: none, podSubnet: 10.9.0.0/16}")
     spec = cluster.cluster_spec(world.api)
     found = status.read_status(world.host, world.api, datetime.datetime.now(datetime.UTC))

@@ -1,4 +1,4 @@
-"""A component refuses a setting: the run says so in its words, and what worked before runs again."""
+"""If a component rejects a setting, the run reports its error and restores the previous configuration."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ WORDS = "failed to validate kubelet configuration, error: maxPods (MaxPods) 13 b
 
 
 class Choosy(World):
-    """Its kubelet ends at once with one setting, and its scheduler with another; a Node's last word stays."""
+    """A machine whose kubelet exits at once if maxPods is REFUSED. The Node keeps its last status."""
 
     def turn(self) -> None:
         super().turn()
@@ -66,7 +66,7 @@ def world() -> World:
     return made
 
 
-def test_a_setting_that_the_kubelet_refuses_is_taken_back(world: World) -> None:
+def test_a_setting_that_the_kubelet_rejects_is_rolled_back(world: World) -> None:
     before, told = essence(world), list[Event]()
     with pytest.raises(errors.KubebootError) as caught:
         type_init(world, f"kubelet: {{maxPods: {REFUSED}}}", told)
@@ -80,7 +80,7 @@ def test_a_setting_that_the_kubelet_refuses_is_taken_back(world: World) -> None:
     assert world.runs(restarts.KUBELET_UNIT)
 
 
-def test_the_corrected_setting_holds_then(world: World) -> None:
+def test_a_corrected_setting_is_applied_after_a_rollback(world: World) -> None:
     with pytest.raises(errors.KubebootError):
         type_init(world, f"kubelet: {{maxPods: {REFUSED}}}")
     type_init(world, "kubelet: {maxPods: 70}")
@@ -89,7 +89,7 @@ def test_the_corrected_setting_holds_then(world: World) -> None:
 
 
 def test_kubelets_that_an_earlier_run_broke_are_repaired(world: World) -> None:
-    """As by a version that took its word of before the restart for an answer."""
+    """An earlier version could cause this by accepting the kubelet's status from before the restart."""
     file = world.host.files[CONFIG]
     bad = render.dump({**render.load(file.data), "maxPods": REFUSED}).encode()
     world.host.write(CONFIG, bad, 0o600)
@@ -100,7 +100,7 @@ def test_kubelets_that_an_earlier_run_broke_are_repaired(world: World) -> None:
     assert render.load(world.host.files[CONFIG].data)["maxPods"] == 61
 
 
-def test_a_manifest_is_taken_back_too(world: World) -> None:
+def test_a_manifest_whose_pod_crashes_is_rolled_back(world: World) -> None:
     path = f"{MANIFEST_DIR}/kube-scheduler.yaml"
     before = world.host.files[path]
     original = World.turn
@@ -132,5 +132,5 @@ def test_a_manifest_is_taken_back_too(world: World) -> None:
         ("I1219 1 a.go:1] started", ""),
     ],
 )
-def test_the_last_error_is_the_one_that_ended_it(log: str, words: str) -> None:
+def test_the_error_that_made_a_component_exit_is_extracted_from_its_log(log: str, words: str) -> None:
     assert restarts.last_error(log) == words

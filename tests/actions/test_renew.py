@@ -1,4 +1,4 @@
-"""`kubeboot certs renew` and the days that are left, on a control plane in memory."""
+"""`kubeboot certs renew` and the remaining validity of certificates, on an in-memory control plane."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NOW = build.utc_now()
 
 
 def control_plane(age: float) -> FakeHost:
-    """Its certificates were signed so many days ago."""
+    """Return a control plane whose certificates were signed `age` days ago."""
     host, at = FakeHost("cp-1"), NOW - age * DAY
     values, _ = run(host, steps(at=at))
     for step in kubeconfigs.init_steps(SPEC, NODE, "x:8443", clock=lambda: at):
@@ -56,13 +56,13 @@ def days(host: FakeHost) -> dict[str, int]:
 
 
 def go(*names: str, ca_keys: Path | None = None, dry_run: bool = False) -> list[str]:
-    """Renew; the warnings."""
+    """Renew the certificates, and return the warnings."""
     events: list[object] = []
     renew_certificates.renew(RenewOptions(names, str(ca_keys) if ca_keys else None, dry_run), events.append)
     return [event.message for event in events if isinstance(event, Notice) and event.level == "warning"]
 
 
-def test_all_are_renewed_with_their_keys_and_kubeboot_finds_them_right(host: FakeHost) -> None:
+def test_all_certificates_are_renewed_with_the_same_keys_and_show_no_drift(host: FakeHost) -> None:
     keys = {path: file for path, file in host.files.items() if path.endswith(".key")}
     assert set(days(host).values()) == {65, 3350}
     assert go() == []
@@ -75,7 +75,7 @@ def test_all_are_renewed_with_their_keys_and_kubeboot_finds_them_right(host: Fak
             assert step.check(Target(host, NoApi()).view, values) == Ok(), step.id
 
 
-def test_some_are_renewed_by_name_and_a_dry_run_renews_none(host: FakeHost) -> None:
+def test_certificates_can_be_renewed_by_name_and_a_dry_run_renews_none(host: FakeHost) -> None:
     go("apiserver", dry_run=True)
     assert days(host)["apiserver"] == 65
     go("apiserver", "scheduler.conf", "admin.conf")
@@ -84,8 +84,8 @@ def test_some_are_renewed_by_name_and_a_dry_run_renews_none(host: FakeHost) -> N
     }  # fmt: skip
 
 
-def test_a_clock_that_cannot_be_right_signs_nothing(host: FakeHost) -> None:
-    """It shows a time before the authorities were made."""
+def test_nothing_is_signed_if_the_clock_is_implausible(host: FakeHost) -> None:
+    """The clock shows a time before the CAs were created."""
     host.known_facts = dataclasses.replace(host.facts(), clock=(NOW - 310 * DAY).timestamp())
     before = host.snapshot()
     with pytest.raises(errors.PreflightFailed, match=r"clock shows .* nothing was changed") as caught:
@@ -100,7 +100,9 @@ def test_an_unknown_name_is_refused(host: FakeHost) -> None:
     assert "apiserver" in str(caught.value.hint)
 
 
-def test_a_key_that_is_kept_elsewhere_is_brought_along(host: FakeHost, tmp_path: Path) -> None:
+def test_a_ca_key_that_is_stored_elsewhere_can_be_supplied_for_a_renewal(
+    host: FakeHost, tmp_path: Path
+) -> None:
     key = host.files.pop(f"{PKI}/etcd/ca.key").data
     assert len(go()) == 4, "one warning for each of etcd's certificates"
     assert (days(host)["etcd-server"], days(host)["apiserver"]) == (65, 365)
@@ -122,7 +124,7 @@ def test_a_key_that_is_kept_elsewhere_is_brought_along(host: FakeHost, tmp_path:
     [(250, True, None), (275, True, "warning"), (360, True, "error"), (300, False, None),
      (310, False, "warning")],
 )  # fmt: skip
-def test_a_renewal_that_fails_is_told_months_before_it_hurts(
+def test_a_failing_renewal_is_reported_months_before_expiry(
     age: int, has_key: bool, level: str | None
 ) -> None:
     host = control_plane(age)
@@ -132,13 +134,13 @@ def test_a_renewal_that_fails_is_told_months_before_it_hurts(
     assert (found.level, found.renewer) == (level, "timer" if has_key else "nobody")
 
 
-def test_the_script_renews_before_that() -> None:
-    """A third of the life, less a tenth of that for the machine's own day."""
+def test_the_script_renews_a_certificate_before_it_is_reported_as_overdue() -> None:
+    """The script renews with a third of the lifetime left, less a per-machine offset of up to a tenth."""
     assert certificate_timer.OVERDUE < 1 / 3 * 0.9
     assert certificates.renew_days(365) < 365 * certificate_timer.OVERDUE
 
 
-def test_the_step_shows_no_key(host: FakeHost) -> None:
+def test_the_repr_of_the_renewal_step_contains_no_key(host: FakeHost) -> None:
     (first, *_) = renewal.read_certificates(host)
     pair = renew_certificates.read_signers(host, None)["ca"]
     step = renewal.RenewCertificate(

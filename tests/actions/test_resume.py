@@ -1,4 +1,4 @@
-"""Run it again, proven: killed at every change of every step, one more run makes what a clean run makes."""
+"""After a run is killed at any change of any step, one more run gives the same result as a clean run."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ START = re.compile(rb'^\{"at": "[^"]*", "run": "[^"]*"\}\n', re.MULTILINE)
 
 @pytest.fixture(autouse=True)
 def _equal_journals_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Most of a thousand machines differ only by the times at which their runs began."""
+    """Cache by content: most of a thousand journals differ only in the start times of their runs."""
     undos, written = journal._undos, journal._written
     monkeypatch.setattr(journal, "_undos", lambda data, kind: undos(START.sub(b"", data), kind))
     monkeypatch.setattr(journal, "_written", lambda data: written(START.sub(b"", data)))
 
 
 def ready(command: Command, world: World, values: Values) -> Iterator[Step]:
-    """The steps in an order in which nobody waits for what comes later."""
+    """Yield the steps in an order in which no step waits for a later one."""
     steps = {plan.step_key(step): step for step in command.steps.steps}
     sorter = graphlib.TopologicalSorter(plan.predecessors(command.steps))
     sorter.prepare()
@@ -74,7 +74,7 @@ def see(world: World, step: Step) -> View:
 
 
 def step_by_step(command: Command) -> int:
-    """Kill at every place of every step, and run that step again on a copy of what is left then."""
+    """Kill each step at each failpoint, rerun it on a copy of the resulting state, and count the cases."""
     world, spare, count = command.make(), command.make(), 0
     vals, context = Values(), RunContext(Values(), quiet, threading.Event())
     book = journal.Journal(world.host)
@@ -111,9 +111,10 @@ def undoing(world: World) -> list[Undo]:
 
 
 def converges(command: Command, place: Place) -> None:
-    """Killed there and reset at once: nothing left.
+    """Assert that a run that is killed at this failpoint can be either reset or resumed.
 
-    Run again instead: as a clean run; once more: nothing; reset: nothing left.
+    An immediate reset leaves nothing. Alternatively, a rerun gives the result of a clean run, another rerun
+    changes nothing, and a reset then leaves nothing.
     """
     world = command.killed(place)
     left = world.save()
@@ -131,7 +132,7 @@ def taken_back(command: Command, world: World, place: Place) -> None:
 
 
 def reset_again(command: Command, place: Place) -> None:
-    """A reset that is killed there and run again leaves nothing."""
+    """Assert that a reset that is killed at this failpoint and run again leaves nothing."""
     world = reset_of(command).killed(place)
     assert go(reset_plan(world), world).failures == (), place
     assert differing(command.before, bare(world)) == {}, place
@@ -139,7 +140,7 @@ def reset_again(command: Command, place: Place) -> None:
 
 
 def sampled(places: Sequence[Place]) -> Sequence[Place]:
-    """Half a dozen; --chaos takes them all."""
+    """Return a sample of six failpoints. With --chaos, another test covers all of them."""
     return random.Random(1).sample(sorted(places), 6)  # noqa: S311 - no secret
 
 
@@ -148,13 +149,13 @@ by_name = pytest.mark.parametrize("command", COMMANDS, ids=lambda c: c.name)
 
 
 @by_name
-def test_each_step_killed_at_each_of_its_places_is_brought_about_by_one_more_run(command: Command) -> None:
+def test_each_step_killed_at_each_failpoint_is_completed_by_one_more_run(command: Command) -> None:
     assert step_by_step(command) > 200
     assert step_by_step(reset_of(command)) > 200
 
 
 @by_name
-def test_a_run_killed_anywhere_can_be_taken_back_or_run_again(command: Command) -> None:
+def test_a_run_killed_anywhere_can_be_reset_or_run_again(command: Command) -> None:
     for place in sampled(command.clean[1]):
         converges(command, place)
 
@@ -176,7 +177,7 @@ def test_everything_everywhere(command: Command, tally: Callable[[int, int], Non
     tally(len(places) + len(ends_of), len(places) + len(ends_of))
 
 
-def test_every_change_has_a_place_before_and_after_it() -> None:
+def test_every_change_has_a_failpoint_before_and_after_it() -> None:
     world, recorder = a_machine(), Recorder()
     go(INIT.steps, world, FailpointCallback(recorder))
     ours = (
@@ -192,7 +193,7 @@ def test_every_change_has_a_place_before_and_after_it() -> None:
     assert 0 < len(list(ours)) + len(world.api.changes) - befores <= kept
 
 
-def test_a_reset_killed_while_it_forgets_is_finished_by_the_next_one() -> None:
+def test_a_reset_killed_while_removing_its_state_is_finished_by_the_next_one() -> None:
     world = a_machine()
     world.host.write(f"{journal.STATE_DIR}/before/0", b"")
     world.host.write(journal.LOCK, b"")

@@ -1,6 +1,6 @@
-"""Whatever is typed second, in whatever state a machine is: it changes what it says alone, or nothing.
+"""In any state of a machine, a second command changes either only the settings given to it, or nothing.
 
-A machine is then as if all had been said at first.
+After a change, the machine is the same as if all settings had been given to the first command.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ KEPT: tuple[Said, ...] = (
     {"apiServer": {"bindPort": 7443}},
     {"loadBalancer": {"port": 9443}},
 )
-"""What no cluster here was made with, and none may become."""
+"""Values of immutable settings that differ from those of every cluster in this module."""
 
 
 def arguments(name: str, *values: str) -> st.SearchStrategy[list[dict[str, str]]]:
@@ -76,12 +76,12 @@ CHANGES: dict[tuple[str, ...], st.SearchStrategy[Any]] = {
     ("node", "kubeletExtraArgs"): arguments("v", "3"),
     ("single",): st.booleans(),
 }
-"""What a cluster that lives may be told, by its place in the description."""
+"""The settings that an existing cluster can change, by their path in the configuration."""
 
 
 @st.composite
 def said(draw: st.DrawFn, most: int = 4) -> Said:
-    """Some settings, each with some value."""
+    """Draw a configuration with some of the changeable settings."""
     fields = draw(st.lists(st.sampled_from(sorted(CHANGES)), max_size=most, unique=True))
     whole: Said = {}
     for path in fields:
@@ -104,7 +104,7 @@ def drawn(examples: int, scale: int) -> Callable[[Callable[..., None]], Callable
 
 
 def refused(world: World, type_it: Callable[[], object], *reasons: str) -> None:
-    """With one of these reasons, and nothing has changed."""
+    """Assert that the command is refused with one of these reasons and changes nothing."""
     before = essence(world)
     with pytest.raises(errors.KubebootError) as caught:
         type_it()
@@ -113,7 +113,7 @@ def refused(world: World, type_it: Callable[[], object], *reasons: str) -> None:
 
 
 @SCALES
-def test_an_init_changes_what_it_says_alone(scale: int) -> None:
+def test_a_second_init_changes_only_the_given_settings(scale: int) -> None:
     @drawn(6, scale)
     @given(st.sampled_from(FIRST), st.sampled_from(HAPPENED), said())
     def check(first: Said, happened: Callable[[World], None], second: Said) -> None:
@@ -126,7 +126,7 @@ def test_an_init_changes_what_it_says_alone(scale: int) -> None:
 
 
 @SCALES
-def test_an_init_that_a_cluster_cannot_bear_changes_nothing(scale: int) -> None:
+def test_an_init_that_changes_an_immutable_setting_is_refused(scale: int) -> None:
     @drawn(16, scale)
     @given(st.sampled_from(FIRST), st.sampled_from(HAPPENED), said(), st.sampled_from(KEPT))
     def check(first: Said, happened: Callable[[World], None], second: Said, kept: Said) -> None:
@@ -176,7 +176,7 @@ def test_the_command_of_another_role_changes_nothing(scale: int) -> None:
 
 
 @SCALES
-def test_a_worker_that_joins_again_keeps_what_it_is_not_told(scale: int) -> None:
+def test_a_worker_that_joins_again_keeps_the_omitted_settings(scale: int) -> None:
     cluster, labels = made_with(OWN), {"disk": "ssd"}
     worker = a_worker()
     worker.api.objects |= cluster.api.objects

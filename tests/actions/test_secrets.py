@@ -1,4 +1,4 @@
-"""Whole commands in memory, with keys and tokens that are looked for wherever they must not be."""
+"""Run whole commands in memory, and search for keys and tokens wherever they must not appear."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ MADE = (commands.INIT, commands.JOIN, commands.ETCD, commands.FURTHER)
 COMMANDS = (*MADE, *map(commands.reset_of, MADE))
 KEY = "5e" * 32
 OWN = ("/etc/kubernetes/", "/var/lib/kubelet/", "/var/lib/etcd/")
-"""Where a machine's own secrets are."""
+"""The directories that may contain a machine's own secrets."""
 
 
 @dataclasses.dataclass
 class Ran:
-    """A world after a command: all that was told of it, and what was there to be told."""
+    """The state after a command, with its events, its log and the secrets that it could have leaked."""
 
     world: World
     events: list[Event]
@@ -49,7 +49,7 @@ class Ran:
 
 
 def secrets(world: World) -> Iterator[bytes]:
-    """The bodies of private keys, plain and as kubeconfigs have them, tokens, and the certificate key."""
+    """Yield the token, the certificate key, and parts of each private key, plain and base64-encoded."""
     yield from (commands.TOKEN.reveal().secret.encode(), KEY.encode())
     for file in world.host.files.values():
         for block in pem.blocks(file.data, "PRIVATE KEY"):
@@ -59,7 +59,7 @@ def secrets(world: World) -> Iterator[bytes]:
 
 @functools.cache
 def ran(command: Command, logs: Path) -> Ran:
-    """Run it with the log that it would have, where nobody has told the redactor of anything."""
+    """Run the command with its usual log, but with a redactor that knows no secrets."""
     world, events = command.make(), list[Event]()
     before = list(secrets(world))
     kept = log.start(command.name.replace(" ", "-"), logs, log.Redactor())
@@ -97,23 +97,23 @@ def done(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     return ran(request.param, tmp_path_factory.getbasetemp() / "logs")
 
 
-def test_there_is_something_to_find(done: Ran) -> None:
+def test_there_are_secrets_to_search_for(done: Ran) -> None:
     assert len(set(done.canaries)) >= 4 and all(len(canary) >= 16 for canary in done.canaries)
 
 
-def test_no_event_no_plan_and_no_log_holds_a_secret(done: Ran) -> None:
+def test_no_event_plan_or_log_contains_a_secret(done: Ran) -> None:
     assert held(done.canaries, "\n".join(map(repr, done.events)).encode()) == []
     assert held(done.canaries, done.log.encode()) == []
 
 
-def test_secrets_lie_in_their_owner_s_files_alone(done: Ran) -> None:
+def test_secrets_are_only_in_files_that_only_their_owner_can_access(done: Ran) -> None:
     for path, file in done.world.host.files.items():
         if held(done.canaries, file.data):
             assert path.startswith(OWN), path
             assert file.mode & 0o077 == 0, f"{path}: {file.mode:o}"
 
 
-def test_the_journal_and_what_it_keeps_hold_none(done: Ran) -> None:
+def test_the_journal_and_its_saved_files_contain_no_secret(done: Ran) -> None:
     kept = {
         p: f.data
         for p, f in done.world.host.files.items()
@@ -122,13 +122,13 @@ def test_the_journal_and_what_it_keeps_hold_none(done: Ran) -> None:
     assert {path for path, data in kept.items() if held(done.canaries, data)} == set()
 
 
-def test_only_secrets_of_the_cluster_hold_any(done: Ran) -> None:
+def test_only_secret_objects_contain_secrets(done: Ran) -> None:
     for obj in done.world.api.snapshot().values():
         if obj["kind"] != "Secret":
             assert held(done.canaries, json.dumps(obj).encode()) == [], obj["metadata"]["name"]
 
 
-def test_what_is_uploaded_for_control_planes_is_sealed() -> None:
+def test_the_files_uploaded_for_control_planes_are_encrypted() -> None:
     world = commands.after(commands.INIT)()
     before = set(map(str, world.api.snapshot()))
     cluster_access.upload_shared_files(world.api, world.host, KEY)
@@ -140,7 +140,7 @@ def test_what_is_uploaded_for_control_planes_is_sealed() -> None:
         assert held(canaries, data + json.dumps(obj).encode()) == []
 
 
-def test_a_token_s_secret_is_in_its_own_secret_alone() -> None:
+def test_a_token_secret_is_stored_only_in_its_own_secret_object() -> None:
     world = commands.after(commands.INIT)()
     given = tokens.generate()
     wanted = TokenCreateOptions(Secret(given.text), datetime.timedelta(hours=1), usages=("authentication",))

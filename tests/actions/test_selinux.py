@@ -31,7 +31,7 @@ def changes(told: list[Event]) -> dict[str, str]:
     }
 
 
-def test_what_an_earlier_version_left_is_labelled_and_the_kubelet_gets_its_flags() -> None:
+def test_files_of_an_earlier_version_are_relabelled_and_the_kubelet_gets_its_flags() -> None:
     world, planned, done = enforcing(), list[Event](), list[Event]()
     type_init(world)
     volume = f"{DATA_DIR}/pods/1/token"
@@ -54,7 +54,7 @@ def test_a_directory_that_existed_before_is_labelled_by_the_first_run() -> None:
     assert world.host.wrong_labels == set()
 
 
-def test_a_machine_without_selinux_has_no_step_for_it() -> None:
+def test_a_machine_without_selinux_has_no_labelling_step() -> None:
     told: list[Event] = []
     type_init(World("cp-1"), told=told, dry_run=True)
     steps = {event.step for event in told if isinstance(event, StepFinished)}
@@ -81,7 +81,7 @@ def test_a_file_that_overrides_the_flags_is_not_blamed_on_selinux() -> None:
     assert (caught.value.hint or "").startswith(f"remove {FLAGS_VARIABLE} from the other files")
 
 
-def test_the_flags_are_the_users_own_if_their_step_is_skipped() -> None:
+def test_the_flags_file_of_the_user_is_kept_if_its_step_is_skipped() -> None:
     world = World("cp-1")
     world.host.write(FLAGS, f'{FLAGS_VARIABLE}="--v=2"\n'.encode())
     type_init(world, skip=frozenset({"kubelet/flags"}))

@@ -1,4 +1,4 @@
-"""`kubeboot addon enable` and `disable`, as far as they decide before anything is changed."""
+"""The checks and notices of `kubeboot addon enable` and `disable` before anything is changed."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ pytestmark = pytest.mark.sim
 
 @pytest.fixture
 def api() -> FakeApi:
-    """A cluster that kubeboot has made, as this machine's administrator sees it."""
+    """Return the API of a cluster that kubeboot has created, with administrator access."""
     api = optional_addons.a_cluster()
     api.put(configmaps.kubeboot_config(ClusterSpec(), "10.0.0.11:8443"))
     return api
 
 
 def run(api: FakeApi, action: Any, name: str, **options: Any) -> list[str]:
-    """What is said until the first change would begin."""
+    """Run the action as a dry run, and return the messages of its notices."""
     said: list[Event] = []
     with (
         mock.patch.object(addon, "_connect", lambda kubeconfig: api),
@@ -39,7 +39,7 @@ def run(api: FakeApi, action: Any, name: str, **options: Any) -> list[str]:
     return [event.message for event in said if isinstance(event, Notice)]
 
 
-def test_what_stays_is_named_before_an_addon_is_removed(api: FakeApi) -> None:
+def test_a_namespace_that_will_be_kept_is_reported_before_an_addon_is_removed(api: FakeApi) -> None:
     optional_addons.enable(api, "headlamp")
     meta = {"name": "plugins", "namespace": "headlamp"}
     api.put({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})
@@ -47,7 +47,7 @@ def test_what_stays_is_named_before_an_addon_is_removed(api: FakeApi) -> None:
     assert said == ["Namespace headlamp is kept: it still contains ConfigMap headlamp/plugins"]
 
 
-def test_somebody_is_told_that_another_class_stays_the_default(api: FakeApi) -> None:
+def test_a_notice_reports_that_an_existing_storage_class_stays_the_default(api: FakeApi) -> None:
     annotations = {"storageclass.kubernetes.io/is-default-class": "true"}
     meta = {"name": "ceph", "annotations": annotations}
     api.put({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": meta})
@@ -55,7 +55,7 @@ def test_somebody_is_told_that_another_class_stays_the_default(api: FakeApi) -> 
     assert said == ["ceph stays the default StorageClass; local-path is added beside it"]
 
 
-def test_an_addon_is_not_enabled_over_somebodys_objects(api: FakeApi) -> None:
+def test_an_addon_is_not_enabled_over_existing_objects(api: FakeApi) -> None:
     meta = {"name": "metrics-server", "namespace": "kube-system"}
     api.put({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta})
     before = api.snapshot()
@@ -72,7 +72,9 @@ def test_an_addon_is_not_enabled_over_somebodys_objects(api: FakeApi) -> None:
     ("typed", "addresses"),
     [("10.0.0.200-10.0.0.210", ["10.0.0.200-10.0.0.210"]), (["10.0.1.0/28", "10.0.2.0/28"], None)],
 )
-def test_a_list_of_one_needs_no_brackets(typed: object, addresses: list[str] | None) -> None:
+def test_a_list_option_accepts_a_single_value_without_brackets(
+    typed: object, addresses: list[str] | None
+) -> None:
     options = AddonOptions(name="metallb", spec=ClusterSpec(), values={"addresses": typed})
     merged = addon._merge(ClusterSpec(), options)
     assert merged.addons["metallb"]["addresses"] == (addresses or typed)

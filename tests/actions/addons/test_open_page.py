@@ -1,4 +1,4 @@
-"""`kubeboot open`: one browser, one Service, and nothing else of the API."""
+"""`kubeboot open` gives one browser access to one Service, and to no other part of the API."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PAGE = Page.of(f"{ROOT}/vmui/")
 
 
 class Upstream:
-    """An API server that notes what it is asked."""
+    """A fake API server that records its requests."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, str, bytes | None, Mapping[str, str]]] = []
@@ -63,18 +63,18 @@ def ask(
 
 
 def log_in(server: PageServer) -> str:
-    """The cookie that the printed address gives."""
+    """Open the printed URL, and return the cookie that it sets."""
     answer = ask(server, server.url.partition(str(server.server_port))[2])
     assert (answer.status, answer.headers["Location"]) == (303, "/vmui/")
     return str(answer.headers["Set-Cookie"]).partition(";")[0]
 
 
-def test_a_page_can_begin_at_one_of_its_parts() -> None:
-    """A fragment stays in the browser: it is no path of the Service."""
+def test_the_start_url_of_a_page_can_have_a_fragment() -> None:
+    """A fragment stays in the browser, so it is not part of the Service's path."""
     assert Page.of(f"{ROOT}/vmui/#/dashboards").start == "/vmui/#/dashboards"
 
 
-def test_the_printed_address_opens_the_page(server: PageServer, upstream: Upstream) -> None:
+def test_the_printed_url_opens_the_page(server: PageServer, upstream: Upstream) -> None:
     cookie = log_in(server)
     answer = ask(server, "/vmui/?a=b", Cookie=cookie, Accept="text/html")
     assert (answer.status, answer.headers["Content-Type"], answer.headers["Audit-Id"]) == (
@@ -91,8 +91,10 @@ def test_the_printed_address_opens_the_page(server: PageServer, upstream: Upstre
     ]
 
 
-def test_a_page_gets_each_line_of_an_answer_that_does_not_end(server: PageServer, upstream: Upstream) -> None:
-    """VictoriaLogs' live tailing."""
+def test_a_streaming_response_reaches_the_browser_line_by_line(
+    server: PageServer, upstream: Upstream
+) -> None:
+    """The live tailing of VictoriaLogs needs this."""
     was_read = threading.Event()
 
     def tail() -> Iterator[bytes]:
@@ -110,7 +112,7 @@ def test_a_page_gets_each_line_of_an_answer_that_does_not_end(server: PageServer
     connection.close()
 
 
-def test_an_answer_that_breaks_off_is_incomplete_for_the_browser(
+def test_an_interrupted_response_is_incomplete_for_the_browser(
     server: PageServer, upstream: Upstream
 ) -> None:
     def cut() -> Iterator[bytes]:
@@ -124,14 +126,16 @@ def test_an_answer_that_breaks_off_is_incomplete_for_the_browser(
 
 
 @pytest.mark.parametrize("cookie", ["", "kubeboot-open=guess", "kubeboot-open"])
-def test_nobody_else_is_answered(server: PageServer, upstream: Upstream, cookie: str) -> None:
+def test_a_request_without_the_right_cookie_is_refused(
+    server: PageServer, upstream: Upstream, cookie: str
+) -> None:
     assert ask(server, "/vmui/", Cookie=cookie).status == 403
     assert ask(server, "/kubeboot-open/guess", Cookie=cookie).status == 403
     assert upstream.asked == []
 
 
-def test_another_name_for_this_computer_is_refused(server: PageServer, upstream: Upstream) -> None:
-    """A page on the web can point its own name here, and would read the answer."""
+def test_a_request_with_another_host_header_is_refused(server: PageServer, upstream: Upstream) -> None:
+    """With DNS rebinding, a website could point its own name at this computer and read the response."""
     assert ask(server, "/vmui/", Cookie=log_in(server), Host="example.org").status == 403
     assert upstream.asked == []
 
@@ -155,7 +159,9 @@ def test_the_page_reads_other_api_paths_only_within_its_service() -> None:
         ("metallb", {"metallb"}, "metallb has no web page"),
     ],
 )
-def test_a_page_is_found_by_its_addons_name_or_alias(name: str, enabled: set[str], expected: str) -> None:
+def test_a_page_is_found_by_the_name_or_alias_of_its_addon(
+    name: str, enabled: set[str], expected: str
+) -> None:
     try:
         found = find_page(addons.shipped(), enabled, name).name
     except errors.UsageProblem as error:

@@ -25,7 +25,7 @@ def test_scalars_keep_their_meaning(monkeypatch: MonkeyPatch) -> None:
     assert repr(found) == repr(["=", "2024-01-31", 1000000, "1e+06", True, "y", braces])
 
 
-def test_limits_hold_for_each_object(monkeypatch: MonkeyPatch) -> None:
+def test_size_limits_apply_to_each_object_separately(monkeypatch: MonkeyPatch) -> None:
     data = f"data: {{a: {'b' * 900_000}, c: [{'1,' * 21_000}]}}\n"
     use_chart(monkeypatch, lambda _: "".join(HEAD.replace("name: a", f"name: a{n}") + data for n in range(5)))
     assert len(objects_of(import_shop())) == 6
@@ -45,14 +45,18 @@ def test_limits_hold_for_each_object(monkeypatch: MonkeyPatch) -> None:
         ("[a]", "a document needs"),
     ],
 )
-def test_what_no_cluster_accepts_is_refused(monkeypatch: MonkeyPatch, text: str, words: str) -> None:
+def test_objects_that_no_cluster_would_accept_are_refused(
+    monkeypatch: MonkeyPatch, text: str, words: str
+) -> None:
     use_chart(monkeypatch, lambda _: text)
     with pytest.raises(errors.ConfigInvalid, match=words):
         import_shop()
     assert not Path("addons").exists()
 
 
-def test_lists_generated_names_and_tests(monkeypatch: MonkeyPatch) -> None:
+def test_lists_are_expanded_generated_names_are_numbered_and_test_hooks_are_dropped(
+    monkeypatch: MonkeyPatch,
+) -> None:
     job = an_object(
         "batch/v1", "Job", "", {"generateName": "run-", "annotations": {"helm.sh/hook": "pre-install"}}
     )
@@ -69,7 +73,7 @@ def test_lists_generated_names_and_tests(monkeypatch: MonkeyPatch) -> None:
     assert done.hooks == ()
 
 
-def test_a_foreign_kind_is_named_with_the_addon_that_defines_it(monkeypatch: MonkeyPatch) -> None:
+def test_a_foreign_kind_is_reported_with_the_addon_that_defines_it(monkeypatch: MonkeyPatch) -> None:
     use_chart(monkeypatch, lambda _: [a_definition("Installation")])
     assert import_shop(name="kinds").foreign_kinds == ()
     use_chart(monkeypatch, lambda _: [an_object("example.org/v1", "Installation", "default")])

@@ -1,4 +1,4 @@
-"""Values of a chart that become options: with any value the addon has the objects that Helm renders."""
+"""Chart values that become addon options. For any value, the addon has the objects that Helm renders."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ VALUES = {
 
 
 def workload(values: Mapping[str, Any], config: Object) -> Object:
-    """What a chart's Deployment is like: optional parts, and a checksum of its configuration."""
+    """Return a typical chart Deployment, with optional parts and a checksum of its configuration."""
     args = [f"--message={values['ui']['message']}!", *values["args"], "--last"]
     container = {"name": "web", "image": f"nginx:{values['tag']}", "args": args}
     container |= {"resources": values["resources"]} if values["resources"] else {}
@@ -46,7 +46,7 @@ def workload(values: Mapping[str, Any], config: Object) -> Object:
 
 
 def rendered(values: Mapping[str, Any]) -> list[Object]:
-    """A chart, as a function."""
+    """Return the objects that the test chart renders for these values."""
     ui = values["ui"]
     text = f"message: {ui['message']}\nport: 80\n" + (f"color: {ui['color']}\n" if ui["color"] else "")
     config = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "web"}, "data": {"ui.yaml": text}}
@@ -62,7 +62,7 @@ def rendered(values: Mapping[str, Any]) -> list[Object]:
 
 @pytest.fixture(autouse=True)
 def chart(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`helm` renders this chart."""
+    """Make `helm` render the test chart."""
     use_chart(monkeypatch, rendered, VALUES)
 
 
@@ -71,7 +71,7 @@ def import_with(*options: str) -> None:
 
 
 def made(**options: object) -> Mapping[str, Object]:
-    """The addon's objects by kind, from its files."""
+    """Return the addon's objects by kind, loaded from its files."""
     description = render.load(Path("addons/shop/addon.yaml").read_text())
     files = AddonTemplate(description=description, objects=Path("addons/shop/objects.yaml.j2").read_text())
     spec = ClusterSpec(addons={"shop": options})
@@ -83,7 +83,7 @@ def container(found: Mapping[str, Object]) -> Mapping[str, Any]:
     return first
 
 
-def test_a_value_is_wherever_the_chart_puts_it() -> None:
+def test_an_option_is_inserted_wherever_the_chart_uses_its_value() -> None:
     import_with("replicas=replicaCount", "ui.message", "host=ingress.hosts.0.host")
     assert made()["Deployment"]["spec"]["replicas"] == 2
     found = made(replicas=3, message='two\nlines: "quoted" # {{ }}')
@@ -94,7 +94,7 @@ def test_a_value_is_wherever_the_chart_puts_it() -> None:
     )  # as Helm would
 
 
-def test_what_a_value_decides_depends_on_the_option() -> None:
+def test_conditional_parts_of_a_chart_follow_the_option() -> None:
     import_with("ingress.enabled", "metrics.enabled", "ui.color", "resources")
     found = made()
     assert "Ingress" not in found
@@ -108,7 +108,7 @@ def test_what_a_value_decides_depends_on_the_option() -> None:
     assert found["ConfigMap"]["data"]["ui.yaml"].endswith("color: red\n")
 
 
-def test_lists_and_mappings_may_be_among_others() -> None:
+def test_list_and_mapping_options_are_merged_with_fixed_entries() -> None:
     import_with("args", "nodes")
     assert container(made())["args"] == ["--message=hello!", "--verbose", "--last"]
     found = made(args=["--one", "two: 2"], nodes={"zone": "a"})
@@ -136,7 +136,7 @@ def test_pods_restart_when_an_option_changes_their_configuration() -> None:
         (["replicaCount", "tag"], "^tag "),
     ],
 )
-def test_what_cannot_be_an_option_is_named_and_nothing_is_written(options: list[str], message: str) -> None:
+def test_an_invalid_option_is_reported_and_nothing_is_written(options: list[str], message: str) -> None:
     with pytest.raises(errors.KubebootError, match=message):
         import_with(*options)
     assert not Path("addons").exists()
@@ -155,7 +155,9 @@ def test_a_value_that_the_chart_computes_with_is_refused(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("limit", [0, 1, 5])
-def test_a_number_can_decide_about_objects(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
+def test_a_numeric_option_can_determine_whether_an_object_exists(
+    monkeypatch: pytest.MonkeyPatch, limit: int
+) -> None:
     def with_budget(values: Mapping[str, Any]) -> list[Object]:
         budget = an_object("policy/v1", "PodDisruptionBudget", "web")
         return [*rendered(values), *([budget] if values["replicaCount"] > limit else [])]

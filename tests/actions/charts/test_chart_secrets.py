@@ -1,4 +1,4 @@
-"""Secret values stay secret, and generated ones stay the same everywhere."""
+"""Secret values stay secret, and generated values stay the same wherever they occur."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def htpasswd(password: str) -> str:
 
 
 def database(password: str, host: str = "db", other: str = "fixed") -> list[Object]:
-    """One password in every form that charts give it, and another that is only in a URL."""
+    """Return objects with one password in every form that charts use, and another only in a URL."""
     texts = {
         "password": password,
         "url": f"postgres://shop:{password}@{host}/shop",
@@ -83,7 +83,7 @@ def test_a_generated_password_is_kept_wherever_it_occurs(monkeypatch: MonkeyPatc
     assert pod["metadata"] != first["Deployment/web"]["spec"]["template"]["metadata"]
 
 
-def test_a_salted_hash_is_that_of_the_current_password(monkeypatch: MonkeyPatch) -> None:
+def test_a_salted_hash_matches_the_current_password(monkeypatch: MonkeyPatch) -> None:
     def chart(values: Values) -> list[Object]:
         password = values["password"] or htpasswd("")[-12:]
         return [an_object("v1", "Secret", "a", stringData={"password": password, "hash": htpasswd(password)})]
@@ -113,7 +113,7 @@ def with_certificates(values: Values) -> list[Object]:
     return [secret("ca", "ca", authority), signing, *relay]
 
 
-def test_certificates_are_renewed_and_that_is_said(monkeypatch: MonkeyPatch) -> None:
+def test_a_new_import_renews_certificates_and_reports_it(monkeypatch: MonkeyPatch) -> None:
     use_chart(monkeypatch, with_certificates, {"relay": False})
     done = import_shop()
     first = objects_of(done)
@@ -126,7 +126,7 @@ def test_certificates_are_renewed_and_that_is_said(monkeypatch: MonkeyPatch) -> 
     assert (done.directory / "objects.yaml.j2").stat().st_mode & 0o777 == 0o600
 
 
-def test_an_option_can_add_a_certificate_of_the_same_authority(monkeypatch: MonkeyPatch) -> None:
+def test_an_option_can_add_a_certificate_signed_by_the_same_ca(monkeypatch: MonkeyPatch) -> None:
     use_chart(monkeypatch, with_certificates, {"relay": False, "host": "relay"})
     done = import_shop("relay")
     without, found = objects_of(done), objects_of(done, relay=True)

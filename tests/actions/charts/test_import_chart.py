@@ -1,4 +1,4 @@
-"""A chart that Helm has rendered, as an addon."""
+"""The import of a chart that Helm has rendered as an addon."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ metadata: {name: try, annotations: {helm.sh/hook: test}}
 
 @pytest.fixture
 def helm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A `helm` that prints what it is given, and notes its arguments."""
+    """Install a fake `helm` that prints prepared files and records its arguments."""
     (tmp_path / "show").write_text(CHART)
     (tmp_path / "template").write_text(RENDERED)
     program = tmp_path / "bin/helm"
@@ -141,7 +141,7 @@ def test_a_chart_becomes_an_addon_with_the_same_objects(helm: Path) -> None:
     }
 
 
-def test_an_addon_that_is_there_stays_unless_it_is_to_be_replaced(helm: Path) -> None:
+def test_an_existing_addon_is_overwritten_only_with_replace(helm: Path) -> None:
     import_chart.import_chart(ImportOptions("shop.tgz"))
     with pytest.raises(errors.UsageProblem, match="addons/shop already exists: nothing was changed"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
@@ -150,8 +150,8 @@ def test_an_addon_that_is_there_stays_unless_it_is_to_be_replaced(helm: Path) ->
     assert "nginx:1.29.2" in (done.directory / "addon.yaml").read_text()
 
 
-def test_a_later_import_keeps_the_passwords_that_the_chart_draws(helm: Path) -> None:
-    """The cluster's volumes were made with them. Certificates are drawn anew: they end."""
+def test_a_later_import_keeps_the_passwords_that_the_chart_generates(helm: Path) -> None:
+    """The cluster's volumes were initialized with the passwords. Certificates expire, so they are renewed."""
 
     def draw(name: str, rest: str = "") -> None:
         script = f"""#!/bin/sh
@@ -189,8 +189,8 @@ END
         "initContainers: [{name: a, image: 'a/b:1', ports: [{hostPort: 80}]}]",
     ],
 )
-def test_pods_that_need_their_machine_may_have_it(helm: Path, pod: str) -> None:
-    """Also with the profile `hardened`."""
+def test_pods_that_need_host_access_get_a_privileged_namespace(helm: Path, pod: str) -> None:
+    """The label lets the pods run even with the `hardened` profile."""
 
     def labels() -> object:
         done = import_chart.import_chart(ImportOptions("shop.tgz", replace=True))
@@ -204,8 +204,8 @@ def test_pods_that_need_their_machine_may_have_it(helm: Path, pod: str) -> None:
     assert labels() == {LABEL: "shop", "pod-security.kubernetes.io/enforce": "privileged"}
 
 
-def test_kubeboots_own_addons_cannot_be_hidden(helm: Path) -> None:
-    """One of the same name would never be used."""
+def test_the_name_of_a_built_in_addon_is_refused(helm: Path) -> None:
+    """An imported addon with the same name would never be used."""
     with pytest.raises(errors.UsageProblem, match="a built-in addon named `metallb`"):
         import_chart.import_chart(ImportOptions("shop.tgz", name="metallb"))
 
@@ -219,13 +219,13 @@ def test_an_image_without_a_version_is_refused_and_nothing_is_written(helm: Path
     assert not (helm / "addons").exists()
 
 
-def test_what_helm_says_is_the_error(helm: Path) -> None:
+def test_the_error_message_of_helm_is_reported(helm: Path) -> None:
     (helm / "bin/helm").write_text("#!/bin/sh\necho 'Error: shop.tgz is no chart' >&2; exit 1\n")
     with pytest.raises(errors.ConfigInvalid, match=r"^helm show: shop.tgz is no chart"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
 
 
-def test_without_helm_the_error_says_where_it_is(helm: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_helm_is_reported(helm: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(errors.UsageProblem, match="`helm`, which is not installed on this computer"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
@@ -255,7 +255,7 @@ def test_all_values_reach_helm_in_their_order(helm: Path, monkeypatch: pytest.Mo
         assert words in (helm / "calls").read_text()
 
 
-def test_marks_are_neither_validated_nor_overridden(helm: Path) -> None:
+def test_marker_values_are_neither_validated_nor_overridden(helm: Path) -> None:
     chart = Chart("shop.tgz", assignments=(("--set", "log.level=debug,b={2,3}"),))
     chart.render("shop", "shop", {}, ())
     chart.render("shop", "shop", {"log": {"level": "mark"}}, ("log.level",))
@@ -264,27 +264,27 @@ def test_marks_are_neither_validated_nor_overridden(helm: Path) -> None:
     assert "--skip-schema-validation" in marked and marked.endswith(".yaml --set=b={2,3}")
 
 
-def test_the_headline_is_helms_error_and_not_its_advice(helm: Path) -> None:
+def test_the_error_message_omits_the_warnings_and_advice_of_helm(helm: Path) -> None:
     said = "WARNING: old\nError: give a host\n\nUse --debug flag to render out invalid YAML"
     (helm / "bin/helm").write_text(f"#!/bin/sh\necho '{said}' >&2; exit 1\n")
     with pytest.raises(errors.ConfigInvalid, match=r"^helm template: give a host$"):
         Chart("shop.tgz").render("shop", "shop", {}, ())
 
 
-def test_a_chart_with_dots_in_its_name_needs_another(helm: Path) -> None:
+def test_a_chart_with_dots_in_its_name_needs_an_explicit_addon_name(helm: Path) -> None:
     (helm / "show").write_text("name: crds.example.org")
     with pytest.raises(errors.ConfigInvalid) as caught:
         import_chart.import_chart(ImportOptions("shop.tgz"))
     assert str(caught.value.hint).endswith("--name NAME")
 
 
-def test_too_long_a_manifest_is_refused_before_it_is_parsed(helm: Path) -> None:
+def test_an_oversized_manifest_is_refused_before_it_is_parsed(helm: Path) -> None:
     os.truncate(helm / "template", addons.MAX_TEMPLATE_BYTES + 1)
     with pytest.raises(errors.ConfigInvalid, match="renders more than 32 MiB"):
         import_chart.import_chart(ImportOptions("shop.tgz"))
 
 
-def test_the_apis_that_a_chart_tests_for_are_named(helm: Path) -> None:
+def test_unavailable_apis_that_a_chart_checks_for_are_reported(helm: Path) -> None:
     asked = ("monitoring.coreos.com/v1", "cert-manager.io/v1", "policy/v1")
     (helm / "a.yaml").write_text(
         "".join(f'{{{{ .Capabilities.APIVersions.Has "{each}" }}}}' for each in asked)

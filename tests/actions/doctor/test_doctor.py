@@ -1,4 +1,4 @@
-"""The checks of `kubeboot doctor`: a cluster in memory that is well, and one illness at a time."""
+"""The checks of `kubeboot doctor` on an in-memory cluster: healthy, and with one fault at a time."""
 
 from __future__ import annotations
 
@@ -66,12 +66,12 @@ BEHIND = NodeStatus("worker-1", "worker", True, "v1.37.0", "192.0.2.12", "", beh
 
 
 def held(name: str) -> Any:
-    """A Node whose machine was off during an upgrade: its cordon is no news of its own."""
+    """Return a Node whose machine was off during an upgrade. Its cordon is not a separate finding."""
     node = a_node(name, 1) | {"spec": CORDONED}
     return {**node, "metadata": {**node["metadata"], "annotations": {BY_UPGRADE: "v1.37.3"}}}
 
 
-def test_a_cluster_that_is_well_has_no_finding() -> None:
+def test_a_healthy_cluster_has_no_findings() -> None:
     assert found(well()) == []
 
 
@@ -153,7 +153,7 @@ ILL: tuple[tuple[str, Callable[[DoctorContext], DoctorContext]], ...] = (
 
 
 @pytest.mark.parametrize(("name", "fall_ill"), ILL, ids=[name for name, _ in ILL])
-def test_an_illness_is_found_and_nothing_else(
+def test_each_fault_causes_exactly_one_finding(
     name: str, fall_ill: Callable[[DoctorContext], DoctorContext]
 ) -> None:
     patient = fall_ill(well())
@@ -172,14 +172,14 @@ def test_a_machine_without_routes_to_a_thousand_others_has_one_finding() -> None
     assert findings[0].message.endswith("worker-0004, worker-0005 and 996 more")
 
 
-def test_routes_without_neighbours_are_one_finding_too() -> None:
+def test_many_routes_without_neighbour_entries_are_one_finding() -> None:
     patient = well()
     rows = "".join(f"flannel.1 {number:04X}F40A 0 3 0 0 0 00FFFFFF\n" for number in range(1, 1001))
     host_of(patient).write("/proc/net/route", f"Iface Destination\n{rows}".encode())
     assert found(patient, (network.overlay,)) == ["error:Overlay-many"]
 
 
-def test_a_webhook_that_prevents_system_pods_is_named_with_the_way_to_its_configuration() -> None:
+def test_a_webhook_that_blocks_system_pods_is_reported_with_a_command_to_find_it() -> None:
     patient = well()
     api_of(patient).put(REFUSED)
     (finding,) = cluster_checks.refused_pods(patient)
@@ -188,14 +188,14 @@ def test_a_webhook_that_prevents_system_pods_is_named_with_the_way_to_its_config
     assert "kubectl get validatingwebhookconfigurations" in str(finding.hint)
 
 
-def test_an_api_that_is_silent_is_one_finding() -> None:
+def test_an_unavailable_api_is_one_finding() -> None:
     patient = _status(problem="connection refused", nodes=(), pods=())(well())
     api_of(patient).unavailable = "connection refused"
     assert found(patient) == ["error:API"]
     assert examination._run_check(cluster_checks.names, patient)[0].name == "DNS"
 
 
-def test_a_check_that_cannot_be_made_says_so() -> None:
+def test_a_check_that_raises_an_error_is_a_finding_unless_the_api_is_down() -> None:
     def broken(patient: DoctorContext) -> tuple[Finding, ...]:
         raise errors.KubebootError("no way")
 
@@ -204,7 +204,7 @@ def test_a_check_that_cannot_be_made_says_so() -> None:
     assert examination._run_check(broken, _status(problem="gone")(well())) == ()
 
 
-def test_a_name_server_that_does_not_answer_is_found_with_its_pods() -> None:
+def test_unresponsive_cluster_dns_is_reported_with_its_pods() -> None:
     (finding,) = cluster_checks.names(well())
     assert finding.name == "DNS" and "coredns-1" in finding.message
 
@@ -229,7 +229,7 @@ def _etcd(status: dict[str, Any], alarms: tuple[str, ...] = (), members: tuple[A
 
 
 class _Node(FakeApi):
-    """As the API is to a kubelet: it lists nothing, and reads its own Node."""
+    """The API with a kubelet's permissions: it may read its own Node, but may not list objects."""
 
     def list(self, *asked: Any, **more: Any) -> Any:
         raise ApiAccessDenied("forbidden", status=403)
@@ -245,13 +245,13 @@ def test_a_worker_is_examined_with_what_its_own_certificate_may_read() -> None:
     assert found(again) == ["error:NodeReady-worker-1", "error:Overlay-10.244.1.0"]
 
 
-def test_a_virtual_address_at_which_nobody_answers() -> None:
+def test_an_unresponsive_virtual_ip_is_an_error() -> None:
     balancer = LoadBalancer(virtual_ip=VirtualIp(address="127.0.0.1"), port=1)
     patient = dataclasses.replace(well(), spec=ClusterSpec(load_balancer=balancer))
     assert found(patient, (network.virtual_address,)) == ["error:VirtualIP"]
 
 
-def test_etcds_own_words_are_understood() -> None:
+def test_etcd_status_alarms_and_learners_become_findings() -> None:
     gib = 1 << 30
     assert _etcd({}, members=({"name": "cp-1"},)) == []
     assert _etcd({"leader": "0"}) == ["error:EtcdLeader"]
@@ -266,7 +266,7 @@ def test_etcds_own_words_are_understood() -> None:
 THREE = tuple({"ID": str(number), "name": f"cp-{number - 9}"} for number in (10, 11, 12))
 
 
-def test_a_member_with_other_data_is_replaced_before_the_alarm_is_disarmed() -> None:
+def test_a_corrupt_member_is_removed_before_the_alarm_is_disarmed() -> None:
     (one,) = _findings({}, ({"memberID": "12", "alarm": "CORRUPT"},), THREE)
     assert one.message == "etcd has raised the alarm CORRUPT: the data of cp-3 differs from other members"
     assert "e member remove c && e alarm disarm; then `sudo kubeboot reset --force` on cp-3" in one.hint
@@ -290,12 +290,12 @@ def test_a_renewal_that_fails_or_never_runs_is_a_finding() -> None:
     assert found(machine, (check,)) == ["warning:CertificateRenewal"]
 
 
-def test_a_learner_is_named_as_the_command_takes_it() -> None:
+def test_the_hint_names_a_learner_by_an_address_that_node_remove_accepts() -> None:
     (one,) = _findings({}, members=({"ID": "1", "peerURLs": ["https://192.0.2.12:2380"]},))
     assert one.hint.endswith("if the machine is gone: sudo kubeboot node remove 192.0.2.12")
 
 
-def test_how_a_machine_is_made_again_is_the_command_that_made_it() -> None:
+def test_the_hint_repeats_the_command_that_set_up_the_machine() -> None:
     expired = (CertificateStatus("/etc/kubernetes/pki/apiserver.crt", 3),)
     joined = dataclasses.replace(
         _status(certificates=expired)(well()), rerun_command=RERUN_COMMANDS["join-control-plane"]
@@ -304,7 +304,7 @@ def test_how_a_machine_is_made_again_is_the_command_that_made_it() -> None:
     assert "kubeboot certs upload | sudo kubeboot token create --print-join-command" in one.hint
 
 
-def test_an_authority_that_ends_is_rotated_by_the_command_for_it() -> None:
+def test_the_hint_for_an_expiring_ca_is_its_rotation_command() -> None:
     ca, etcd_ca = (
         CertificateStatus(f"/etc/kubernetes/pki/{file}.crt", 3, authority=True, name=name)
         for name, file in (("ca", "ca"), ("etcd-ca", "etcd/ca"))
@@ -318,7 +318,7 @@ def test_an_authority_that_ends_is_rotated_by_the_command_for_it() -> None:
 STARTS = datetime.datetime(2028, 12, 20, 14, tzinfo=datetime.UTC)
 
 
-def test_a_clock_is_blamed_only_if_no_certificate_can_be_right() -> None:
+def test_the_local_clock_is_blamed_only_if_the_ca_is_not_yet_valid_either() -> None:
     def early(file: str, **more: Any) -> CertificateStatus:
         return CertificateStatus(f"/etc/kubernetes/{file}", 900.0, starts=STARTS, is_early=True, **more)
 
@@ -339,7 +339,7 @@ def test_a_clock_is_blamed_only_if_no_certificate_can_be_right() -> None:
         assert "timedatectl" in said.hint and said.message.endswith("according to this machine's clock")
 
 
-def test_a_worker_whose_certificate_has_expired_joins_again() -> None:
+def test_a_worker_whose_certificate_has_expired_is_advised_to_join_again() -> None:
     expired = (CertificateStatus("kubelet.pem", -35, renewer="kubelet", signer="ca", name="kubelet"),)
     plane = dataclasses.replace(_status(certificates=expired)(well()), rerun_command=RERUN_COMMANDS["join"])
     (there,) = cluster_checks.certificates(plane)
@@ -349,7 +349,7 @@ def test_a_worker_whose_certificate_has_expired_joins_again() -> None:
 
 
 @pytest.mark.parametrize("renewer", ["timer", "kubelet"])
-def test_after_a_boot_nobody_has_to_renew_what_ended_meanwhile(renewer: Any) -> None:
+def test_a_certificate_that_expired_before_boot_is_reported_as_renewing_automatically(renewer: Any) -> None:
     expired = (CertificateStatus("/etc/kubernetes/pki/apiserver.crt", -35, renewer=renewer),)
     context = _status(certificates=expired)(well())
     (failed,) = cluster_checks.certificates(context)
@@ -362,7 +362,7 @@ def test_after_a_boot_nobody_has_to_renew_what_ended_meanwhile(renewer: Any) -> 
     assert soon.hint == "wait, or renew it now: sudo systemctl start kubeboot-certificates.service"
 
 
-def test_etcd_without_its_certificate_or_process_is_a_finding_and_a_worker_has_none() -> None:
+def test_unreachable_etcd_or_missing_data_is_a_finding_except_on_a_worker() -> None:
     assert found(well(), (control_plane.etcd,)) == ["error:Etcd"]
     without_data = _status(missing_data=MissingData("/var/lib/etcd"))(well())
     assert found(without_data, (control_plane.etcd,)) == ["error:EtcdData"]
@@ -377,7 +377,7 @@ def test_etcd_without_its_certificate_or_process_is_a_finding_and_a_worker_has_n
         (("error", "warning"), 1, "1 error, 1 warning"),
     ],
 )
-def test_the_command_tells_and_its_exit_code_is_for_monitoring(
+def test_the_command_prints_a_summary_and_exits_with_1_only_for_errors(
     levels: tuple[Any, ...], code: int, verdict: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     findings = tuple(
@@ -393,13 +393,13 @@ def test_the_command_tells_and_its_exit_code_is_for_monitoring(
     assert [f["level"] for f in answer["findings"]] == list(levels)
 
 
-def test_a_machine_without_a_cluster_is_told_what_to_run() -> None:
+def test_a_machine_without_a_cluster_gets_a_hint_to_run_preflight() -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         examination._api(FakeHost(), "/etc/kubernetes/admin.conf")
     assert "kubeboot preflight" in (caught.value.hint or "")
 
 
-def test_the_routes_of_ipv6_are_looked_for_as_well() -> None:
+def test_ipv6_routes_are_checked_too() -> None:
     patient = well()
     node = a_node("worker-1", 1)
     node["spec"]["podCIDRs"] = ["10.244.1.0/24", "fd00:244:0:1::/64"]

@@ -1,4 +1,4 @@
-"""`doctor` and `status` miss whatever a plan has made, and the printed fix brings it back.
+"""`doctor` and `status` notice when anything from a plan is missing, and the printed fix restores it.
 
 The cases are generated from the plans. Each round damages several things at once, to keep the test quick.
 """
@@ -59,7 +59,7 @@ def findings(world: World) -> list[Finding]:
 
 
 def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str, ...], Callable[[], object]]:
-    """Each damage, by the words of which a finding must have one."""
+    """Return the damaging actions, each keyed by strings of which a finding must contain one."""
     host, found = world.host, dict[tuple[str, ...], Callable[[], object]]()
     for path, step in products.files(command).items():
         if path not in NOT_BY_INIT:
@@ -108,7 +108,7 @@ def test_without_an_api_the_journal_names_missing_files(command: Command) -> Non
     assert {each.message for each in found} == {f"{path} is missing" for path in paths}
 
 
-def test_status_misses_each_object_of_the_system() -> None:
+def test_status_reports_each_missing_system_object() -> None:
     make = after(INIT)
     assert status.read_status(make().host, make().api, NOW).missing == ()
     objects = [obj for step, obj in products.objects(INIT).items() if step.startswith(addons.PHASES)]
@@ -121,7 +121,7 @@ def test_status_misses_each_object_of_the_system() -> None:
     assert len(objects) > 20
 
 
-def test_status_misses_a_static_pod_of_a_ready_control_plane() -> None:
+def test_status_reports_a_missing_static_pod_of_a_ready_control_plane() -> None:
     world = after(INIT)()
     node = dict(world.api.get("v1", "Node", "cp-1") or {})
     node["status"]["conditions"][0]["lastTransitionTime"] = NOW.isoformat()
@@ -150,7 +150,7 @@ def test_init_neither_joins_a_control_plane_nor_gives_it_a_new_ca(
     assert raised.value.reason == reason and world.host.snapshot() == before
 
 
-def test_a_dead_control_plane_is_known_as_unavailable() -> None:
+def test_a_dead_control_plane_is_marked_as_unavailable() -> None:
     world = after(FURTHER)()
     node = dict(world.api.get("v1", "Node", "cp-1") or {})
     node["status"]["addresses"] = [{"type": "InternalIP", "address": "192.0.2.11"}]

@@ -1,4 +1,4 @@
-"""doctor on the keys that API servers share: for Secrets in etcd, and for ServiceAccounts' tokens."""
+"""`doctor`'s checks of the keys that API servers share, for Secret encryption and ServiceAccount tokens."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.sim
 
 
 def _stored(*values: bytes) -> ScriptedMember:
-    """etcd's answers: Secrets s0, s1 … with these values, the last ones with their order turned round."""
+    """Return an etcd member that stores Secrets s0, s1 … with these values, and can sort either way."""
 
     def ask(path: str, body: Mapping[str, Any]) -> dict[str, Any]:
         if (path, base64.b64decode(body["range_end"])) != ("/v3/kv/range", b"/registry/secrets0"):
@@ -47,7 +47,7 @@ def unencrypted(*values: bytes) -> Iterable[Finding]:
     return control_plane.unencrypted_secrets(_stored(*values), "/registry/secrets/")
 
 
-def test_a_secret_in_clear_is_found_among_the_oldest_and_the_newest() -> None:
+def test_an_unencrypted_secret_is_found_among_the_oldest_and_the_newest() -> None:
     sealed, clear = b"k8s:enc:secretbox:v1:key1:x", b"k8s\x00\n\x0c"
     assert list(unencrypted(*[sealed] * 200)) == []
     for values in ([clear, *[sealed] * 199], [*[sealed] * 199, clear]):
@@ -57,7 +57,7 @@ def test_a_secret_in_clear_is_found_among_the_oldest_and_the_newest() -> None:
     assert said.message.endswith("a/s0, a/s1, a/s2 and more")
 
 
-def test_secrets_are_looked_for_below_the_api_servers_own_prefix(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_are_read_under_the_etcd_prefix_of_the_api_server(monkeypatch: pytest.MonkeyPatch) -> None:
     context = encrypted()
     monkeypatch.setattr(control_plane, "connect_member", lambda _: _stored(b"k8s\x00"))
     monkeypatch.setattr(haproxy, "read_api_servers", lambda _: ())
@@ -68,7 +68,7 @@ def test_secrets_are_looked_for_below_the_api_servers_own_prefix(monkeypatch: py
 
 
 def encrypted() -> DoctorContext:
-    """A control plane that knows two API servers, and has encrypted Secrets."""
+    """Return the context of a control plane that knows two API servers and encrypts Secrets."""
     patient = dataclasses.replace(well(), spec=ClusterSpec(api_server=ApiServer(encrypt_secrets=True)))
     own = kubeconfig.Kubeconfig("k", "https://192.0.2.11:6443", tls.authority().certificate, token="t")
     host_of(patient).write(ADMIN_CONF, kubeconfig.encode(own))
@@ -77,7 +77,7 @@ def encrypted() -> DoctorContext:
     return patient
 
 
-def test_an_api_server_that_cannot_read_secrets_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_api_server_that_cannot_read_secrets_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def listed(self: client.Client, *what: object) -> None:
         if "192.0.2.12" in self.server:
             raise ApiError("unable to transform key: no matching prefix found", status=500)
@@ -99,7 +99,7 @@ def test_an_api_server_that_cannot_read_secrets_is_named(monkeypatch: pytest.Mon
         ((("a",), None), []),
     ],
 )
-def test_an_api_server_with_another_key_for_service_accounts_is_named(
+def test_an_api_server_with_a_different_service_account_key_is_reported(
     keys: tuple[tuple[str, ...] | None, ...], names: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def ask(self: client.Client, method: str, path: str, *, accept: str = "") -> Response:

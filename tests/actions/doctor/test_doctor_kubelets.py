@@ -1,4 +1,4 @@
-"""What `kubeboot doctor` says of kubelets' serving certificates."""
+"""The findings of `kubeboot doctor` about the serving certificates of kubelets."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ def asking(request: ServingRequest) -> DoctorContext:
     return dataclasses.replace(context, status=dataclasses.replace(context.status, requests=(request,)))
 
 
-def test_a_request_that_was_just_made_is_no_finding() -> None:
+def test_a_new_certificate_request_is_not_a_finding() -> None:
     new = ServingRequest("w", "csr-1", datetime.datetime.now(datetime.UTC))
     assert found(asking(new), (kubelets.requests,)) == []
 
 
-def test_requests_that_lead_to_nothing() -> None:
+def test_old_and_refused_certificate_requests_are_findings() -> None:
     old = ServingRequest("w", "csr-1", NOW - datetime.timedelta(minutes=5))
     assert found(asking(old), (kubelets.requests,)) == ["error:KubeletRequest-w"]
     refused = ServingRequest("w", "csr-1", NOW, "10.0.0.9 belongs to worker-2")
@@ -49,7 +49,9 @@ def test_requests_that_lead_to_nothing() -> None:
         (False, []),
     ],
 )
-def test_kubelets_that_nobody_can_verify(verifies: bool | None, expected: list[str]) -> None:
+def test_findings_for_unverifiable_kubelets_depend_on_verify_kubelets(
+    verifies: bool | None, expected: list[str]
+) -> None:
     context = dataclasses.replace(well(), spec=ClusterSpec(api_server=ApiServer(verify_kubelets=verifies)))
     host_of(context).write(f"{profiles.PKI_DIRECTORY}/ca.crt", tls.authority().certificate)
     assert found(context, (kubelets.certificates,)) == expected

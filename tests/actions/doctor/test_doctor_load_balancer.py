@@ -1,4 +1,4 @@
-"""The checks of `kubeboot doctor` on a machine with nothing but haproxy: well, and one illness at a time."""
+"""The checks of `kubeboot doctor` on a dedicated load balancer: healthy, and with one fault at a time."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ def well() -> tuple[FakeHost, FakeApi]:
 
 
 QUIET = (load_balancer_machine._units, load_balancer_machine._token, load_balancer_machine._current)
-"""Those that neither look at the whole machine nor dial."""
+"""The checks that neither examine the whole machine nor open connections."""
 
 
 def found(host: FakeHost, api: FakeApi) -> list[str]:
     return [f.name for check in QUIET for f in check(host, SPEC, api)]  # type: ignore[arg-type]
 
 
-def test_a_balancer_that_is_well_has_no_finding() -> None:
+def test_a_healthy_load_balancer_has_no_findings() -> None:
     assert found(*well()) == []
 
 
@@ -71,13 +71,13 @@ ILLNESSES: dict[str, Callable[[FakeHost, FakeApi], object]] = {
 
 
 @pytest.mark.parametrize("name", ILLNESSES)
-def test_an_illness_is_found_and_nothing_else(name: str) -> None:
+def test_each_fault_causes_exactly_one_finding(name: str) -> None:
     host, api = well()
     ILLNESSES[name](host, api)
     assert found(host, api) == [name]
 
 
-def test_credentials_that_the_cluster_does_not_take_come_with_the_way_to_new_ones() -> None:
+def test_rejected_credentials_are_reported_with_a_hint_to_get_new_ones() -> None:
     class Refusing(FakeApi):
         def get(self, *asked: object) -> None:
             raise ApiAccessDenied("not these", status=401)
@@ -87,7 +87,7 @@ def test_credentials_that_the_cluster_does_not_take_come_with_the_way_to_new_one
     assert ill.name == "Endpoints" and "--role lb" in ill.hint
 
 
-def test_it_is_known_by_its_kubeconfig() -> None:
+def test_a_load_balancer_is_recognized_by_its_kubeconfig() -> None:
     host = FakeHost()
     assert not load_balancer_machine.is_load_balancer(host)
     host.write(haproxy_machine.KUBECONFIG, b"")
@@ -95,8 +95,10 @@ def test_it_is_known_by_its_kubeconfig() -> None:
 
 
 @pytest.mark.parametrize(("unnamed", "count"), [(b"", 1), (b"192.0.2.11:6443 1797940000\n", 0)])
-def test_a_server_that_the_cluster_has_left_behind_is_no_illness(unnamed: bytes, count: int) -> None:
-    """A control plane that has moved: its former address stays in the list for an hour."""
+def test_an_unreachable_server_that_the_cluster_no_longer_lists_is_not_a_finding(
+    unnamed: bytes, count: int
+) -> None:
+    """After a control plane has moved, its former address stays in haproxy's list for an hour."""
     host = FakeHost()
     host.dialers["127.0.0.1", 8444] = lambda: socket.socket()
     host.write(haproxy.CONFIG, b"    server 192.0.2.11:6443 192.0.2.11:6443\n")

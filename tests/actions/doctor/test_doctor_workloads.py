@@ -1,4 +1,4 @@
-"""What `doctor` tests end to end: packets, names and pod addresses; and inputs that have gone stale."""
+"""`doctor`'s end-to-end checks of packets, DNS and pod addresses, and its checks for stale inputs."""
 
 from __future__ import annotations
 
@@ -50,14 +50,14 @@ def on(host: FakeHost) -> DoctorContext:
 
 
 @every("seed", range(40))
-def test_the_fix_has_the_largest_mtu_that_reaches_every_node(seed: int) -> None:
+def test_the_fix_suggests_the_largest_mtu_that_reaches_every_node(seed: int) -> None:
     draw = random.Random(seed)  # noqa: S311
     limits = tuple(draw.choice((1450, 1449, draw.randrange(576, 1450))) for _ in range(draw.randint(1, 4)))
     hints = [finding.hint.split("`")[1] for finding in packets.full_size_packets(on(Networked(limits)))]
     assert hints == ([f"networking: {{mtu: {min(limits)}}}"] if min(limits) < 1450 else [])
 
 
-def test_a_silent_node_is_an_error_unless_it_is_off_or_only_filters_icmp() -> None:
+def test_an_unresponsive_node_is_an_error_unless_it_is_off_or_only_filters_icmp() -> None:
     def time_out() -> None:
         raise TimeoutError
 
@@ -82,7 +82,7 @@ def test_a_silent_node_is_an_error_unless_it_is_off_or_only_filters_icmp() -> No
         (None, SERVFAIL, ("192.0.2.54",), ["warning:ExternalNames"]),
     ],
 )
-def test_external_names_must_work_in_the_cluster_if_they_do_on_the_machine(
+def test_external_names_must_resolve_in_the_cluster_if_they_resolve_on_the_machine(
     machine: int | None, cluster: int | None, upstream: tuple[str, ...], expected: list[str]
 ) -> None:
     context = on(Networked(codes={NAME_SERVER: machine, COREDNS: cluster}))
@@ -90,7 +90,7 @@ def test_external_names_must_work_in_the_cluster_if_they_do_on_the_machine(
     assert found(context, (resolver.external_names,)) == expected
 
 
-def test_coredns_with_former_name_servers_restarts_after_the_kubelet_has_the_new_ones() -> None:
+def test_the_fix_for_stale_name_servers_updates_the_kubelet_before_it_restarts_coredns() -> None:
     host = Networked()
     host.process_table[9] = Process(9, "coredns", "/kubepods.slice/x")
     host.write("/proc/9/root/etc/resolv.conf", f"nameserver {NAME_SERVER}\n".encode())
@@ -133,7 +133,9 @@ def test_leaked_addresses_are_counted_and_only_they_are_freed(leaked: int, level
         ("kube-apiserver", "/etc/kubernetes/pki/authorization-config", None),
     ],
 )
-def test_a_file_that_changed_after_its_reader_started(component: str, path: str, level: str | None) -> None:
+def test_a_file_that_changed_after_its_component_started_is_reported(
+    component: str, path: str, level: str | None
+) -> None:
     flags = (
         Argument(name=n, value=f"/etc/kubernetes/pki/{n}") for n in ("oidc-ca-file", "authorization-config")
     )
@@ -147,7 +149,7 @@ def test_a_file_that_changed_after_its_reader_started(component: str, path: str,
 
 
 @pytest.mark.parametrize(("total", "expected"), [(4000100, []), (8000000, ["warning:StaleInput-memory"])])
-def test_memory_that_the_kubelet_does_not_know_of(total: int, expected: list[str]) -> None:
+def test_memory_that_is_missing_from_the_node_capacity_is_a_warning(total: int, expected: list[str]) -> None:
     context = well()
     api_of(context).put(a_node("cp-1", 0) | {"status": {"capacity": {"memory": "4000000Ki"}}})
     host_of(context).write("/proc/meminfo", b"MemTotal:  %d kB\n" % total)

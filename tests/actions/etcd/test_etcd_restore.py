@@ -1,4 +1,4 @@
-"""What is looked at before a snapshot is restored: whose it is, its settings, and the key of its Secrets."""
+"""The checks before a snapshot is restored: its cluster, its settings and its encryption key."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def machine(**files: bytes) -> FakeHost:
     ],
     ids=["ours", "before-another-ca", "before-both-changed", "theirs", "their-cluster", "no-kubernetes"],
 )
-def test_a_restore_is_of_this_clusters_data(authorities: bytes, uid: str, is_ours: bool) -> None:
+def test_only_a_snapshot_of_this_cluster_is_restored(authorities: bytes, uid: str, is_ours: bool) -> None:
     host = machine(ca__crt=OLD, front_proxy_ca__crt=FRONT_PROXY)
     stored, current = StoredCluster(uid=uid, authorities=authorities), StoredCluster(uid="7f3a")
     if is_ours:
@@ -54,11 +54,11 @@ def test_a_restore_is_of_this_clusters_data(authorities: bytes, uid: str, is_our
     assert raised.value.reason == "KB_OTHER_CLUSTER"
 
 
-def test_a_machine_without_authorities_is_of_no_other_cluster() -> None:
+def test_a_machine_without_cas_accepts_a_snapshot_of_any_cluster() -> None:
     restore.require_same_cluster(machine(), StoredCluster(authorities=THEIRS), StoredCluster())
 
 
-def test_a_new_machine_needs_the_settings_that_cannot_change() -> None:
+def test_a_new_machine_must_have_the_immutable_settings_of_the_snapshot() -> None:
     own = ClusterSpec(kubernetes_version="v1.37.3")
     restore.require_same_settings(own, own.model_copy(update={"kubernetes_version": "v1.37.4"}))
     networking = Networking(pod_subnet="10.50.0.0/16")
@@ -74,7 +74,7 @@ def test_a_new_machine_needs_the_settings_that_cannot_change() -> None:
 CURRENT, BEFORE, LOST = (shared_certs.new_encryption_config(name) for name in ("key-7", "key1", "key1"))
 
 
-def test_a_key_that_was_changed_since_is_found_beside_the_current_one() -> None:
+def test_a_rotated_encryption_key_is_found_next_to_the_current_one() -> None:
     host = machine(encryption__yaml=CURRENT, encryption_until_2026__yaml=BEFORE)
     assert restore.find_encryption_keys(host, [encrypted(CURRENT, "key-7")]) is None
     use = restore.find_encryption_keys(host, [encrypted(BEFORE), encrypted(CURRENT, "key-7")])
@@ -84,13 +84,13 @@ def test_a_key_that_was_changed_since_is_found_beside_the_current_one() -> None:
     assert stored_secret.can_decrypt(merged, encrypted(CURRENT, "key-7"))
 
 
-def test_a_lost_file_is_replaced_by_the_one_beside_it() -> None:
+def test_a_lost_encryption_config_is_replaced_by_the_saved_one() -> None:
     use = restore.find_encryption_keys(machine(encryption_until_2026__yaml=BEFORE), [encrypted(BEFORE)])
     assert use is not None and (use.signer.key, use.accepted) == (BEFORE, ())
 
 
 @pytest.mark.parametrize("files", [{}, {"encryption__yaml": CURRENT, "encryption_until_2026__yaml": LOST}])
-def test_the_missing_key_is_asked_for(files: dict[str, bytes]) -> None:
+def test_a_missing_encryption_key_is_an_error_with_a_hint(files: dict[str, bytes]) -> None:
     with pytest.raises(errors.KubebootError) as raised:
         restore.find_encryption_keys(machine(**files), [encrypted(BEFORE)])
     assert raised.value.reason == "KB_ENCRYPTION_KEY" and f"{PKI}/encryption-until-" in (
@@ -98,7 +98,7 @@ def test_the_missing_key_is_asked_for(files: dict[str, bytes]) -> None:
     )
 
 
-def test_a_restore_is_refused_where_others_would_go_on() -> None:
+def test_a_restore_is_refused_while_other_members_are_running() -> None:
     host, others = machine(), {"192.0.2.12": "cp-2"}
     restore.require_silent_members(host, others)
     host.dialers["192.0.2.12", 2380] = mock.Mock()

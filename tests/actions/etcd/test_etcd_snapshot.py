@@ -1,4 +1,4 @@
-"""Snapshots: read by our own reader as etcd 3.7.3 wrote them, saved whole or not at all."""
+"""kubeboot reads snapshots written by etcd 3.7.3, and saves a snapshot either completely or not at all."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.fakes.host import FakeHost
 from tests.fakes.tls import Reply, Request, Server
 
 RECORDED = gzip.decompress((Path(__file__).parents[2] / "golden" / "etcd-snapshot.db.gz").read_bytes())
-"""Of one member with 401 keys; `etcdutl snapshot status` says revision 402, 155648 bytes."""
+"""A snapshot of one member with 401 keys. `etcdutl snapshot status` reports revision 402, 155648 bytes."""
 CA = tls.authority("etcd-ca")
 
 
@@ -37,20 +37,20 @@ def file(tmp_path: Path) -> Path:
     return made
 
 
-def test_a_snapshot_tells_its_revision_and_where_it_is_from(file: Path) -> None:
+def test_the_revision_size_and_members_are_read_from_a_snapshot(file: Path) -> None:
     found = snapshot.status(str(file))
     assert (found.revision, found.size, found.members) == (402, 155648, ("cp-1",))
     cluster, members = snapshot.read_cluster(str(file))
     assert (cluster.uid, [member.name for member in members]) == ("", ["cp-1"])
 
 
-def test_a_key_has_its_last_value(file: Path) -> None:
+def test_the_latest_value_of_each_key_is_read(file: Path) -> None:
     found = dict(etcd_snapshot.read_values(str(file)))
     assert len(found) == 401 and found["/registry/example/key-399"].startswith(b"vvv")
 
 
-def test_a_database_tells_which_etcd_may_run_on_it(file: Path) -> None:
-    """Also a large one on another machine: of that only some pages are read."""
+def test_the_cluster_version_is_read_from_a_database(file: Path) -> None:
+    """This also works for a large database on another machine, because only a few pages are read."""
 
     class Counted(FakeHost):
         read_bytes = 0
@@ -77,7 +77,7 @@ def test_a_database_tells_which_etcd_may_run_on_it(file: Path) -> None:
         (lambda data: b"x" * 1024 + b"y" * 32, "sum"),
     ],
 )
-def test_a_damaged_snapshot_is_none(file: Path, damage: Callable[[bytes], bytes], says: str) -> None:
+def test_a_damaged_snapshot_is_rejected(file: Path, damage: Callable[[bytes], bytes], says: str) -> None:
     file.write_bytes(damage(RECORDED))
     with pytest.raises(errors.KubebootError, match=says) as raised:
         snapshot.status(str(file))
@@ -85,7 +85,7 @@ def test_a_damaged_snapshot_is_none(file: Path, damage: Callable[[bytes], bytes]
 
 
 @pytest.mark.parametrize("length", [0, 40, 4096, 9000])
-def test_what_is_no_database_is_said_so(file: Path, length: int) -> None:
+def test_a_file_that_is_not_an_etcd_database_is_rejected(file: Path, length: int) -> None:
     file.write_bytes(RECORDED[16 : 16 + length])
     with pytest.raises(etcd_snapshot.InvalidDatabase, match="not an etcd database"):
         etcd_snapshot.read(str(file))
@@ -93,12 +93,12 @@ def test_what_is_no_database_is_said_so(file: Path, length: int) -> None:
         snapshot.read_cluster(str(file))
 
 
-def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(errors.KubebootError, match="no such file"):
         snapshot.status(str(tmp_path / "gone.db"))
 
 
-def test_an_etcd_that_serves_nobody_is_read_from_its_file(tmp_path: Path) -> None:
+def test_the_members_of_an_unavailable_etcd_are_read_from_its_database(tmp_path: Path) -> None:
     mine = LocalMember("cp-1", "image", str(tmp_path), "", "https://192.0.2.11:2380")
     silent = etcd_client.Client(etcd_client.issue_credentials(CA), ["https://127.0.0.1:1"])
     assert local.known_members(mine, silent) == ()
@@ -108,25 +108,25 @@ def test_an_etcd_that_serves_nobody_is_read_from_its_file(tmp_path: Path) -> Non
 
 
 def chunks(size: int = 32768) -> Iterator[bytes]:
-    """The sum comes by itself."""
+    """Yield the recorded snapshot in chunks, with the checksum in a separate last chunk."""
     body = RECORDED[:-32]
     yield from (body[at : at + size] for at in range(0, len(body), size))
     yield RECORDED[-32:]
 
 
 @pytest.mark.parametrize("size", [1000, 32768])
-def test_what_comes_whole_is_passed_on(size: int) -> None:
+def test_a_complete_stream_is_passed_on_unchanged(size: int) -> None:
     assert b"".join(snapshot.verified_chunks(chunks(size))) == RECORDED
 
 
 @pytest.mark.parametrize("data", [RECORDED[:-1], RECORDED[1:], b""])
-def test_what_does_not_come_whole_is_refused(data: bytes) -> None:
+def test_an_incomplete_stream_is_refused(data: bytes) -> None:
     with pytest.raises(errors.KubebootError, match="is not complete"):
         list(snapshot.verified_chunks(iter([data])))
 
 
 def gateway(request: Request) -> Reply:
-    """As etcd's gateway streams: a line for every 32 KiB, the sum in the last one."""
+    """Respond as etcd's gateway does: stream one line for every 32 KiB, and the checksum last."""
     if request.path.endswith("status"):
         return tls.reply({"leader": "0"})
     if request.path.endswith("list"):
@@ -159,7 +159,7 @@ def test_a_member_without_a_leader_is_saved_with_a_warning(server: Server, tmp_p
     assert (path.read_bytes(), stat.S_IMODE(path.stat().st_mode)) == (RECORDED, 0o600)
 
 
-def test_a_file_that_is_there_is_overwritten_by_force_alone(server: Server, file: Path) -> None:
+def test_an_existing_file_is_overwritten_only_with_force(server: Server, file: Path) -> None:
     file.write_bytes(b"precious")
     with pytest.raises(errors.UsageProblem, match="already exists"):
         save(file)
@@ -170,7 +170,7 @@ def test_a_file_that_is_there_is_overwritten_by_force_alone(server: Server, file
         save(file.parent, force=True)
 
 
-def test_a_full_disk_leaves_nothing(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_leaves_no_file(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(fd: int, data: bytes) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -181,7 +181,7 @@ def test_a_full_disk_leaves_nothing(server: Server, tmp_path: Path, monkeypatch:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_stream_that_breaks_off_leaves_nothing(server: Server, tmp_path: Path) -> None:
+def test_an_interrupted_stream_leaves_no_file(server: Server, tmp_path: Path) -> None:
     def breaks(request: Request) -> Reply:
         found = gateway(request)
         return Reply(found.status, found.body[:-60]) if request.path.endswith("snapshot") else found
@@ -192,7 +192,7 @@ def test_a_stream_that_breaks_off_leaves_nothing(server: Server, tmp_path: Path)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_no_member_at_all(server: Server, tmp_path: Path) -> None:
+def test_saving_fails_if_no_member_is_available(server: Server, tmp_path: Path) -> None:
     server.answer = lambda request: tls.reply({"message": "etcdserver: no leader"}, 503)
     with pytest.raises(etcd_api.EtcdUnavailable, match="a snapshot cannot be taken"):
         save(tmp_path / "etcd.db")

@@ -1,4 +1,4 @@
-"""A full etcd: whether compaction helps, what takes the space, and the commands as they are pasted."""
+"""A full etcd: whether compaction helps, what uses the space, and whether the suggested commands work."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ e() {
 }"""
 
 
-def test_what_takes_the_space_is_told_in_words() -> None:
+def test_the_space_usage_is_described_in_a_sentence() -> None:
     assert space.describe(OBJECTS) == (
         "its database uses 48 of 48 MiB, about 43 MiB for objects: 43 MiB for 53 configmaps (most in default)"
     )
 
 
-def test_history_is_compacted_by_the_very_line() -> None:
-    """The shell itself runs it, up to the present revision: objects may have been deleted since."""
+def test_the_suggested_command_compacts_the_history() -> None:
+    """A real shell runs the command. It compacts to the current revision, to include later deletions."""
     hint = RoomAdvice(PLAYED).hint(HISTORY, alarmed=True)
     line = hint.removeprefix("as root: ")
     done = subprocess.run(("sh", "-c", line), capture_output=True, text=True, check=True)
@@ -50,7 +50,7 @@ def test_history_is_compacted_by_the_very_line() -> None:
     assert "disarm" not in RoomAdvice(PLAYED).hint(HISTORY, alarmed=False)
 
 
-def test_objects_are_deleted_first_or_get_a_larger_quota() -> None:
+def test_the_hint_for_too_many_objects_is_to_delete_them_or_raise_the_quota() -> None:
     arguments = (
         Argument(name="quota-backend-bytes", value=str(48 * MIB)),
         Argument(name="snapshot-count", value="5000"),
@@ -75,7 +75,7 @@ def test_no_quota_is_advised_beyond_etcds_own_limit_or_for_one_of_several_member
     assert RoomAdvice("").hint(OBJECTS, alarmed=True).endswith("with quota-backend-bytes in etcd.extraArgs")
 
 
-def test_the_command_is_that_of_the_machine() -> None:
+def test_the_suggested_command_depends_on_the_role_and_the_member_count() -> None:
     first, etcd_machine = a_cluster(), World("etcd-1")
     type_etcd(etcd_machine)
     assert space.advise(first.host, "192.0.2.11", 1).command == "kubeboot init"
@@ -83,8 +83,8 @@ def test_the_command_is_that_of_the_machine() -> None:
     assert space.advise(etcd_machine.host, "192.0.2.11", 1).command == "kubeboot etcd init"
 
 
-def test_the_function_for_etcdctl_calls_what_lies_beside_the_etcd_that_runs() -> None:
-    """The shell itself plays etcd, and `env` its etcdctl."""
+def test_the_etcdctl_shell_function_calls_the_binary_next_to_the_running_etcd() -> None:
+    """The shell stands in for etcd, and `env` for its etcdctl."""
     text = space.etcdctl("fd00::1")
     played = text.replace("$(pgrep -xo etcd)", "$$").replace('/etcdctl"', '/env" echo')
     ran = subprocess.run(
@@ -100,7 +100,7 @@ class Full(Told):
     ask = Store(FULL, dbSize=48 * MIB, dbSizeInUse=46 * MIB, dbSizeQuota=48 * MIB).ask
 
 
-def test_etcd_status_tells_it_too() -> None:
+def test_etcd_status_reports_the_space_usage() -> None:
     answer: dict[str, Any] = {**SAID, "dbSizeQuota": str(48 * MIB), "errors": ["memberID:1 alarm:NOSPACE "]}
     etcd = Full(THREE[0], m1=answer)
     found = status._with_usage(a_cluster().host, etcd, status.read_status(etcd))  # type: ignore[arg-type]
@@ -111,8 +111,8 @@ def test_etcd_status_tells_it_too() -> None:
     assert said["space"]["compactionHelps"] is False and said["space"]["kinds"][0]["kind"] == "configmaps"
 
 
-def test_an_etcd_that_reports_no_quota_has_that_of_its_manifest() -> None:
-    """etcd 3.5, with 3 of 8 GiB: more than the default quota."""
+def test_the_quota_is_read_from_the_manifest_if_etcd_reports_none() -> None:
+    """Simulate etcd 3.5 using 3 of 8 GiB, which is more than the default quota."""
     host = a_cluster("etcd: {extraArgs: [{name: quota-backend-bytes, value: '8589934592'}]}").host
     answer: dict[str, Any] = {**SAID, "dbSize": str(3 << 30), "dbSizeQuota": "0"}
     reported = status.read_status(Told(THREE[0], m1=answer))  # type: ignore[arg-type]
@@ -123,6 +123,6 @@ def test_an_etcd_that_reports_no_quota_has_that_of_its_manifest() -> None:
     assert list(doctor_checks._size(answer, ask, advice)) == []
 
 
-def test_an_etcd_with_room_is_not_measured() -> None:
+def test_the_usage_is_not_measured_if_etcd_has_enough_space() -> None:
     etcd = Told(THREE[0], m1=SAID)
     assert status._with_usage(a_cluster().host, etcd, status.read_status(etcd)).usage is None  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""etcd's state: what each member says, what that means, how it is shown, and when repairs are refused."""
+"""etcd's status: how member responses are interpreted and shown, and when repairs are refused."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ SAID = {
     "version": "3.7.3", "dbSize": "5242880", "dbSizeInUse": "1048576", "leader": "1", "raftIndex": "405",
     "raftTerm": "2", "raftAppliedIndex": "404",
 }  # fmt: skip
-"""As the gateway of etcd 3.7.3 writes it: 64-bit numbers are strings."""
+"""A status response in the format of etcd 3.7.3's gateway, where 64-bit numbers are strings."""
 
 
 class Told:
-    """Members with what each of them answers."""
+    """A fake etcd client with a scripted status response for each member."""
 
     def __init__(self, *members: Member, **answers: Mapping[str, Any] | None) -> None:
         self._members = members
@@ -54,7 +54,7 @@ THREE = (member(1), member(2), member(3))
 NO_LEADER = {**SAID, "leader": "0", "errors": ["etcdserver: no leader"]}
 
 
-def test_every_member_is_asked_for_itself() -> None:
+def test_every_member_is_queried_for_its_own_status() -> None:
     found = status.read_status(Told(*THREE, m1=SAID, m2=SAID, m3=SAID))
     first = found.members[0]
     assert (first.leader, first.db_size, first.db_in_use, first.raft_index) == (True, 5242880, 1048576, 405)
@@ -72,13 +72,13 @@ def test_every_member_is_asked_for_itself() -> None:
         ((*THREE, member(4), member(5)), {"m1": SAID, "m2": SAID, "m3": SAID, "m4": SAID}, 1),
     ],
 )
-def test_how_many_it_could_still_lose(
+def test_the_number_of_tolerated_member_losses_is_computed(
     members: tuple[Member, ...], answers: dict[str, Mapping[str, Any]], bears: int
 ) -> None:
     assert status.read_status(Told(*members, **answers)).tolerated_losses == bears
 
 
-def test_an_alarm_is_not_health_and_no_leader_is_no_alarm() -> None:
+def test_an_alarm_is_unhealthy_and_a_missing_leader_is_not_an_alarm() -> None:
     alarmed = {**SAID, "errors": ["memberID:1 alarm:NOSPACE "]}
     found = status.read_status(Told(*THREE, m1=alarmed, m2=SAID, m3=NO_LEADER))
     assert [bool(one.alarms) for one in found.members] == [True, False, False]
@@ -94,7 +94,7 @@ def test_an_alarm_is_not_health_and_no_leader_is_no_alarm() -> None:
         ({"m1": NO_LEADER}, 1, "kubeboot etcd recover"),
     ],
 )
-def test_the_exit_code_is_for_monitoring(
+def test_the_exit_code_shows_whether_etcd_is_healthy(
     answers: dict[str, Mapping[str, Any]], code: int, shows: str
 ) -> None:
     found = status.read_status(Told(*THREE, **answers))
@@ -109,13 +109,13 @@ def test_the_exit_code_is_for_monitoring(
     assert len(said["members"]) == 3
 
 
-def test_no_member_at_all_has_its_own_exit_code() -> None:
+def test_an_unavailable_etcd_has_its_own_exit_code() -> None:
     with replaced("etcd status", mock.Mock(side_effect=EtcdUnavailable("none"))):
         assert run("etcd", "status").code == 5
 
 
 @pytest.mark.parametrize("command", [("recover",), ("snapshot", "restore", "f.db")])
-def test_nothing_is_repaired_without_somebody_who_agrees(command: tuple[str, ...]) -> None:
+def test_a_repair_requires_confirmation(command: tuple[str, ...]) -> None:
     done = EtcdRepairResult(5, 1, 2.0, "/var/lib/etcd/before-x", ("cp-2",))
     name = "recover" if command == ("recover",) else "restore"
     with replaced(f"etcd {name}", mock.Mock(return_value=done)) as action:
@@ -131,14 +131,14 @@ def test_nothing_is_repaired_without_somebody_who_agrees(command: tuple[str, ...
     assert json.loads(data.out.splitlines()[-1])["others"] == ["cp-2"]
 
 
-def test_a_machine_of_etcds_own_says_how_its_like_join_again() -> None:
+def test_a_restore_on_a_dedicated_etcd_machine_prints_how_other_members_rejoin() -> None:
     done = EtcdRepairResult(5, 1, 2.0, "", ("etcd-2",), control_plane=False)
     with replaced("etcd restore", lambda options, emit: done):
         said = run("etcd", "snapshot", "restore", "f.db", "--yes").err
     assert "etcd export --for members" in said and "token create" not in said
 
 
-def test_a_snapshot_is_told(tmp_path: Path) -> None:
+def test_the_snapshot_commands_print_the_details_of_the_snapshot(tmp_path: Path) -> None:
     made = EtcdSnapshot("/b/e.db", "ab" * 32, 402, 155648, ("cp-1",), "https://192.0.2.11:2379")
     with replaced("etcd snapshot save", lambda options, emit: made):
         assert "revision  402" in run("etcd", "snapshot", "save", "/b/e.db").out
@@ -155,7 +155,7 @@ OTHERS = {"192.0.2.12": "cp-2", "192.0.2.13": "cp-3"}
 
 @dataclasses.dataclass
 class Silent:
-    """A member that answers with a leader, without one, or (None) not at all."""
+    """A member that responds with a leader, without one, or (if `leader` is None) not at all."""
 
     leader: str | None
 
@@ -183,7 +183,7 @@ def machine(*listening: str) -> FakeHost:
         (machine(), None, {}, "KB_ETCD_ALONE"),
     ],
 )
-def test_what_is_not_to_be_recovered(
+def test_recovery_is_refused_unless_the_quorum_is_lost(
     host: FakeHost, leader: str | None, others: dict[str, str], reason: str
 ) -> None:
     with pytest.raises(errors.KubebootError) as raised:
@@ -192,11 +192,11 @@ def test_what_is_not_to_be_recovered(
 
 
 @pytest.mark.parametrize("leader", ["0", None])
-def test_what_is_lost_is_recovered(leader: str | None) -> None:
+def test_recovery_is_allowed_if_the_quorum_is_lost(leader: str | None) -> None:
     repair._require_lost_quorum(machine(), MINE, Silent(leader), OTHERS)  # type: ignore[arg-type]
 
 
-def test_the_others_are_known_by_etcd_or_by_haproxy() -> None:
+def test_other_members_are_found_through_etcd_or_haproxy() -> None:
     host = machine()
     host.files["/etc/kubernetes/haproxy/haproxy.cfg"] = File(
         b"".join(b"    server x 192.0.2.1%d:6443 check\n" % last for last in (1, 2, 4))
@@ -206,7 +206,7 @@ def test_the_others_are_known_by_etcd_or_by_haproxy() -> None:
     assert "cp-1" not in local.other_members(host, MINE, (moved, *THREE[1:])).values()
 
 
-def test_where_no_etcd_is_it_is_said_so() -> None:
+def test_the_error_explains_why_no_local_member_was_found() -> None:
     host = FakeHost("worker-1")
     with pytest.raises(errors.PreflightFailed, match="does not run on worker-1"):
         local.find_local_member(host)
@@ -232,7 +232,7 @@ def test_an_unfinished_repair_is_finished_before_another() -> None:
 
 
 @pytest.mark.parametrize(("count", "warns"), [(1, False), (2, True), (3, False), (4, True)])
-def test_an_even_number_of_voters_is_warned_of(count: int, warns: bool) -> None:
+def test_an_even_number_of_voting_members_causes_a_warning(count: int, warns: bool) -> None:
     said: list[object] = []
     found = FakeEtcd(*(member(n) for n in range(1, count + 1)), member(9, learner=True))
     assert etcd_member.warn_if_even(found, said.append, ": join one more") == count

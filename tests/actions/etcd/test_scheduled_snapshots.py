@@ -1,4 +1,4 @@
-"""The snapshots by schedule, as the command line lists, finds and makes them, and when they are a finding."""
+"""Scheduled snapshots: how the commands list, find and take them, and when they cause a finding."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.sim
 DIRECTORY = "/var/lib/etcd-snapshots"
 NOW = datetime.datetime(2026, 12, 20, 12, 30, tzinfo=datetime.UTC)
 OLDER, NEWER = "etcd-000009-20351220T001500Z.db", "etcd-000010-20261220T121500Z.db"
-"""The clock was wrong when the first was made."""
+"""The clock was wrong when OLDER was taken."""
 RECORDED = gzip.decompress((Path(__file__).parents[2] / "golden" / "etcd-snapshot.db.gz").read_bytes())
 
 
@@ -37,20 +37,20 @@ def world() -> World:
 
 
 def fail(host: FakeHost) -> None:
-    """The last run of the service."""
+    """Mark the last run of the snapshot service as failed."""
     unit = host.unit(snapshots.SERVICE)
     host.systemd.units[unit.name] = dataclasses.replace(unit, active="failed", result="exit-code")
 
 
-def test_a_new_machine_has_none_yet_and_is_well(world: World) -> None:
+def test_a_new_machine_without_snapshots_is_healthy(world: World) -> None:
     assert scheduled.read_status(world.host, NOW) == scheduled.SnapshotStatus(DIRECTORY)
 
 
-def test_a_machine_without_etcd_has_none() -> None:
+def test_a_machine_without_etcd_has_no_snapshot_status() -> None:
     assert scheduled.read_status(FakeHost("worker-1"), NOW) is None
 
 
-def test_the_newest_has_the_highest_number_whatever_the_clock_said(world: World) -> None:
+def test_the_newest_snapshot_has_the_highest_number_regardless_of_its_timestamp(world: World) -> None:
     for name in (OLDER, NEWER, "mine.db", "etcd-000011-20269999T121500Z.db"):
         world.host.write(f"{DIRECTORY}/{name}", b"")
     found = scheduled.read_status(world.host, NOW)
@@ -59,7 +59,7 @@ def test_the_newest_has_the_highest_number_whatever_the_clock_said(world: World)
     assert scheduled.find_path(world.host, OLDER) == f"{DIRECTORY}/{OLDER}"
 
 
-def test_those_of_other_machines_in_a_shared_directory_do_not_count(world: World) -> None:
+def test_snapshots_of_other_machines_in_a_shared_directory_are_ignored(world: World) -> None:
     own, other = (
         "etcd-000010-20261218T121500Z-cp-1-5f0c1e9a.db",
         "etcd-000011-20261220T121500Z-cp-2-5f0c1e9a.db",
@@ -70,7 +70,7 @@ def test_those_of_other_machines_in_a_shared_directory_do_not_count(world: World
     assert found is not None and (found.name, found.problem is None) == (own, False)
 
 
-def test_what_an_earlier_cluster_has_left_is_no_late_snapshot_of_this_one(world: World) -> None:
+def test_a_snapshot_of_an_earlier_cluster_is_not_reported_as_overdue(world: World) -> None:
     world.host.write(f"{DIRECTORY}/etcd-000010-20261101T121500Z-cp-1-5f0c1e9a.db", b"")
     new = scheduled.read_status(world.host, NOW, "12345678-3f5b-4f7e-9a55-0d6a1c2b3e4f")
     assert new == scheduled.SnapshotStatus(DIRECTORY)
@@ -78,7 +78,7 @@ def test_what_an_earlier_cluster_has_left_is_no_late_snapshot_of_this_one(world:
     assert same is not None and (same.problem or "").startswith("it is 49d old")
 
 
-def test_a_file_comes_before_a_name_of_the_list(
+def test_a_local_file_takes_precedence_over_a_scheduled_snapshot_name(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -89,13 +89,13 @@ def test_a_file_comes_before_a_name_of_the_list(
     assert scheduled.find_path(world.host, "latest") == str(tmp_path / "latest")
 
 
-def test_without_any_there_is_no_latest(world: World) -> None:
+def test_latest_is_an_error_without_snapshots(world: World) -> None:
     with pytest.raises(errors.KubebootError, match=f"there is no snapshot in {DIRECTORY}"):
         scheduled.find_path(world.host, "latest")
 
 
 @pytest.mark.parametrize(("hours", "problem"), [(12, None), (14, "14h old, but a snapshot is due every 12h")])
-def test_one_that_is_too_old_is_a_finding(world: World, hours: int, problem: str | None) -> None:
+def test_an_overdue_snapshot_is_a_finding(world: World, hours: int, problem: str | None) -> None:
     world.host.write(f"{DIRECTORY}/{NEWER}", b"")
     found = scheduled.read_status(world.host, NOW + datetime.timedelta(hours=hours))
     assert found is not None and (found.problem or "").endswith(problem or "")
@@ -104,7 +104,7 @@ def test_one_that_is_too_old_is_a_finding(world: World, hours: int, problem: str
     assert findings == ([] if problem is None else ["EtcdSnapshotAge"])
 
 
-def test_keys_without_a_copy_are_a_warning() -> None:
+def test_keys_without_a_backup_are_a_warning() -> None:
     (finding,) = _findings(scheduled.SnapshotStatus(DIRECTORY), recipients=())
     assert (finding.name, finding.level) == ("BackupKeys", "warning")
 
@@ -119,7 +119,9 @@ def _findings(
     return list(control_plane.snapshots(dataclasses.replace(context, status=shown)))
 
 
-def test_one_that_failed_is_a_finding_with_its_reason(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_snapshot_is_a_finding_with_its_reason(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     log = "saved x\nerror: s3.invalid refuses x: 403 AccessDenied\nkubeboot-etcd-snapshot.service: Failed"
     monkeypatch.setattr(world.host, "journal_tail", lambda unit, lines=20, seconds=None: log)
     world.host.write(f"{DIRECTORY}/{NEWER}", b"")
@@ -130,13 +132,13 @@ def test_one_that_failed_is_a_finding_with_its_reason(world: World, monkeypatch:
     assert finding.name == "EtcdSnapshot" and "403 AccessDenied" in finding.message
 
 
-def test_one_is_made_at_once_by_what_the_timer_runs(world: World) -> None:
+def test_an_immediate_snapshot_runs_the_service_of_the_timer(world: World) -> None:
     world.host.write(f"{DIRECTORY}/{OLDER}", b"")
     world.host.on_start[snapshots.SERVICE] = lambda host: host.write(f"{DIRECTORY}/{NEWER}", b"")
     assert scheduled.save_now(world.host) == f"{DIRECTORY}/{NEWER}"
 
 
-def test_one_that_is_saved_and_not_copied_is_an_error_that_says_both(world: World) -> None:
+def test_a_snapshot_that_is_saved_but_not_copied_is_an_error_that_reports_both(world: World) -> None:
     def start(host: FakeHost) -> None:
         host.write(f"{DIRECTORY}/{NEWER}", b"")
         fail(host)
@@ -153,8 +155,10 @@ def test_without_the_timer_a_file_must_be_named(world: World) -> None:
         scheduled.save_now(world.host)
 
 
-def test_the_list_has_what_each_holds(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The files are read by etcd's own format, so these are real."""
+def test_the_list_shows_the_revision_and_size_of_each_snapshot(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The files are parsed in etcd's database format, so the test writes real files."""
     monkeypatch.setattr(scheduled, "LocalView", lambda: world.host)
     monkeypatch.setattr(local, "find_local_member", lambda host: None)
     monkeypatch.setattr(scheduled, "_settings", lambda host: snapshots.Snapshots(directory=str(tmp_path)))
@@ -172,5 +176,5 @@ def test_the_list_has_what_each_holds(world: World, tmp_path: Path, monkeypatch:
 @pytest.mark.parametrize(
     ("minutes", "text"), [(-9, "0m"), (5, "5m"), (119, "119m"), (720, "12h"), (2880, "2d")]
 )
-def test_an_age_is_written_as_kubectl_does(minutes: int, text: str) -> None:
+def test_an_age_is_formatted_as_in_kubectl(minutes: int, text: str) -> None:
     assert scheduled.format_age(datetime.timedelta(minutes=minutes)) == text

@@ -1,4 +1,4 @@
-"""`kubeboot status`: which pods and nodes speak for the cluster's health."""
+"""`kubeboot status`: which pods and Nodes determine the cluster's health."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def pod(phase: str, meta: dict[str, Any] | None = None, **more: Any) -> dict[str
     }
 
 
-def test_a_kubeconfig_that_is_named_and_not_there_is_not_replaced_by_this_machines_own() -> None:
+def test_a_missing_explicit_kubeconfig_does_not_fall_back_to_the_local_one() -> None:
     host = FakeHost("cp-1")
     host.write(status.KUBELET_CONF, b"this cluster's")
     assert status.kubeconfig_paths(host, "/etc/kubernetes/admin.conf")[-1] == status.KUBELET_CONF
@@ -62,7 +62,7 @@ def look(*objects: dict[str, Any]) -> status.Status:
     ],
     ids=["after an upgrade", "after the way back", "meanwhile"],
 )
-def test_a_machine_that_an_upgrade_left_out_is_named(record: Upgrade, behind: str) -> None:
+def test_a_machine_that_an_upgrade_left_out_is_reported(record: Upgrade, behind: str) -> None:
     meta = {
         "name": "kubeboot-config",
         "namespace": "kube-system",
@@ -86,7 +86,7 @@ def test_a_machine_that_an_upgrade_left_out_is_named(record: Upgrade, behind: st
         pod("Failed", owned("ReplicaSet"), reason="Evicted"),
     ],
 )
-def test_a_pod_that_has_ended_is_no_illness(over: dict[str, Any]) -> None:
+def test_a_finished_pod_is_not_unhealthy(over: dict[str, Any]) -> None:
     found = look(over)
     assert (found.pods, found.healthy) == ((), True)
 
@@ -99,7 +99,7 @@ NO_ROOM = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
 @pytest.mark.parametrize(
     ("ill", "detail"),
     [
-        (pod("Failed", owned("Node"), reason="Evicted"), "Evicted"),  # a static pod has no successor
+        (pod("Failed", owned("Node"), reason="Evicted"), "Evicted"),  # a static pod is not replaced
         (pod("Pending", conditions=[NOT_READY, NO_ROOM]), "Unschedulable"),
         (pod("Pending", initContainerStatuses=[WAITS], containerStatuses=[STARTS]), "CrashLoopBackOff"),
         (pod("Pending", containerStatuses=[STARTS]), "PodInitializing"),
@@ -107,7 +107,7 @@ NO_ROOM = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
         (pod("Running"), "Running"),
     ],
 )
-def test_a_pod_that_should_run_and_does_not_says_why(ill: dict[str, Any], detail: str) -> None:
+def test_a_pod_that_should_be_running_is_reported_with_the_reason(ill: dict[str, Any], detail: str) -> None:
     found = look(ill)
     assert ([p.detail for p in found.pods], found.healthy) == ([detail], False)
 
@@ -116,7 +116,7 @@ def test_a_pod_that_should_run_and_does_not_says_why(ill: dict[str, Any], detail
     ("seconds", "reason", "starting"),
     [(30, "ContainerCreating", True), (30, "ErrImagePull", False), (90, "ContainerCreating", False)],
 )
-def test_a_new_pod_may_start(seconds: int, reason: str, starting: bool) -> None:
+def test_a_new_pod_has_a_grace_period_to_start(seconds: int, reason: str, starting: bool) -> None:
     began = (NOW - datetime.timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%SZ")
     waits = {"state": {"waiting": {"reason": reason}}}
     found = look(pod("Pending", startTime=began, containerStatuses=[waits]))
@@ -131,14 +131,14 @@ def test_a_mirror_pod_without_a_status_yet_counts_from_its_creation(seconds: int
 
 
 class LargeCluster(FakeApi):
-    """A cluster with so many Nodes and system pods that nobody keeps them whole."""
+    """A cluster so large that Nodes, Pods and Events must not be kept in memory as whole objects."""
 
     def list(self, *query: Any, keep: Callable[[Object], Any] = whole, **more: Any) -> Sequence[Any]:
         assert keep is not whole or query[1] not in ("Node", "Pod", "Event"), query
         return super().list(*query, keep=keep, **more)
 
 
-def test_of_a_large_cluster_only_what_is_shown_is_kept() -> None:
+def test_only_the_needed_fields_of_a_large_cluster_are_kept_in_memory() -> None:
     api, host = LargeCluster(clusters.a_node(), pod("Running")), FakeHost("cp-1")
     found = status.read_status(host, api, NOW)
     assert [node.name for node in found.nodes] == ["cp-1"] and len(found.pods) == 1

@@ -1,4 +1,4 @@
-"""Whom `kubeboot node remove` means, and what it says when the cluster accepts no changes."""
+"""How `kubeboot node remove` identifies a machine, and what it reports if the cluster is unavailable."""
 
 from __future__ import annotations
 
@@ -39,29 +39,29 @@ def a_node(number: int) -> dict[str, Any]:
     [
         ("cp-1", "cp-1", ("192.0.2.11",), True),  # has a Node
         ("192.0.2.11", "cp-1", ("192.0.2.11",), True),
-        ("cp-2", "cp-2", ("192.0.2.12",), True),  # somebody has deleted its Node
+        ("cp-2", "cp-2", ("192.0.2.12",), True),  # its Node was deleted
         ("192.0.2.12", "cp-2", ("192.0.2.12",), True),
         ("192.0.2.13", "192.0.2.13", ("192.0.2.13",), True),  # a learner that was never started
         ("cp-9", "cp-9", (), False),
     ],
 )
-def test_every_trace_of_a_machine_leads_to_its_addresses(
+def test_a_machine_is_found_by_name_or_address_through_its_node_or_etcd_member(
     said: str, name: str, addresses: tuple[str, ...], known: bool
 ) -> None:
     found = remove_node.find_removed_node(said, FakeApi(a_node(1)), MEMBERS)
     assert (found.name, found.identity.addresses, found.exists) == (name, addresses, known)
 
 
-def test_an_address_that_another_machine_has_by_now_is_not_its_own() -> None:
-    """cp-9 died, and cp-2 got its address: cp-2's member and the endpoint there stay."""
+def test_an_address_that_another_machine_has_taken_over_is_not_removed() -> None:
+    """cp-9 died, and cp-2 got its address. cp-2's member and the endpoint at that address are kept."""
     dead = a_node(9)
     dead["status"]["addresses"][0]["address"] = "192.0.2.12"
     assert remove_node.find_removed_node("cp-9", FakeApi(dead), MEMBERS).identity.addresses == ()
     assert remove_node.find_removed_node("cp-9", FakeApi(dead, a_node(2)), ()).identity.addresses == ()
 
 
-def test_an_address_that_two_machines_have_had_names_neither() -> None:
-    """cp-9 is switched off, and cp-2 was made at its address."""
+def test_an_address_that_two_machines_have_had_is_ambiguous() -> None:
+    """cp-9 is powered off, and cp-2 was created at its address."""
     off = a_node(9)
     off["status"]["addresses"][0]["address"] = "192.0.2.12"
     with pytest.raises(errors.UsageProblem, match="address of cp-9 and of cp-2") as told:
@@ -69,7 +69,7 @@ def test_an_address_that_two_machines_have_had_names_neither() -> None:
     assert told.value.reason == "KB_WHICH_NODE" and "node remove cp-9`" in str(told.value.hint)
 
 
-def test_members_of_one_name_are_told_apart_by_their_ids() -> None:
+def test_members_with_the_same_name_are_distinguished_by_id() -> None:
     twins = (member(1), dataclasses.replace(member(2), id="255"), member(2))
     with pytest.raises(errors.UsageProblem, match="2 members named cp-2: ff and 2"):
         remove_node.find_removed_node("cp-2", FakeApi(), twins)
@@ -97,7 +97,7 @@ API_SERVER = (
         ("/root/other.conf", True, None),
     ],
 )
-def test_its_own_api_server_is_asked_where_the_endpoint_may_lead_to_who_is_gone(
+def test_the_local_api_server_is_preferred_to_the_endpoint_if_it_is_ready(
     kubeconfig: str, ready: bool, used: str | None
 ) -> None:
     host, apis = a_control_plane(), {None: FakeApi(), "https://192.0.2.11:6443": FakeApi()}
@@ -112,7 +112,7 @@ def test_its_own_api_server_is_asked_where_the_endpoint_may_lead_to_who_is_gone(
 
 
 class Gateway:
-    """A member that follows no leader, or one."""
+    """A fake etcd member that reports the given leader, or "0" for no leader."""
 
     def __init__(self, leader: str) -> None:
         self._leader = leader
@@ -122,7 +122,7 @@ class Gateway:
 
 
 @pytest.mark.parametrize(("leader", "hint"), [("0", "kubeboot etcd recover"), ("7", "look at the API")])
-def test_an_api_that_is_gone_with_etcds_quorum_says_how_to_get_it_back(leader: str, hint: str) -> None:
+def test_an_unavailable_api_suggests_etcd_recover_if_the_quorum_is_lost(leader: str, hint: str) -> None:
     api = mock.Mock()
     api.get.side_effect = ApiUnavailable("no answer", hint="look at the API")
     with (
@@ -138,7 +138,7 @@ def test_an_api_that_is_gone_with_etcds_quorum_says_how_to_get_it_back(leader: s
 @pytest.mark.parametrize(
     ("others", "hint"), [((), "would destroy the cluster"), (("10.0.0.12",), "kubeboot reset")]
 )
-def test_who_removes_its_own_machine_is_sent_to_reset_only_where_the_cluster_goes_on(
+def test_removing_the_local_machine_suggests_reset_only_if_other_control_planes_exist(
     others: tuple[str, ...], hint: str
 ) -> None:
     mine = remove_node.RemovedNode("cp-1", None, MachineIdentity("cp-1"), exists=True)

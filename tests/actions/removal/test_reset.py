@@ -1,4 +1,4 @@
-"""Taking kubeboot off a machine in memory: everything back, everything tried, what is foreign left alone."""
+"""A reset of an in-memory machine restores everything, tries every undo, and keeps others' resources."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_an_unknown_undo_is_refused() -> None:
         engine_undo.decode({"undo": "FormatDisk"})
 
 
-def test_reset_restores_what_was_there_and_forgets_the_journal() -> None:
+def test_reset_restores_the_previous_state_and_removes_the_journal() -> None:
     host = FakeHost()
     host.write("/etc/old", b"before", 0o640)
     before = host.snapshot()
@@ -104,7 +104,7 @@ def test_reset_restores_what_was_there_and_forgets_the_journal() -> None:
 
 
 @pytest.mark.parametrize(("saved", "said"), [(None, "missing"), (b"old conf", "damaged")])
-def test_saved_bytes_that_are_gone_are_told_with_what_to_do_and_nothing_is_written(
+def test_a_missing_or_damaged_saved_file_is_reported_with_a_hint_and_nothing_is_written(
     saved: bytes | None, said: str
 ) -> None:
     host = FakeHost()
@@ -121,7 +121,7 @@ def test_saved_bytes_that_are_gone_are_told_with_what_to_do_and_nothing_is_writt
     assert host.read("/etc/old") == b"ours"
 
 
-def test_a_kubelets_state_goes_and_the_file_that_lay_there_before_it_stays() -> None:
+def test_kubelet_state_is_removed_and_a_preexisting_file_is_kept() -> None:
     host = FakeHost()
     host.write("/var/lib/kubelet/config.yaml.d/00-site.conf", b"maxPods: 50\n")
     before = host.snapshot()
@@ -133,7 +133,7 @@ def test_a_kubelets_state_goes_and_the_file_that_lay_there_before_it_stays() -> 
     assert host.snapshot() == before
 
 
-def test_a_kubelets_state_is_never_somebody_elses() -> None:
+def test_kubelet_state_is_never_kept_as_a_preexisting_file() -> None:
     host = FakeHost()
     host.write("/var/lib/kubelet/theirs", b"")
     host.write("/var/lib/kubelet/cpu_manager_state", b"{}")
@@ -148,7 +148,7 @@ def test_a_second_reset_has_nothing_to_do() -> None:
     assert leave.plan_reset("cp-1", reset_scope.read(host)).steps == ()
 
 
-def test_a_disk_of_etcd_s_own_is_emptied_and_keeps_what_is_the_file_system_s() -> None:
+def test_a_dedicated_etcd_disk_is_emptied_except_for_lost_and_found() -> None:
     host = FakeHost()
     host.mkdir("/var/lib/etcd/lost+found")
     before = host.snapshot()
@@ -159,7 +159,7 @@ def test_a_disk_of_etcd_s_own_is_emptied_and_keeps_what_is_the_file_system_s() -
     assert host.snapshot() == before
 
 
-def test_the_journal_may_have_a_disk_of_its_own() -> None:
+def test_the_journal_may_be_on_a_dedicated_disk() -> None:
     host = FakeHost()
     host.mkdir("/var/lib/kubeboot", 0o755)
     host.mkdir("/var/lib/kubeboot/lost+found")
@@ -173,7 +173,7 @@ def test_the_journal_may_have_a_disk_of_its_own() -> None:
     assert leave.plan_reset("cp-1", reset_scope.read(host), leave.has_kubeboot_files(host)).steps == ()
 
 
-def test_one_undo_that_fails_stops_no_other_and_keeps_the_journal() -> None:
+def test_a_failed_undo_does_not_stop_the_others_and_the_journal_is_kept() -> None:
     host = FakeHost()
     journalled(host, RemovePath("/etc/first"), RemovePath("/etc/second"))
     host.write("/etc/first", b"")
@@ -186,7 +186,7 @@ def test_one_undo_that_fails_stops_no_other_and_keeps_the_journal() -> None:
     assert journal.read_undos(host) != ()
 
 
-def test_the_sweep_takes_ours_and_leaves_theirs() -> None:
+def test_the_sweep_removes_only_the_resources_of_the_cluster() -> None:
     host = FakeHost()
     host.mount_table = [
         Mount("tmpfs", "/var/lib/kubelet/pods/x", "tmpfs"),
@@ -224,7 +224,7 @@ def sweeping(step_id: str) -> Step:
 
 
 @pytest.mark.parametrize("error", [CommandFailed("ttrpc: closed"), errors.TimedOut("no end")])
-def test_every_pod_s_container_goes_though_a_shim_dies_meanwhile(error: Exception) -> None:
+def test_all_pod_containers_are_removed_even_if_a_shim_dies_meanwhile(error: Exception) -> None:
     host = FakeHost()
     pods(host, "sandbox", "a", "b")
     host.fail_at("a", error, after=True)
@@ -233,7 +233,7 @@ def test_every_pod_s_container_goes_though_a_shim_dies_meanwhile(error: Exceptio
     assert host.container_table == {}
 
 
-def test_a_shim_without_a_container_is_ended_and_somebody_else_s_is_not() -> None:
+def test_an_orphaned_shim_is_killed_and_a_shim_of_another_namespace_is_kept() -> None:
     host = FakeHost()
     ours = ("/usr/local/bin/containerd-shim-runc-v2", "-namespace", "k8s.io", "-id", "x")
     theirs = ("/usr/bin/containerd-shim-runc-v2", "-namespace", "moby", "-id", "y")
@@ -249,7 +249,7 @@ def test_a_shim_without_a_container_is_ended_and_somebody_else_s_is_not() -> Non
     assert 8 in host.process_table
 
 
-def test_the_virtual_address_goes_with_its_keepalived_and_somebody_else_s_stays() -> None:
+def test_the_virtual_ip_and_its_keepalived_are_removed_and_others_are_kept() -> None:
     host, node = FakeHost(), NodeSettings("cp-1", "192.0.2.11", "control_plane", interface="eth1")
     balancer = LoadBalancer(virtual_ip=VirtualIp(address="192.0.2.100"))
     host.write(keepalived.CONFIG, keepalived.config(ClusterSpec(load_balancer=balancer), node).encode())
@@ -265,7 +265,7 @@ def test_the_virtual_address_goes_with_its_keepalived_and_somebody_else_s_stays(
     assert 8 in host.process_table and 7 not in host.process_table
 
 
-def test_a_container_that_cannot_be_removed_is_told_and_the_others_go() -> None:
+def test_a_container_that_cannot_be_removed_is_reported_and_the_others_are_removed() -> None:
     host = FakeHost()
     pods(host, "sandbox", "a", "b")
     host.fail_at("a", CommandFailed("device busy"))
@@ -274,7 +274,7 @@ def test_a_container_that_cannot_be_removed_is_told_and_the_others_go() -> None:
     assert set(host.container_table) == {"a"}
 
 
-def test_a_tree_is_ours_only_if_nobody_filled_it_before() -> None:
+def test_a_directory_is_cleared_only_if_it_was_missing_or_empty_before() -> None:
     host = FakeHost()
     host.mkdir("/var/lib/empty")
     host.mkdir("/var/lib/full")
@@ -286,11 +286,11 @@ def test_a_tree_is_ours_only_if_nobody_filled_it_before() -> None:
     assert files.undo_tree(see, "/var/lib/full") == (modes["/var/lib/full"],)
 
 
-def test_a_tree_step_keeps_the_contract() -> None:
+def test_a_data_directory_step_meets_the_step_contract() -> None:
     converges(files.data_dir_steps("cp-1", ("/var/lib/cni",))[0], FakeHost())
 
 
-def test_containers_are_asked_for_only_where_containerd_runs() -> None:
+def test_containers_are_listed_only_if_containerd_is_running() -> None:
     host = FakeHost()
     host.container_table = {"1": Container("1", "pause", pod="p", sandbox=True)}
     assert cleanup.steps("cp-1")[1].check(Target(host, NoApi()).view, Values()) == Ok()

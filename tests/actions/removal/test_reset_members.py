@@ -1,4 +1,4 @@
-"""Who a control plane that is reset leaves behind: those that there are, not those that haproxy remembers."""
+"""A control plane that is reset finds the remaining members from live state, not haproxy's stale list."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.fakes.etcd import FakeEtcd, manifest, member
 from tests.fakes.host import FakeHost
 
 MINE, SECOND, THIRD = "192.0.2.11", "192.0.2.12", "192.0.2.13"
-"""cp-1, and two more."""
+"""The addresses of cp-1 and of two other control planes."""
 
 
 def machine(*known: str) -> FakeHost:
-    """A control plane whose haproxy goes to these."""
+    """Return a control plane whose haproxy has these backends."""
     nic = Nic("eth0", addresses=(f"{MINE}/24",))
     host = FakeHost("cp-1", Facts(hostname="cp-1", nics=(nic,)))
     for file in sealed.shared_files(False):
@@ -39,7 +39,7 @@ def machine(*known: str) -> FakeHost:
 
 
 def api(*live: str) -> FakeApi:
-    """What API servers say of each other."""
+    """Return an API whose `kubernetes` EndpointSlice lists these API servers."""
     return FakeApi(
         {
             "apiVersion": "discovery.k8s.io/v1",
@@ -52,7 +52,7 @@ def api(*live: str) -> FakeApi:
 
 
 class Around:
-    """The API servers that answer, by address, and etcd."""
+    """The reachable API servers, by address, and etcd."""
 
     def __init__(self) -> None:
         self.apis: dict[str, FakeApi] = {}
@@ -86,18 +86,18 @@ def leads_to(found: LeavePlan) -> list[str]:
     return [step.target for step in found.steps if isinstance(step, MoveEndpoint)]
 
 
-def test_the_endpoint_goes_to_one_that_lives_not_to_one_that_was_reset_before(around: Around) -> None:
+def test_the_endpoint_moves_to_a_live_control_plane_and_not_to_one_that_was_reset(around: Around) -> None:
     around.apis = {address: api(MINE, THIRD) for address in (MINE, THIRD)}
     around.etcd = FakeEtcd(member(1), member(3))
     assert leads_to(leave_cluster.plan_leaving(machine(MINE, SECOND, THIRD))) == [THIRD]
 
 
-def test_the_others_are_asked_where_its_own_api_server_is_gone(around: Around) -> None:
+def test_other_api_servers_are_queried_if_the_local_one_is_down(around: Around) -> None:
     around.apis = {THIRD: api(THIRD)}
     assert leads_to(leave_cluster.plan_leaving(machine(MINE, SECOND, THIRD))) == [THIRD]
 
 
-def test_haproxys_memory_is_used_where_no_api_server_answers(around: Around) -> None:
+def test_the_server_list_of_haproxy_is_used_if_no_api_server_responds(around: Around) -> None:
     assert leads_to(leave_cluster.plan_leaving(machine(MINE, SECOND))) == [SECOND]
 
 
@@ -107,10 +107,10 @@ ETCD = b"""spec: {containers: [{image: etcd, command: [etcd, --name=cp-2, --data
 
 
 @pytest.mark.parametrize(("number", "leaves"), [(2, True), (3, False)])
-def test_a_machine_whose_address_has_changed_leaves_as_the_member_that_it_was(
+def test_a_machine_whose_address_has_changed_leaves_as_its_former_member(
     around: Around, number: int, leaves: bool
 ) -> None:
-    """It was cp-2 at SECOND; where a member of another name is there by now, that one stays."""
+    """The machine was cp-2 at SECOND. If a member with another name is there now, that member stays."""
     host = machine(SECOND, THIRD)
     host.write("/etc/kubernetes/manifests/etcd.yaml", ETCD)
     there = dataclasses.replace(member(2), name=f"cp-{number}")
@@ -122,8 +122,8 @@ def test_a_machine_whose_address_has_changed_leaves_as_the_member_that_it_was(
     assert leads_to(found) == ([THIRD] if leaves else [SECOND])
 
 
-def test_after_an_exchange_of_addresses_each_leaves_as_itself(around: Around) -> None:
-    """cp-1 and cp-2 have each other's address, and only the others of etcd's five members answer."""
+def test_a_machine_that_swapped_addresses_with_another_removes_its_own_member(around: Around) -> None:
+    """cp-1 and cp-2 have swapped addresses, and only the other three of etcd's five members respond."""
     host = machine(THIRD)
     host.known_facts = Facts(hostname="cp-1", nics=(Nic("eth0", addresses=(f"{SECOND}/24",)),))
     etcd = FakeEtcd(*map(member, range(1, 6)))
@@ -134,7 +134,7 @@ def test_after_an_exchange_of_addresses_each_leaves_as_itself(around: Around) ->
     assert etcd.changes == ["remove cp-1"]
 
 
-def test_a_copy_leaves_the_machine_that_it_was_copied_from_alone(around: Around) -> None:
+def test_resetting_a_clone_does_not_affect_the_original_machine(around: Around) -> None:
     host = machine(MINE, THIRD)
     host.known_facts = Facts(hostname="cp-1", nics=(Nic("eth0", addresses=("192.0.2.99/24",)),))
     around.apis, around.etcd = {THIRD: api(MINE, THIRD)}, FakeEtcd(member(1), member(3))
@@ -142,14 +142,14 @@ def test_a_copy_leaves_the_machine_that_it_was_copied_from_alone(around: Around)
     assert found.steps == () and "cp-1, which runs at https://192.0.2.11:2380" in found.remark
 
 
-def test_the_last_one_leaves_nobody_though_haproxy_remembers_others(around: Around) -> None:
+def test_the_last_control_plane_has_no_leave_steps_even_if_haproxy_lists_others(around: Around) -> None:
     around.etcd = FakeEtcd(member(1))
     assert leave_cluster.plan_leaving(machine(MINE, SECOND, THIRD)) == LeavePlan((), mock.ANY)
     around.etcd, around.apis = NoEtcd(), {MINE: api(MINE)}
     assert leave_cluster.plan_leaving(machine(MINE, SECOND, THIRD)) == LeavePlan((), mock.ANY)
 
 
-def test_a_member_that_is_down_is_not_forgotten_with_its_api_server(around: Around) -> None:
+def test_a_member_whose_api_server_is_down_still_counts_as_remaining(around: Around) -> None:
     around.apis = {MINE: api(MINE)}
     around.etcd = FakeEtcd(member(1), member(2))
     assert "leave/etcd" in {step.id for step in leave_cluster.plan_leaving(machine(MINE, SECOND)).steps}

@@ -1,4 +1,4 @@
-"""A reset leaves what other software owns or uses today, and needs no undo for what is gone."""
+"""A reset keeps what other software currently owns or uses, and skips the undo of anything removed."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ pytestmark = pytest.mark.sim
 VENDOR_UNIT = f"/usr/lib/systemd/system/{UNIT}"
 FORWARDING = "net.ipv4.ip_forward"
 Probe = Callable[[], object]
-"""Reads what a program depends on."""
+"""A function that reads the state that a program depends on."""
 
 
 class EmptyWorld(World):
     def furnish(self) -> None:
-        """The machine has no container software."""
+        """Install nothing: the machine has no container software."""
 
 
 def install(host: FakeHost, package: str, path: str, data: bytes = b"packaged", suffix: str = "") -> None:
@@ -137,13 +137,13 @@ LATER: dict[str, Callable[[FakeHost], Probe]] = {
     "redis.conf": add_sysctl,
     "cni-plugins": add_plugin_package,
 }
-"""Software that came after kubeboot, by the words that must name it."""
+"""Software installed after kubeboot, keyed by the text with which the result must mention it."""
 DRAW = random.Random(5)  # noqa: S311 - repeatable cases
 COMBINATIONS = [*([name] for name in LATER), *(DRAW.sample([*LATER], 4) for _ in range(2))]
 
 
 @every("names", COMBINATIONS)
-def test_later_software_stays_and_is_named_while_the_cluster_goes(names: list[str]) -> None:
+def test_software_installed_later_is_kept_and_reported_while_the_cluster_is_removed(names: list[str]) -> None:
     host = machine()
     host.write("/etc/cni/net.d/00-multus.conf", b'{"type": "multus"}')
     probes = [LATER[name](host) for name in names]
@@ -156,7 +156,7 @@ def test_later_software_stays_and_is_named_while_the_cluster_goes(names: list[st
     assert (host.containers(), host.images(), host.sysctl("kernel.panic")) == ((), (), "0")
 
 
-def test_a_dry_run_names_what_stays() -> None:
+def test_a_dry_run_reports_what_is_kept() -> None:
     host, events = machine(), list[Event]()
     assert scope.read(host) == scope.ResetScope(journal.read_undos(host))
     add_docker(host)
@@ -166,7 +166,7 @@ def test_a_dry_run_names_what_stays() -> None:
     )
 
 
-def test_the_namespaces_of_a_containerd_that_does_not_answer_are_found_on_disk() -> None:
+def test_the_namespaces_of_an_unresponsive_containerd_are_found_on_disk() -> None:
     host = machine()
     host.mkdir(f"{DATA_DIR}/io.containerd.runtime.v2.task/default")
     with mock.patch.object(host, "containerd_namespaces", side_effect=CommandFailed("no answer")):
@@ -186,7 +186,9 @@ def test_a_later_containerd_package_takes_over_with_its_own_configuration(suffix
 
 
 @every(("suffix", "expected"), [("", b"new"), (".dpkg-dist", b"old")])
-def test_a_saved_file_replaces_only_kubeboots_own(suffix: str, expected: bytes) -> None:
+def test_a_saved_file_is_restored_only_over_the_file_that_kubeboot_wrote(
+    suffix: str, expected: bytes
+) -> None:
     host = machine(had_containerd=True)
     add_docker(host)
     install(host, "containerd", CONFIG, b"new", suffix)
@@ -202,7 +204,7 @@ def test_a_saved_file_is_not_lost_when_containerd_must_keep_running() -> None:
     assert (probe(), host.read(f"{CONFIG}.before-kubeboot")) == (before, b"old")
 
 
-def test_flannels_file_is_removed_from_a_directory_that_stays() -> None:
+def test_the_flannel_config_is_removed_from_a_directory_that_is_kept() -> None:
     host = FakeHost()
     add_files(host, cni_config.PATH, "/etc/cni/net.d/cni.lock")
     journal.Journal(host).record_undo("runtime/cni-flannel", (RemovePath("/opt/cni/bin/flannel"),))
@@ -216,7 +218,7 @@ def test_the_checks_of_doctor_mention_docker() -> None:
     assert [finding.level for finding in stage.findings() if finding.name == "Service-docker"] == ["warning"]
 
 
-def test_with_cgroup_v1_the_pods_slice_is_only_emptied_beside_other_containers() -> None:
+def test_with_cgroup_v1_the_pods_slice_is_only_emptied_if_other_containers_run() -> None:
     host = machine()
     host.mkdir("/sys/fs/cgroup/blkio")
     add_container(host)

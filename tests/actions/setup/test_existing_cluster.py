@@ -1,4 +1,4 @@
-"""A cluster that lives is typed at again: what nobody says stays, and nothing harms it."""
+"""`init` and `join` on an existing cluster: omitted settings are kept, and harmful changes are refused."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def _made(text: str) -> State:
 
 
 def a_cluster(text: str = OWN) -> World:
-    """A control plane that was made with these lines."""
+    """Return a control plane that was created with this configuration."""
     world = World("cp-1")
     world.restore(_made(text))
     return world
@@ -66,7 +66,7 @@ def flags(world: World, pod: str) -> list[str]:
 
 
 def unchanged(world: World, type_it: Callable[[], Any]) -> errors.KubebootError:
-    """What the command is refused with, having changed nothing."""
+    """Return the error with which the command is refused, and assert that nothing has changed."""
     before = essence(world)
     with pytest.raises(errors.KubebootError) as caught:
         type_it()
@@ -74,7 +74,7 @@ def unchanged(world: World, type_it: Callable[[], Any]) -> errors.KubebootError:
     return caught.value
 
 
-def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted() -> None:
+def test_a_new_cluster_cannot_have_a_version_that_is_supported_only_for_adoption() -> None:
     world = World("cp-1")
     error = unchanged(world, lambda: type_init(world, "kubernetesVersion: v1.33.13"))
     assert (error.reason, error.exit_code) == ("KB_VERSION", 4)
@@ -83,7 +83,7 @@ def test_a_new_cluster_cannot_have_a_version_that_is_only_adopted() -> None:
     assert type_init(world, "kubernetesVersion: v1.34.12").changed > 0
 
 
-def test_a_machine_with_the_keys_of_such_a_cluster_gets_its_version_for_a_restore() -> None:
+def test_a_machine_with_an_existing_ca_may_use_an_adoption_only_version_for_a_restore() -> None:
     world, lost = World("cp-1"), a_cluster().host
     for path in ("/etc/kubernetes", "/etc/kubernetes/pki"):
         world.host.mkdir(path, 0o755)
@@ -94,7 +94,7 @@ def test_a_machine_with_the_keys_of_such_a_cluster_gets_its_version_for_a_restor
     assert type_init(world).changed == 0
 
 
-def test_a_bare_init_changes_nothing_that_an_earlier_one_was_told() -> None:
+def test_an_init_without_settings_keeps_the_earlier_settings() -> None:
     world = a_cluster()
     before = essence(world)
     done = type_init(world)
@@ -103,8 +103,10 @@ def test_a_bare_init_changes_nothing_that_an_earlier_one_was_told() -> None:
 
 
 @pytest.mark.parametrize("torn", [b"", b"-----BEGIN CERTIFICATE-----\nMII", None])
-def test_init_gives_a_control_plane_back_its_kubelet_after_a_power_loss(torn: bytes | None) -> None:
-    """Its certificate is an empty file, so that no static pod runs, and no API server."""
+def test_init_repairs_the_kubelet_certificate_of_a_control_plane_after_a_power_loss(
+    torn: bytes | None,
+) -> None:
+    """The certificate is empty, truncated or missing, so no static pod runs, including the API server."""
     world = a_cluster()
     world.host._name = "first"
     before = essence(world)
@@ -120,7 +122,7 @@ def test_init_gives_a_control_plane_back_its_kubelet_after_a_power_loss(torn: by
     assert world.api.get("v1", "Node", "cp-1") is None
 
 
-def test_what_is_said_changes_and_the_rest_stays() -> None:
+def test_given_settings_change_and_the_others_are_kept() -> None:
     world = a_cluster()
     type_init(world, "kubelet: {imageGCHighThresholdPercent: 90}\nnode: {labels: {rack: a}}")
     config = render.load(world.host.files["/var/lib/kubelet/config.yaml"].data)
@@ -144,7 +146,7 @@ def test_what_is_said_changes_and_the_rest_stays() -> None:
         ("apiServer: {encryptSecrets: false}", "apiServer.encryptSecrets", "true"),
     ],
 )
-def test_what_a_cluster_is_made_with_is_refused_before_any_change(said: str, field: str, was: str) -> None:
+def test_changing_an_immutable_setting_is_refused_before_any_change(said: str, field: str, was: str) -> None:
     world = a_cluster()
     error = unchanged(world, lambda: type_init(world, said))
     assert (error.reason, error.exit_code) == ("KB_IMMUTABLE", 4)
@@ -153,10 +155,10 @@ def test_what_a_cluster_is_made_with_is_refused_before_any_change(said: str, fie
 
 
 EARLIER = "profile: kubeadm\napiServer: {encryptSecrets: false}"
-"""What a cluster has that was made before there were profiles; nothing in its records names one."""
+"""The settings of a cluster that was created before profiles existed. Its records name no profile."""
 
 
-def test_a_cluster_from_before_the_profiles_gets_none_by_itself() -> None:
+def test_a_cluster_that_predates_profiles_does_not_get_one_automatically() -> None:
     world = a_cluster(EARLIER)
     record = world.api.get("v1", "ConfigMap", "kubeboot-config", "kube-system")
     assert record is not None and "profile" not in record["data"]["cluster.yaml"]
@@ -175,7 +177,7 @@ def test_a_cluster_moves_to_another_profile_and_its_secrets_stay_readable() -> N
     assert "--profiling=false" not in flags(world, "kube-apiserver")
 
 
-def test_without_records_the_manifests_tell_the_profile() -> None:
+def test_without_records_the_profile_is_inferred_from_the_manifests() -> None:
     for profile in ("kubeadm", "default", "hardened"):
         world = a_cluster(f"profile: {profile}")
         before = flags(world, "kube-apiserver")
@@ -186,13 +188,13 @@ def test_without_records_the_manifests_tell_the_profile() -> None:
         assert flags(world, "kube-apiserver") == before
 
 
-def test_another_spelling_of_the_same_is_no_change() -> None:
+def test_an_equivalent_spelling_of_a_value_is_not_a_change() -> None:
     world = a_cluster()
     assert type_init(world, "etcd: {dataDir: /var/lib/etcd-ssd/}").changed == 0
 
 
 @pytest.mark.parametrize("recorded", [True, False], ids=["recorded", "made by an earlier version"])
-def test_while_no_api_server_answers_the_machine_tells_what_the_cluster_is(recorded: bool) -> None:
+def test_the_settings_are_read_from_the_machine_while_the_api_is_unavailable(recorded: bool) -> None:
     world = a_cluster()
     if not recorded:
         del world.host.files["/etc/kubernetes/kubeboot-config.yaml"]
@@ -206,17 +208,17 @@ def test_while_no_api_server_answers_the_machine_tells_what_the_cluster_is(recor
     assert "--data-dir=/var/lib/etcd-ssd" in flags(world, "etcd")
 
 
-def test_a_machine_that_was_renamed_stays_the_node_that_it_is() -> None:
+def test_a_renamed_machine_keeps_its_node_name() -> None:
     world = a_cluster("")
     world.host.known_facts = dataclasses.replace(world.host.facts(), hostname="new-name")
     type_init(world)
     assert [node["metadata"]["name"] for node in world.api.list("v1", "Node")] == ["cp-1"]
     error = unchanged(world, lambda: type_init(world, "node: {name: new-name}"))
     assert error.reason == "KB_IMMUTABLE" and "a Node cannot be renamed" in error.message
-    assert error.hint == "omit the node name"  # a reset of the only control plane would end the cluster
+    assert error.hint == "omit the node name"  # resetting the only control plane would destroy the cluster
 
 
-def test_a_taint_that_somebody_took_away_stays_away() -> None:
+def test_a_manually_removed_taint_is_not_added_again() -> None:
     world = a_cluster("")
     node = world.api.get("v1", "Node", "cp-1")
     assert node is not None and node["spec"]["taints"]
@@ -228,7 +230,7 @@ def test_a_taint_that_somebody_took_away_stays_away() -> None:
 
 
 def a_member() -> World:
-    """A worker of another machine's cluster."""
+    """Return a worker that has joined another machine's cluster."""
     world = a_worker()
     world.api.objects |= a_cluster().api.objects
     type_join(world)
@@ -250,13 +252,13 @@ def test_the_printed_join_command_on_the_control_plane_itself_is_refused() -> No
         assert "already a control plane of a cluster (Node first)" in error.message
 
 
-def test_a_worker_joins_again_by_its_new_host_name_as_the_node_that_it_is() -> None:
+def test_a_renamed_worker_keeps_its_node_name_when_it_joins_again() -> None:
     world = a_member()
     world.host.known_facts = dataclasses.replace(world.host.facts(), hostname="new-name")
     assert type_join(world).node == "worker-1"
 
 
-def test_a_worker_does_not_join_another_cluster_beside_its_own() -> None:
+def test_a_worker_cannot_join_a_second_cluster() -> None:
     world = a_member()
     other = tls.authority("other").certificate
     error = unchanged(world, lambda: type_join(world, authority=other))
@@ -280,7 +282,7 @@ def test_a_machine_that_has_moved_gets_its_new_address() -> None:
     assert "--advertise-address=192.0.2.77" in flags(world, "kube-apiserver")
 
 
-def test_a_setting_is_judged_beside_what_the_cluster_has() -> None:
+def test_a_setting_is_validated_together_with_the_existing_settings() -> None:
     world = a_cluster()
     type_init(world, "dns: {upstream: [10.96.0.10]}")
     error = unchanged(world, lambda: type_init(world, "dns: {upstream: [10.97.0.10]}"))
@@ -289,7 +291,7 @@ def test_a_setting_is_judged_beside_what_the_cluster_has() -> None:
         type_init(World("cp-1"), "dns: {upstream: [10.96.0.10]}")
 
 
-def test_doctor_knows_what_the_machine_was_told_of_itself() -> None:
+def test_doctor_uses_the_recorded_node_settings() -> None:
     world = a_cluster()
     with (
         mock.patch.object(examination, "_api", lambda see, kubeconfig: world.api),
@@ -300,7 +302,7 @@ def test_doctor_knows_what_the_machine_was_told_of_itself() -> None:
     assert home.node.name == "first"
 
 
-def test_doctor_judges_by_the_clusters_configuration_while_no_api_server_answers() -> None:
+def test_doctor_uses_the_configuration_of_the_cluster_while_the_api_is_unavailable() -> None:
     world = a_cluster()
     world.api.unavailable = "connection refused"
     with mock.patch.object(examination, "_api", lambda see, kubeconfig: world.api):
@@ -310,7 +312,7 @@ def test_doctor_judges_by_the_clusters_configuration_while_no_api_server_answers
     assert [*static_pods.edited(context)] == []
 
 
-def test_an_endpoint_that_somebody_chose_stays_when_the_machine_moves() -> None:
+def test_an_explicit_endpoint_is_kept_when_the_machine_moves() -> None:
     world = a_cluster("controlPlaneEndpoint: k8s.example.org:8443")
     nics = (Nic("eth0", ("192.0.2.77/24",)),)
     world.host.known_facts = dataclasses.replace(world.host.facts(), nics=nics, default_source="192.0.2.77")
@@ -318,13 +320,13 @@ def test_an_endpoint_that_somebody_chose_stays_when_the_machine_moves() -> None:
 
 
 def marks(world: World) -> tuple[list[str], set[str]]:
-    """The keys of the Node's taints, and its labels."""
+    """Return the keys of the Node's taints and of its labels."""
     node = world.api.get("v1", "Node", "cp-1")
     assert node is not None
     return [taint["key"] for taint in node["spec"].get("taints") or ()], set(node["metadata"]["labels"])
 
 
-def test_the_taints_that_were_given_before_go_when_others_are_said() -> None:
+def test_new_taints_replace_the_previously_configured_ones() -> None:
     world = a_cluster("node: {taints: [{key: a, effect: NoSchedule}, {key: b, effect: NoSchedule}]}")
     type_init(world, "node: {taints: [{key: b, effect: NoSchedule}]}")
     assert marks(world)[0] == ["b"]
@@ -332,7 +334,7 @@ def test_the_taints_that_were_given_before_go_when_others_are_said() -> None:
     assert marks(world)[0] == []
 
 
-def test_a_cluster_that_becomes_a_single_machine_lets_load_balancers_in() -> None:
+def test_switching_to_single_removes_the_taint_and_the_load_balancer_exclusion() -> None:
     world = a_cluster("")
     assert NO_EXTERNAL_BALANCER in marks(world)[1]
     type_init(world, "single: true")
@@ -340,7 +342,7 @@ def test_a_cluster_that_becomes_a_single_machine_lets_load_balancers_in() -> Non
     assert (taints, NO_EXTERNAL_BALANCER in labels) == ([], False)
 
 
-def test_single_takes_away_the_control_planes_taint_alone() -> None:
+def test_single_removes_only_the_control_plane_taint() -> None:
     world = a_cluster("node: {taints: [{key: a, effect: NoSchedule}]}")
     type_init(world, "single: true")
     assert marks(world)[0] == ["a"]

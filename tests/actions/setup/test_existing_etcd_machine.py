@@ -1,4 +1,4 @@
-"""A machine of etcd's own is typed at again: its data and its settings stay."""
+"""Running the commands again on a dedicated etcd machine keeps its data and its settings."""
 
 from __future__ import annotations
 
@@ -47,28 +47,28 @@ def rename(world: World, name: str) -> None:
     world.host.known_facts = dataclasses.replace(facts, hostname=name)
 
 
-def test_a_bare_init_keeps_the_data_and_the_settings(machine: World) -> None:
+def test_an_init_without_settings_keeps_the_data_and_the_settings(machine: World) -> None:
     assert type_etcd(machine).changed == 0
     assert "--data-dir=/var/lib/etcd-ssd" in flags(machine, "etcd")
 
 
-def test_what_is_said_changes_and_the_rest_stays(machine: World) -> None:
+def test_given_settings_change_and_the_others_are_kept(machine: World) -> None:
     type_etcd(machine, "etcd: {extraArgs: [{name: snapshot-count, value: '6000'}]}")
     assert {"--data-dir=/var/lib/etcd-ssd", "--snapshot-count=6000"} <= set(flags(machine, "etcd"))
     spec = read_description(machine.host)
     assert spec is not None and spec.kubernetes_version == "v1.36.8"
 
 
-def test_the_description_of_the_whole_cluster_may_be_given_again(machine: World) -> None:
+def test_the_full_cluster_configuration_may_be_given_again(machine: World) -> None:
     assert type_etcd(machine, OWN).changed == 0
 
 
 @pytest.mark.parametrize("said", ["etcd: {dataDir: /var/lib/etcd}", "kubernetesVersion: v1.37.3"])
-def test_what_etcd_is_made_with_is_refused_before_any_change(machine: World, said: str) -> None:
+def test_changing_an_immutable_setting_is_refused_before_any_change(machine: World, said: str) -> None:
     assert unchanged(machine, lambda: type_etcd(machine, said)).reason == "KB_IMMUTABLE"
 
 
-def test_a_member_keeps_its_name_whatever_the_machine_is_called_now(machine: World) -> None:
+def test_a_member_keeps_its_name_when_the_machine_is_renamed(machine: World) -> None:
     rename(machine, "new-name")
     assert type_etcd(machine).changed == 0
     assert "--name=etcd-1" in flags(machine, "etcd")
@@ -85,7 +85,7 @@ def test_a_member_that_moved_listens_at_its_new_address(machine: World) -> None:
     assert f"--advertise-client-urls=https://{new}:2379" in flags(machine, "etcd")
 
 
-def test_a_member_does_not_join_another_etcd_beside_its_own(machine: World) -> None:
+def test_a_member_cannot_join_a_second_etcd_cluster(machine: World) -> None:
     other = tls.authority("other")
     invited = EtcdInvitation(("https://192.0.2.1:2379",), other.certificate, other.key, ClusterSpec())
     error = unchanged(machine, lambda: type_etcd(machine, "", invited))

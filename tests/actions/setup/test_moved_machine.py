@@ -1,4 +1,4 @@
-"""A machine that has another address than its Node: it is the same one, or a copy, which is refused."""
+"""A machine whose address differs from its Node's has either moved, or is a clone and is refused."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_another_machine_may_have_the_former_address() -> None:
 
 
 @pytest.mark.parametrize(("recorded", "count"), [(OLD, 1), (NEW, 0), (None, 0)])
-def test_a_worker_is_told_of_the_address_on_record(recorded: str | None, count: int) -> None:
+def test_a_worker_is_warned_if_its_recorded_address_differs(recorded: str | None, count: int) -> None:
     labels = {ADDRESS: recorded} if recorded else {}
     api = FakeApi({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "worker-1", "labels": labels}})
     told: list[Event] = []
@@ -74,7 +74,7 @@ def control_plane(*servers: str) -> FakeHost:
     return host
 
 
-def test_former_addresses_are_those_that_nobody_has() -> None:
+def test_former_addresses_are_those_that_no_machine_has_now() -> None:
     host = control_plane(OLD, NEW, "10.0.0.12", "10.0.0.13")
     assert existing_settings.former_addresses(host, FACTS) == {OLD}
     nodes = (NodeInfo("cp-1", "id-1", addresses=(OLD,)), NodeInfo("cp-2", "id-2", addresses=("10.0.0.12",)))

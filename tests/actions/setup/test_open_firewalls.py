@@ -1,4 +1,4 @@
-"""A machine whose own firewall keeps it from the cluster that it is to join."""
+"""A machine whose own firewall blocks its connection to the cluster that it is joining."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def open_way(*, wanted: bool = True) -> list[Event]:
     return told
 
 
-def test_it_is_opened_for_the_answers_of_neighbours_before_anything_else(machine: FakeHost) -> None:
+def test_the_firewall_is_opened_for_neighbour_discovery_first(machine: FakeHost) -> None:
     told = open_way()
     assert "icmpv6 type { 130-136, 143 }" in (machine.read(firewall.SCRIPT) or b"").decode()
     assert machine.unit(firewall.UNIT).active == "active"
@@ -47,7 +47,9 @@ def test_it_is_opened_for_the_answers_of_neighbours_before_anything_else(machine
     assert {"run": "join"}.items() <= next(iter(journal.read_entries(machine))).items()
 
 
-def test_it_stays_closed_where_nobody_asked_or_the_cluster_answers(machine: FakeHost) -> None:
+def test_the_firewall_stays_closed_if_opening_is_not_requested_or_the_cluster_is_reachable(
+    machine: FakeHost,
+) -> None:
     before = dict(machine.files)
     assert open_way(wanted=False) == []
     ours, theirs = socket.socketpair()

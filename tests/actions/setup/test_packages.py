@@ -32,7 +32,7 @@ def machine(image: Image) -> World:
 
 
 def refusal(world: World, text: str = "", **options: Any) -> errors.KubebootError:
-    """The error of an init that has changed nothing."""
+    """Return the error of a failing init, and assert that nothing has changed."""
     before = world.host.snapshot(ignore=())
     with pytest.raises(errors.KubebootError) as caught:
         type_init(world, text, **options)
@@ -41,7 +41,7 @@ def refusal(world: World, text: str = "", **options: Any) -> errors.KubebootErro
 
 
 @every("image", IMAGES, ids=lambda image: image.name)
-def test_one_command_makes_a_cluster_on_a_minimal_image(image: Image) -> None:
+def test_one_command_creates_a_cluster_on_a_minimal_image(image: Image) -> None:
     world = machine(image)
     output = refusal(world, checked=True).output or ""
     assert f"{image.manager} install nftables; or run init, join or up with --install-packages" in output
@@ -58,7 +58,7 @@ def test_a_second_run_and_a_reset_leave_the_packages_alone() -> None:
     assert len(installations(world.host)) == 1 and "nft" in world.host.facts().commands
 
 
-def test_a_member_gets_what_it_has_lost_as_a_step_of_its_plan() -> None:
+def test_a_joined_machine_reinstalls_a_missing_package_as_a_step_of_its_plan() -> None:
     world = machine(DEBIAN)
     type_init(world, **FLAG)
     change_facts(world.host, commands=world.host.facts().commands - {"nft"})
@@ -122,7 +122,7 @@ def test_a_package_manager_that_fails_is_a_clear_error(image: Image) -> None:
     assert "nftables" in cause and "Reading" not in cause
 
 
-def test_a_package_that_does_not_bring_its_tool_is_a_clear_error() -> None:
+def test_a_package_that_does_not_provide_its_tool_is_a_clear_error() -> None:
     world = machine(LEAP)
     world.host.repository["nftables"] = lambda host: None
     with pytest.raises(
@@ -160,7 +160,7 @@ def test_without_a_usable_package_manager_the_finding_stays(
         ({"skip": frozenset({"preflight"})}, True),
     ],
 )
-def test_only_a_finding_that_is_ignored_by_name_installs_nothing(
+def test_a_package_is_skipped_only_if_its_finding_is_ignored_by_name(
     options: dict[str, Any], has_tar: bool
 ) -> None:
     world = machine(ROCKY)
@@ -169,7 +169,7 @@ def test_only_a_finding_that_is_ignored_by_name_installs_nothing(
     assert "nft" in commands and ("tar" in commands) == has_tar
 
 
-def test_the_configured_proxy_reaches_the_package_manager_and_no_event() -> None:
+def test_the_proxy_is_passed_to_the_package_manager_but_not_shown_in_its_events() -> None:
     world, told = machine(DEBIAN), list[Event]()
     type_init(world, "containerd: {httpProxy: 'http://proxy.example:3128'}", told, **FLAG)
     assert world.host.package_proxy["HTTP_PROXY"] == "http://proxy.example:3128"
@@ -177,7 +177,7 @@ def test_the_configured_proxy_reaches_the_package_manager_and_no_event() -> None
 
 
 def without_ip(image: Image, package: str) -> World:
-    """Its addresses are known only once the package is installed."""
+    """Return a machine without `ip`, whose addresses are unknown until the package is installed."""
     world = machine(image)
     facts = world.host.facts()
 
@@ -189,7 +189,7 @@ def without_ip(image: Image, package: str) -> World:
     return world
 
 
-def test_a_missing_ip_is_not_taken_for_a_missing_default_route() -> None:
+def test_a_missing_ip_command_is_not_mistaken_for_a_missing_default_route() -> None:
     world = without_ip(ROCKY, "iproute")
     for options in ({"checked": True}, {**FLAG, "dry_run": True}):
         assert "dnf install iproute;" in (refusal(world, **options).output or "")

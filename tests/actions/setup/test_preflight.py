@@ -1,4 +1,4 @@
-"""What the commands share: preflight's findings."""
+"""The handling of preflight findings that all commands share."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kubeboot.preflight.model import Finding
 SWAP = Finding("Swap", "swap is on", "swapoff -a", host="cp-1")
 
 
-def test_a_dry_run_tells_what_would_stop_the_run() -> None:
+def test_a_dry_run_warns_of_findings_that_would_stop_a_real_run() -> None:
     told: list[Event] = []
     preflight.raise_for_findings((SWAP,), told.append, dry=True)
     assert told == [Notice("warning", "Swap: swap is on; swapoff -a", "cp-1")]

@@ -1,4 +1,4 @@
-"""The support file: everything that helps, nothing that is secret, and never over something that is there."""
+"""The support bundle has everything useful, has no secrets, and never overwrites an existing file."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ CANARIES = {
 
 
 def machine() -> FakeHost:
-    """A control plane with a secret in every place where there could be one."""
+    """Return a control plane with a secret in every place that could contain one."""
     host = FakeHost()
     for name, directory in (("ca", ""), ("sa", ""), ("etcd", "etcd/")):
         _put(host, f"/etc/kubernetes/pki/{directory}{name}.key", KEY.format(LINES[name]))
@@ -119,7 +119,7 @@ def _api() -> FakeApi:
     return FakeApi({"apiVersion": "v1", "kind": "Event", "metadata": meta, "message": "pulled"})
 
 
-def test_no_secret_of_the_machine_is_in_it(tmp_path: Path) -> None:
+def test_the_bundle_contains_no_secret_of_the_machine(tmp_path: Path) -> None:
     packed = archive.pack(machine(), _api(), AT, str(tmp_path / "s.tar.gz"))
     assert packed.problems == ()
     with tarfile.open(packed.path) as file:
@@ -128,7 +128,7 @@ def test_no_secret_of_the_machine_is_in_it(tmp_path: Path) -> None:
         assert [part for part, text in found.items() if canary in text or canary in part] == [], name
 
 
-def test_what_helps_is_in_it() -> None:
+def test_the_bundle_contains_the_diagnostic_files() -> None:
     host = machine()
     parts, problems = archive.collect_parts(host, _api(), AT)
     assert problems == []
@@ -141,7 +141,7 @@ def test_what_helps_is_in_it() -> None:
     assert {"units/kubelet.service.json", "runtime/images.json", "machine/facts.json"} <= parts.keys()
 
 
-def test_it_has_the_journal_of_every_unit_that_kubeboot_installs() -> None:
+def test_the_bundle_contains_the_journal_of_every_unit_that_kubeboot_installs() -> None:
     units = {path.stem for path in render.template_directory("systemd").glob("*.j2")}
     assert set(sources.UNITS) == units
     host = machine()
@@ -153,7 +153,7 @@ def test_it_has_the_journal_of_every_unit_that_kubeboot_installs() -> None:
     assert {unit for unit in units if f"a line from {unit}" in parts.get(f"units/{unit}.log", "")} == units
 
 
-def test_of_a_large_log_the_last_lines_are_in_it(tmp_path: Path) -> None:
+def test_the_bundle_contains_the_last_lines_of_a_large_log(tmp_path: Path) -> None:
     """Reading stops at 256 MiB, far from the end of a log that the kubelet did not rotate."""
     log = tmp_path / "0.log"
     with log.open("wb") as file:
@@ -165,7 +165,7 @@ def test_of_a_large_log_the_last_lines_are_in_it(tmp_path: Path) -> None:
     assert (name, len(text), text.endswith("last line\n")) == (f"files{log}", 1 << 20, True)
 
 
-def test_a_source_that_fails_is_named_and_takes_nothing_from_the_others() -> None:
+def test_a_failing_source_is_reported_and_does_not_affect_the_others() -> None:
     host = machine()
     with mock.patch.object(host, "containers", side_effect=CommandFailed("ctr is not there")):
         parts, problems = archive.collect_parts(host, _api(), AT)
@@ -174,7 +174,7 @@ def test_a_source_that_fails_is_named_and_takes_nothing_from_the_others() -> Non
     assert "runtime/images.json" in parts
 
 
-def test_without_an_api_there_is_the_machine() -> None:
+def test_the_bundle_is_collected_even_if_the_api_is_unavailable() -> None:
     api = _api()
     api.unavailable = "connection refused"
     parts, problems = archive.collect_parts(machine(), api, AT)
@@ -183,13 +183,13 @@ def test_without_an_api_there_is_the_machine() -> None:
     assert "cluster/events.json" not in parts
 
 
-def test_an_empty_machine_has_little_to_say_and_says_it() -> None:
+def test_the_bundle_of_an_empty_machine_is_collected_without_problems() -> None:
     parts, problems = archive.collect_parts(FakeHost(), FakeApi(), AT)
     assert problems == []
     assert "machine/facts.json" in parts
 
 
-def test_it_is_for_its_owner_and_never_over_another_file(tmp_path: Path) -> None:
+def test_the_bundle_has_mode_0600_and_never_overwrites_a_file(tmp_path: Path) -> None:
     to = tmp_path / "s.tar.gz"
     archive.pack(FakeHost(), FakeApi(), AT, str(to))
     assert stat.S_IMODE(to.stat().st_mode) == 0o600
@@ -199,14 +199,14 @@ def test_it_is_for_its_owner_and_never_over_another_file(tmp_path: Path) -> None
     assert to.read_bytes() == before
 
 
-def test_a_link_in_its_place_is_not_followed(tmp_path: Path) -> None:
+def test_a_symlink_at_the_output_path_is_not_followed(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "target")
     with pytest.raises(errors.UsageProblem):
         archive.pack(FakeHost(), FakeApi(), AT, str(tmp_path / "link"))
     assert not (tmp_path / "target").exists()
 
 
-def test_a_file_that_cannot_be_parsed_is_left_out_whole() -> None:
+def test_a_file_that_cannot_be_parsed_is_left_out_entirely() -> None:
     host = FakeHost()
     host.files["/etc/kubeboot/broken.yaml"] = File(b"password: [canary\n\t}")
     parts, _ = archive.collect_parts(host, FakeApi(), AT)
@@ -236,7 +236,7 @@ def test_a_file_that_cannot_be_parsed_is_left_out_whole() -> None:
         ("GET https://10.0.0.1:6443/api by me@example.org", None),
     ],
 )
-def test_text(line: str, wanted: str | None) -> None:
+def test_secrets_in_text_are_redacted(line: str, wanted: str | None) -> None:
     assert redact.Cleaner(FakeHost()).clean(line) == (line if wanted is None else wanted)
 
 
@@ -252,7 +252,7 @@ _plain: Any = st.recursive(
     st.sampled_from(["password", "registryPassword", "clientSecret", "auth", "access_key", "env"]),
     _plain,
 )
-def test_under_a_secret_name_no_text_survives(around: Any, name: str, value: Any) -> None:
+def test_all_text_under_a_secret_key_name_is_redacted(around: Any, name: str, value: Any) -> None:
     secret = "canary-of-hypothesis"
     cleaned = redact.without_secrets({"around": around, name: [value, {"deep": secret}, secret]})
     assert secret not in json.dumps(cleaned)
@@ -290,20 +290,22 @@ _SECRETS = st.lists(
     | st.sampled_from([": ", ", a: ", " #", "''", '""', '\\"']),
     max_size=6,
 ).map(lambda between: "canary".join(["", *between, ""]))
-"""Whatever stays of one has a canary in it."""
+"""Secrets built so that any unredacted remainder contains a canary."""
 
 
 @pytest.mark.parametrize("written", WRITTEN.values(), ids=WRITTEN)
 @settings(max_examples=30)
 @given(secret=_SECRETS)
-def test_whatever_a_secret_is_made_of_it_goes_as_a_whole(written: Callable[[str], str], secret: str) -> None:
+def test_a_secret_is_redacted_completely_whatever_characters_it_contains(
+    written: Callable[[str], str], secret: str
+) -> None:
     assert "canary" not in secret_values.hide_values(f"before\n{written(secret)}\nafter")
 
 
 @pytest.mark.parametrize(
     "password", ["/canary/b+c==", "two canary words", "canary\"\\'", "canary\nlines", "7654321"]
 )
-def test_a_secret_of_the_machine_is_known_wherever_it_is_told(password: str) -> None:
+def test_a_known_secret_is_redacted_in_every_quoting_style(password: str) -> None:
     host = FakeHost()
     _put(
         host, "/etc/kubeboot/cluster.yaml", render.dump({"password": password, "env": {"A": "/etc/kubeboot"}})
@@ -315,7 +317,7 @@ def test_a_secret_of_the_machine_is_known_wherever_it_is_told(password: str) -> 
     assert cleaner.clean("see /etc/kubeboot") == "see /etc/kubeboot"
 
 
-def test_a_real_key_is_known_line_by_line() -> None:
+def test_each_line_of_a_real_private_key_is_redacted() -> None:
     host = FakeHost()
     text = pem.encode_key(build.new_key()).decode()
     host.files["/etc/kubernetes/pki/ca.key"] = File(text.encode())
@@ -323,7 +325,7 @@ def test_a_real_key_is_known_line_by_line() -> None:
     assert not [line for line in text.splitlines()[1:-1] if line in said and len(line) > 20]
 
 
-def test_the_command_prints_the_files_name_alone(tmp_path: Path) -> None:
+def test_the_command_prints_only_the_file_name_to_stdout(tmp_path: Path) -> None:
     packed = archive.SupportBundle("out.tar.gz", ("a", "b"), ("containers: no",))
     with replaced("support", return_value=packed) as asked:
         ran = run("support", "-o", "out.tar.gz")
