@@ -1,4 +1,4 @@
-"""A process that takes a machine's lock as kubeboot does; tests let two of them at it at the same time."""
+"""A process that acquires a machine's lock as kubeboot does. Tests run two such processes concurrently."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kubeboot.host.local import LocalHost
 
 
 def main(path: str) -> None:
-    """For each line on stdin: try, say how it went, and hold it until the next line."""
+    """For each line on stdin, try to acquire the lock, print the result, and hold it until the next line."""
     host = LocalHost("m")
     while sys.stdin.readline():
         try:

@@ -60,7 +60,7 @@ def copy_named_in(world: World, warning: str) -> bytes:
 
 
 def own_files(command: Command) -> list[tuple[str, str]]:
-    """Its files and their steps, without those that `init` writes with the same kind of step."""
+    """Return the command's (path, step) pairs, except those that `init` writes with the same step type."""
 
     def writers(of: Command) -> set[tuple[str, str, type]]:
         kinds = {step.id: type(step) for step in of.steps.steps}
@@ -70,7 +70,7 @@ def own_files(command: Command) -> list[tuple[str, str]]:
 
 
 @every("command", (INIT, JOIN, FURTHER, ETCD), lambda command: command.name)
-def test_an_edited_file_stays_or_is_shown_copied_and_reported(command: Command) -> None:
+def test_an_edited_file_is_kept_or_is_previewed_backed_up_and_reported(command: Command) -> None:
     make, reported = after(command), 0
     for path, step in own_files(command):
         for is_replaced in (False, True) if fingerprints.is_tracked(path) else ():
@@ -97,7 +97,7 @@ def leaves(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
 
 
 @every("is_removed", (False, True))
-def test_an_edited_object_is_shown_copied_and_reported(is_removed: bool) -> None:
+def test_an_edited_object_is_previewed_backed_up_and_reported(is_removed: bool) -> None:
     make, reported = after(INIT), 0
     for step, obj in products.objects(INIT).items():
         fields = [path for path in leaves(obj) if path[0] not in ("apiVersion", "kind", "metadata")]
@@ -131,7 +131,7 @@ def test_an_edited_object_is_shown_copied_and_reported(is_removed: bool) -> None
         ("/etc/kubernetes/manifests/kube-scheduler.yaml", "`scheduler` or `patches`"),
     ),
 )
-def test_the_warning_says_where_the_setting_belongs(path: str, place: str) -> None:
+def test_the_warning_names_the_right_place_for_the_setting(path: str, place: str) -> None:
     world = after(INIT)()
     change(world, path, data=world.host.files[path].data + EDIT)
     (warning,) = warnings_of(world, only(INIT, products.files(INIT)[path]))
@@ -147,7 +147,7 @@ def test_a_changed_mode_and_a_masked_unit_are_reported() -> None:
     assert "the mode of /etc/kubernetes/admin.conf was changed to 0644" in mode
 
 
-def test_a_change_of_the_configuration_is_no_edit() -> None:
+def test_a_configuration_change_is_not_a_manual_edit() -> None:
     world, events = made_with({}), list[Event]()
     type_init(
         world, "kubelet: {maxPods: 99}\napiServer: {certSANs: [k8s.example]}\ndns: {replicas: 3}", events
@@ -157,13 +157,13 @@ def test_a_change_of_the_configuration_is_no_edit() -> None:
     assert world.host.stat(COPIES_DIR) is None
 
 
-def test_a_new_field_of_an_object_is_no_edit() -> None:
+def test_a_new_field_of_an_object_is_not_a_manual_edit() -> None:
     world, obj = after(INIT)(), products.objects(INIT)["dns/configmap-coredns"]
     step = ensure_object({**obj, "data": {**obj["data"], "new": "field"}})
     assert warnings_of(world, Plan("init", "", (step,))) == []
 
 
-def test_what_the_timers_change_is_no_edit() -> None:
+def test_changes_by_the_timers_are_not_manual_edits() -> None:
     config, certificate = "/etc/kubernetes/haproxy/haproxy.cfg", "/etc/kubernetes/pki/apiserver.crt"
     servers = next(step for step in INIT.steps.steps if isinstance(step, haproxy.EnsureServers))
     lists = (
@@ -182,7 +182,7 @@ def config_plan(text: str) -> Plan:
     return Plan("init", "", (step,))
 
 
-def test_a_run_that_was_killed_after_a_write_leaves_no_edit() -> None:
+def test_a_write_by_a_killed_run_is_not_a_manual_edit() -> None:
     world = after(INIT)()
     warnings_of(world, config_plan("a = 1\n"))
     *kept, last = (world.host.read(journal.PATH) or b"").splitlines(keepends=True)

@@ -1,4 +1,4 @@
-"""KUBEBOOT_FAIL: what it may say, what is refused, what it does; and runs that meet on one machine."""
+"""KUBEBOOT_FAIL: accepted values, rejected values and their effect. Also concurrent runs on one machine."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ with LocalHost("m").lock(sys.argv[1], "alice@ws1 pid 8 since 14:02:00: kubeboot 
 @every("mode", failpoints.MODES)
 @every("operation", ["journal", "settle", "before-1", "between-12", "after-3"])
 @every("step", ["kubelet/config", "cluster/clusterrole-system:coredns"])
-def test_a_step_s_id_may_hold_colons(step: str, operation: str, mode: str) -> None:
+def test_a_step_id_may_contain_colons(step: str, operation: str, mode: str) -> None:
     point = Failpoint(step, operation, mode)  # type: ignore[arg-type]
     assert failpoints.parse(f"{step}:{operation}:{mode}") == Failpoints((point,))
 
 
-def test_places_are_recorded_into_a_file(tmp_path: Path) -> None:
+def test_failpoints_are_recorded_in_a_file(tmp_path: Path) -> None:
     found = failpoints.parse(f"record:{tmp_path}/places")
     assert found == Recorder(f"{tmp_path}/places")
     found.reach("a/b", "after-1", lambda: None)
@@ -62,7 +62,7 @@ def test_places_are_recorded_into_a_file(tmp_path: Path) -> None:
      ":after-1:kill", "a/b::kill", "a/b:after-1:kill,", "a/b:after-1:kill,c",
      "a/b:AFTER-1:kill", "a/b:after-1:kill ", "\0:\0:\0"],
 )  # fmt: skip
-def test_anything_else_is_refused(text: str) -> None:
+def test_a_malformed_value_is_rejected(text: str) -> None:
     with pytest.raises(errors.UsageProblem, match="KUBEBOOT_FAIL") as caught:
         failpoints.create_hook({failpoints.VARIABLE: text}, {"a/b"})
     assert caught.value.exit_code == 2
@@ -75,12 +75,12 @@ def test_a_step_that_the_plan_does_not_have_is_refused() -> None:
 
 
 @pytest.mark.parametrize("environ", [{}, {failpoints.VARIABLE: ""}])
-def test_unset_nothing_is_wrapped(environ: dict[str, str]) -> None:
+def test_nothing_is_wrapped_if_the_variable_is_unset_or_empty(environ: dict[str, str]) -> None:
     do = Target(FakeHost(), NoApi())
     assert failpoints.create_hook(environ, ()).wrap("a/b", do) is do
 
 
-def test_every_way_to_change_a_machine_or_a_cluster_has_places() -> None:
+def test_every_write_to_a_machine_or_a_cluster_has_failpoints() -> None:
     assert {"write", "put", "start", "kill", "import_images", "remove_tree"} < api.HOST_WRITES
     assert {"apply", "create", "patch_merge", "delete", "evict"} == failpoints.API_WRITES
     assert {
@@ -89,7 +89,7 @@ def test_every_way_to_change_a_machine_or_a_cluster_has_places() -> None:
     assert not {"read", "stat", "lock", "dial"} & api.HOST_WRITES
 
 
-def test_an_error_comes_where_it_was_asked_for() -> None:
+def test_an_error_is_raised_at_the_requested_failpoint() -> None:
     host = FakeHost()
     at = failpoints.parse("a/b:after-2:error")
     do = FailpointCallback(at.reach).wrap("a/b", Target(host, NoApi()))
@@ -99,7 +99,9 @@ def test_an_error_comes_where_it_was_asked_for() -> None:
     assert [change.op for change in host.changes] == ["write", "mkdir"]
 
 
-def test_of_several_places_the_first_that_is_come_to_is_meant(capfd: pytest.CaptureFixture[str]) -> None:
+def test_the_first_of_several_failpoints_to_be_reached_is_triggered(
+    capfd: pytest.CaptureFixture[str],
+) -> None:
     at = failpoints.parse("a/b:after-2:error,a/b:before-2:error")
     do = FailpointCallback(at.reach).wrap("a/b", Target(FakeHost(), NoApi()))
     do.host.mkdir("/etc/one")
@@ -108,7 +110,7 @@ def test_of_several_places_the_first_that_is_come_to_is_meant(capfd: pytest.Capt
     assert capfd.readouterr().err == f"{failpoints.MESSAGE_PREFIX}a/b:before-2\n"
 
 
-def test_etcd_s_members_are_changed_in_places_too() -> None:
+def test_etcd_membership_changes_have_failpoints() -> None:
     seen: list[str] = []
     etcd = FakeEtcd(member(1))
     do = FailpointCallback(lambda step, at, leave: seen.append(at)).wrap(
@@ -144,7 +146,9 @@ def held(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         process.kill()
 
 
-def test_the_other_run_is_told_who_since_when_and_what(held: object, tmp_path: Path) -> None:
+def test_a_second_run_reports_the_lock_holder_its_start_time_and_its_command(
+    held: object, tmp_path: Path
+) -> None:
     with (
         pytest.raises(errors.Occupied, match="alice@ws1 pid 8 since 14:02:00: kubeboot init") as caught,
         LocalHost("m").lock(str(tmp_path / "lock"), describe_lock_holder("init")),
@@ -153,7 +157,9 @@ def test_the_other_run_is_told_who_since_when_and_what(held: object, tmp_path: P
     assert caught.value.exit_code == 7
 
 
-def test_a_killed_run_s_lock_frees_itself(held: subprocess.Popen[str], tmp_path: Path) -> None:
+def test_the_lock_of_a_killed_run_is_released_automatically(
+    held: subprocess.Popen[str], tmp_path: Path
+) -> None:
     held.kill()
     held.wait()
     with LocalHost("m").lock(str(tmp_path / "lock"), describe_lock_holder("init")):
@@ -173,7 +179,7 @@ def pair(tmp_path: Path) -> Iterator[Pair]:
 
 
 def said(pair: Pair, first: int = 0) -> list[str]:
-    """What each says, in their order, when all are told to go on at once."""
+    """Signal both processes to continue at once, and return their output lines in the order of `pair`."""
     for process in (pair[first], pair[1 - first]):
         assert process.stdin is not None
         process.stdin.write("\n")
@@ -181,8 +187,8 @@ def said(pair: Pair, first: int = 0) -> list[str]:
     return [process.stdout.readline().strip() for process in pair if process.stdout is not None]
 
 
-def test_of_two_runs_at_once_exactly_one_proceeds(pair: Pair) -> None:
-    """They are told in turns: on a busy machine it may always be the first one who wins."""
+def test_exactly_one_of_two_concurrent_runs_proceeds(pair: Pair) -> None:
+    """The order of the signals alternates, because on a busy machine the first process may always win."""
     winners = set()
     for number in range(ROUNDS):
         ended = said(pair, number % 2)
@@ -194,10 +200,10 @@ def test_of_two_runs_at_once_exactly_one_proceeds(pair: Pair) -> None:
     assert winners == {0, 1}
 
 
-def test_a_lock_file_that_reset_removes_excludes_nobody_twice(
+def test_the_lock_stays_exclusive_while_reset_removes_the_lock_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(locks, "HOLDER_TIMEOUT", 0.0)  # nobody is to be told who
+    monkeypatch.setattr(locks, "HOLDER_TIMEOUT", 0.0)  # do not wait for the holder's description
     path, host = tmp_path / "lock", LocalHost("m")
     not_ours: list[str] = []
 
@@ -219,7 +225,7 @@ def test_a_lock_file_that_reset_removes_excludes_nobody_twice(
     assert not_ours == []
 
 
-def test_a_malformed_value_ends_a_command_before_it_looks_at_anything() -> None:
+def test_a_malformed_value_stops_a_command_before_it_reads_anything() -> None:
     environ = {"PATH": "/usr/bin:/bin", "KUBEBOOT_FAIL": "nonsense", "PYTHONPATH": "."}
     argv = (sys.executable, "-m", "kubeboot", "reset", "--yes", "--dry-run")
     done = subprocess.run(argv, env=environ, capture_output=True, text=True, check=False)

@@ -1,4 +1,4 @@
-"""The engine's journal: written before the change, together, once, whole."""
+"""The engine's journal: entries are written before the change, in batches, once and completely."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_kill_between_journal_and_change_keeps_the_oldest_undo() -> None:
 
 
 class SlowDisk(FakeHost):
-    """Its journal takes no more at a time than is let through; the first `full` ones find no room."""
+    """A host whose appends block until the test releases them. The first `full` appends fail: disk full."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -58,7 +58,7 @@ class SlowDisk(FakeHost):
 
 
 def noted(host: SlowDisk, names: Sequence[str], full: int = 0) -> list[str]:
-    """The steps, each in a thread of its own, whose entry was not on the disk when `intend` had returned."""
+    """Record each step's undo in its own thread. Return the steps that were not on disk after the call."""
     journal = Journal(host)
     journal.begin("test")
     host.appends, host.full, bad = 0, full, []
@@ -83,26 +83,26 @@ def noted(host: SlowDisk, names: Sequence[str], full: int = 0) -> list[str]:
     return bad
 
 
-def test_steps_that_note_something_at_the_same_time_share_a_write() -> None:
+def test_concurrent_steps_share_one_journal_write() -> None:
     host = SlowDisk()
     assert noted(host, ["a", "b", "c", "d"]) == []
     assert host.appends == 2
     assert sorted(step for step, _ in engine_journal.read_undos(host)) == ["a", "b", "c", "d"]
 
 
-def test_what_one_step_could_not_note_for_all_the_next_one_notes() -> None:
+def test_the_entries_of_a_failed_write_are_written_by_the_next_step() -> None:
     host = SlowDisk()
     assert noted(host, ["a", "b", "c"], full=1) == []
     assert sorted(step for step, _ in engine_journal.read_undos(host)) == ["a", "b", "c"]
 
 
-def test_nobody_goes_on_while_the_journal_takes_nothing() -> None:
+def test_no_step_proceeds_while_journal_writes_fail() -> None:
     host = SlowDisk()
     assert noted(host, ["a", "b", "c"], full=99) == []
     assert engine_journal.read_undos(host) == () and host.appends == 3
 
 
-def test_a_torn_last_line_of_the_journal_is_mended() -> None:
+def test_a_truncated_last_line_of_the_journal_is_repaired() -> None:
     host = FakeHost()
     go(host, put("a"))
     host.append(engine_journal.PATH, b'{"step": "b", "un')
@@ -119,16 +119,14 @@ def test_a_damaged_journal_is_refused() -> None:
 
 
 @pytest.mark.parametrize(("sweeps", "left"), [(True, ()), (False, (".journal.jsonl.kubeboot-12345678",))])
-def test_a_run_that_writes_nothing_here_leaves_the_sweep_to_one_that_does(
-    sweeps: bool, left: tuple[str, ...]
-) -> None:
+def test_leftover_temporary_files_are_removed_only_on_request(sweeps: bool, left: tuple[str, ...]) -> None:
     host = FakeHost()
     host.write(f"{engine_journal.STATE_DIR}/.journal.jsonl.kubeboot-12345678", b"half")
     Journal(host).begin("test", remove_leftovers=sweeps)
     assert host.listdir(engine_journal.STATE_DIR) == (*left, "journal.jsonl")
 
 
-def test_old_bytes_are_kept_once_and_privately() -> None:
+def test_previous_file_content_is_saved_with_mode_0600() -> None:
     host = FakeHost()
     host.write("/etc/a", b"old")
     journal = Journal(host)
@@ -140,7 +138,7 @@ def test_old_bytes_are_kept_once_and_privately() -> None:
     assert kept is not None and kept.mode == 0o600
 
 
-def test_an_adopted_machine_can_be_reset_and_given_back() -> None:
+def test_an_adopted_machine_can_be_reset_or_rolled_back() -> None:
     host = FakeHost()
     host.write("/etc/kubernetes/admin.conf", b"kubeadm's")
     digest = host.sha256("/etc/kubernetes/admin.conf") or ""

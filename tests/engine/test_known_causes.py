@@ -1,4 +1,4 @@
-"""What a failure is blamed on: each fault is named by its own log, and nothing by a healthy machine's."""
+"""Failure diagnosis: each fault is identified from its log, and a healthy machine's logs match no cause."""
 
 from __future__ import annotations
 
@@ -34,12 +34,15 @@ from tests.fakes.pki import authority, leaf
 GOLDEN = Path(__file__).parents[1] / "golden"
 NOW = 1_795_230_000.0
 HEALTHY = [line.split("\t") for line in (GOLDEN / "log-healthy.txt").read_text().splitlines()]
-"""Source and text of what machines log that start well, if slowly."""
+"""The source and text of log lines from machines that start successfully, although slowly."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """A cause, the component that logs it (`-`: the condition itself, `event`: a DaemonSet's), its words."""
+    """A cause, the component that logs it, and the logged text.
+
+    The source `-` is the wait condition itself, and `event` is an event of a DaemonSet.
+    """
 
     id: str
     source: str
@@ -50,7 +53,7 @@ FAULTS = [Fault(*line.split("\t")) for line in (GOLDEN / "log-lines.txt").read_t
 EVERYTHING = FailedWait(f"{' '.join(diagnosis.COMPONENTS)} to be well", "not yet", seconds=120.0)
 NAMESPACES = {"kube-flannel": "kube-flannel", "envoy": "projectcontour"}
 CRASHING = "pod envoy-cp-1: back-off 40s restarting failed container=envoy pod=envoy-cp-1_projectcontour(1)"
-"""What the wait for an addon says of a container in CrashLoopBackOff."""
+"""The message that the wait for an addon reports for a container in CrashLoopBackOff."""
 
 
 def _active(name: str) -> Callable[[FakeHost], None]:
@@ -67,7 +70,7 @@ def _set(**state: object) -> Callable[[FakeHost], None]:
 
 
 def _certificates(authority_age: float) -> Callable[[FakeHost], None]:
-    """The API server's certificate is not valid yet; the authority was made so many days ago."""
+    """Return a setup that writes a not yet valid API server certificate and a CA of this age in days."""
 
     def do(host: FakeHost) -> None:
         now = datetime.datetime.fromtimestamp(NOW, datetime.UTC)
@@ -95,7 +98,7 @@ MADE: Mapping[str, Callable[[FakeHost], None]] = {
     "fapolicyd": _active("fapolicyd.service"),
     "port": _set(listener_table=[Listener("tcp", "::", port) for port in (6443, 8443, 10250)]),
 }
-"""What else the fault leaves on its machine, where the cause looks at that."""
+"""The machine state that a fault also leaves behind, for causes that check that state."""
 REGISTRY = "registry.k8s.io"
 PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
     "early": _certificates(-9),
@@ -122,11 +125,11 @@ PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
         lambda host: host.write(cri.RECORD, b"unix:///run/cri-dockerd.sock"),
     ),
 }
-"""What contradicts a cause; the other ones are contradicted by a machine without a fault."""
+"""The machine state that rules out a cause. A machine without faults rules out the remaining causes."""
 
 
 class Machine(FakeHost):
-    """One of a cluster, with the cluster's events."""
+    """A fake machine, together with its cluster's API for events."""
 
     def __init__(self) -> None:
         super().__init__(facts=dataclasses.replace(FakeHost().known_facts, clock=NOW))
@@ -134,7 +137,7 @@ class Machine(FakeHost):
 
 
 def event(text: str, age: float = 5.0, reason: str = "FailedCreate", name: str = "kube-proxy") -> Object:
-    """What a controller said of a DaemonSet so many seconds ago."""
+    """Return an event that a controller recorded for a DaemonSet `age` seconds ago."""
     about = {"kind": "DaemonSet", "namespace": "kube-system", "name": name}
     meta = {"name": f"{name}.{age}.{reason}", "namespace": "kube-system"}
     said = {"reason": reason, "message": text, "lastTimestamp": _timestamp(NOW - age)}
@@ -142,7 +145,10 @@ def event(text: str, age: float = 5.0, reason: str = "FailedCreate", name: str =
 
 
 def machine(*lines: tuple[str, str], age: float = 5.0, runs: bool = False) -> Machine:
-    """One whose components said (source, text) so many seconds ago; `runs`: all of them run now."""
+    """Return a machine whose components logged the (source, text) lines `age` seconds ago.
+
+    With `runs`, all of the components are running now.
+    """
     host = Machine()
     for unit in ("kubelet", "containerd") if runs else ():
         _active(f"{unit}.service")(host)
@@ -167,7 +173,7 @@ def _timestamp(seconds: float) -> str:
 
 
 def broken(fault: Fault, **how: float) -> tuple[Machine, FailedWait]:
-    """A machine with that fault beside what every machine logs, and a wait that failed on it."""
+    """Return a machine that logs the fault in addition to the normal lines, and a wait that failed on it."""
     said = [] if fault.source == "-" else [(fault.source, fault.text)]
     host = machine(*HEALTHY, *said, **how)  # type: ignore[arg-type]
     MADE.get(fault.id, lambda host: None)(host)
@@ -176,7 +182,7 @@ def broken(fault: Fault, **how: float) -> tuple[Machine, FailedWait]:
 
 
 class Remembering:
-    """A pattern that has searched each line once."""
+    """A regular expression that caches its search result for each line."""
 
     def __init__(self, pattern: re.Pattern[str]) -> None:
         self.search = functools.cache(pattern.search)
@@ -184,7 +190,7 @@ class Remembering:
 
 @pytest.fixture(autouse=True, scope="module")
 def once() -> Iterator[None]:
-    """Every machine here logs the same lines: no cause looks at one of them again."""
+    """Cache the matches of each cause, because every machine in this module logs the same lines."""
     causes = [dataclasses.replace(cause, pattern=Remembering(cause.pattern)) for cause in CAUSES]  # type: ignore[arg-type]
     with mock.patch.object(diagnosis, "CAUSES", causes):
         yield
@@ -196,43 +202,43 @@ def named(host: FakeHost, wait: FailedWait) -> str | None:
 
 
 @every("fault", FAULTS, ids=lambda fault: f"{fault.id}-{fault.source}")
-def test_a_fault_is_named_by_its_own_log_and_no_other_cause_is(fault: Fault) -> None:
-    """Every cause is asked about every log here: the first that holds for a line is the only one."""
+def test_a_fault_is_diagnosed_from_its_log_as_its_own_cause_and_no_other(fault: Fault) -> None:
+    """Every cause is checked against every log. The first cause that matches a line is the only result."""
     assert named(*broken(fault)) == fault.id
 
 
-def test_every_cause_has_one_name_and_a_fault_that_shows_it() -> None:
+def test_every_cause_has_a_unique_id_and_a_sample_fault() -> None:
     assert set(collections.Counter(cause.id for cause in CAUSES).values()) == {1}
     assert {cause.id for cause in CAUSES} == {fault.id for fault in FAULTS}
 
 
 @pytest.mark.parametrize("runs", [True, False])
 @every("row", HEALTHY, ids=lambda row: row[1][:60])
-def test_what_healthy_machines_log_names_nothing(row: list[str], runs: bool) -> None:
+def test_log_lines_of_healthy_machines_match_no_cause(row: list[str], runs: bool) -> None:
     assert named(machine((row[0], row[1]), runs=runs), EVERYTHING) is None
 
 
 @every("fault", FAULTS, ids=lambda fault: f"{fault.id}-{fault.source}")
-def test_what_was_logged_before_the_wait_is_no_evidence(fault: Fault) -> None:
+def test_lines_logged_before_the_wait_are_ignored(fault: Fault) -> None:
     if fault.source != "-":
         assert named(*broken(fault, age=600.0)) is None
 
 
 @every("fault", FAULTS, ids=lambda fault: f"{fault.id}-{fault.source}")
-def test_what_a_component_logged_that_has_run_since_is_no_evidence(fault: Fault) -> None:
+def test_old_lines_of_a_component_that_has_been_running_since_are_ignored(fault: Fault) -> None:
     if fault.source not in ("-", "event"):
         assert named(*broken(fault, age=60.0, runs=True)) is None
 
 
 @every("fault", FAULTS, ids=lambda fault: f"{fault.id}-{fault.source}")
-def test_a_component_that_the_wait_is_not_about_is_no_witness(fault: Fault) -> None:
+def test_components_unrelated_to_the_wait_are_ignored(fault: Fault) -> None:
     host, _ = broken(fault)
     if fault.source in diagnosis.COMPONENTS:
         assert named(host, FailedWait("the moon to rise", "not yet", seconds=120.0)) is None
 
 
 @every("id", [cause.id for cause in CAUSES if cause.is_still_true])
-def test_what_the_machine_contradicts_is_not_named(id: str) -> None:
+def test_a_cause_that_the_machines_state_contradicts_is_not_reported(id: str) -> None:
     for fault in (fault for fault in FAULTS if fault.id == id):
         said = [] if fault.source == "-" else [(fault.source, fault.text)]
         host = machine(*said)
@@ -241,7 +247,7 @@ def test_what_the_machine_contradicts_is_not_named(id: str) -> None:
         assert named(host, wait) != id, "nothing is wrong here any more"
 
 
-def test_the_pod_that_the_kubelet_complains_of_must_matter() -> None:
+def test_a_kubelet_error_about_a_pod_counts_only_if_the_wait_concerns_that_pod() -> None:
     text = '"Error syncing pod, skipping" err="ErrImagePull" pod="kube-system/{}-1" podUID="1"'
     wait = FailedWait(
         "the API server to be ready", "https://192.0.2.11:6443 does not answer: refused", seconds=60.0
@@ -251,7 +257,7 @@ def test_the_pod_that_the_kubelet_complains_of_must_matter() -> None:
 
 
 @pytest.mark.parametrize("namespace", ["kube-system", "kube-flannel"])
-def test_the_missing_pod_network_is_no_cause_of_a_wait_for_a_configmap(namespace: str) -> None:
+def test_a_missing_pod_network_is_not_blamed_for_a_wait_for_a_configmap(namespace: str) -> None:
     text = "Container runtime network not ready: NetworkPluginNotReady: cni plugin not initialized"
     last = "it does not exist yet"
     wait = FailedWait(f"ConfigMap kube-root-ca.crt in {namespace}", last, seconds=120.0)
@@ -259,7 +265,7 @@ def test_the_missing_pod_network_is_no_cause_of_a_wait_for_a_configmap(namespace
     assert named(machine(("kubelet", text)), FailedWait("cp-1 to be Ready", last, seconds=120.0)) == "cni"
 
 
-def test_a_container_that_has_just_started_again_is_judged_by_how_it_ended() -> None:
+def test_a_container_that_has_just_restarted_is_diagnosed_from_its_previous_log() -> None:
     host = machine(("etcd", "walpb: crc mismatch"), runs=True)
     host.write("/var/log/pods/kube-system_etcd-cp-1_1/etcd/1.log", b"")
     assert named(host, EVERYTHING) == "etcd-corrupt"
@@ -274,7 +280,7 @@ ROLLOUT = FailedWait(
 )
 
 
-def test_pods_that_a_webhook_prevents_are_explained_by_the_events_of_their_daemonset() -> None:
+def test_pods_that_a_webhook_blocks_are_diagnosed_from_the_events_of_their_daemonset() -> None:
     host = machine()
     host.api.put(event(WEBHOOK, 400.0))
     found = diagnosis.diagnose(host, ROLLOUT, host.api)
@@ -283,7 +289,7 @@ def test_pods_that_a_webhook_prevents_are_explained_by_the_events_of_their_daemo
     assert "images.example.org" in str(found)
 
 
-def test_a_failure_is_over_when_its_object_has_made_progress() -> None:
+def test_a_failure_event_is_ignored_after_its_object_has_made_progress() -> None:
     host = machine()
     host.api.put(event(WEBHOOK, 400.0))
     host.api.put(event("Created pod: kube-proxy-x7k2p", 300.0, "SuccessfulCreate"))
@@ -296,7 +302,7 @@ def test_a_failure_is_over_when_its_object_has_made_progress() -> None:
     ("last", "id"),
     [("DaemonSet kube-system/speaker: 0 of 1 pods are available", "webhook"), ("no answer yet", None)],
 )
-def test_objects_that_a_wait_names_count_too(last: str, id: str | None) -> None:
+def test_events_of_objects_named_in_the_waits_last_message_are_considered(last: str, id: str | None) -> None:
     host = machine()
     host.api.put(event(WEBHOOK, name="speaker"))
     assert named(host, FailedWait("metallb to work", last, seconds=60)) == id
@@ -304,7 +310,7 @@ def test_objects_that_a_wait_names_count_too(last: str, id: str | None) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Never:
-    """What never comes about."""
+    """A condition that is never met."""
 
     says: str = ""
     sentence: str = "etcd to answer"
@@ -329,7 +335,7 @@ def _waited(host: FakeHost, says: str = "") -> errors.TimedOut:
     return caught.value
 
 
-def test_any_wait_that_ends_tells_the_cause_with_its_witness_and_the_fix() -> None:
+def test_a_wait_that_times_out_reports_the_cause_its_evidence_and_the_fix() -> None:
     error = _waited(
         machine(("etcd", "member 8211f1d0f64f3269 has already been bootstrapped")), "etcd:\nits end"
     )
@@ -342,25 +348,25 @@ def test_any_wait_that_ends_tells_the_cause_with_its_witness_and_the_fix() -> No
 
 
 @every("cause", CAUSES, ids=lambda cause: cause.id)
-def test_a_hint_asks_for_one_more_run_and_not_for_two(cause: Cause) -> None:
+def test_a_hint_asks_for_a_rerun_exactly_once(cause: Cause) -> None:
     assert "again" in cause.hint
     assert not re.search(
         "run the same (init or join|command) again: .*run the same command again", cause.hint
     )
 
 
-def test_without_a_known_cause_the_last_words_are_all_there_is() -> None:
+def test_without_a_known_cause_only_the_conditions_explanation_is_shown() -> None:
     error = _waited(machine(*HEALTHY), "something new")
     assert error.output == "something new" and "see the lines above" in (error.hint or "")
 
 
-def test_what_the_condition_says_itself_counts() -> None:
+def test_the_conditions_own_explanation_is_used_as_evidence() -> None:
     host = FakeHost()
     host.free = 0
     assert "a disk is full" in (_waited(host, "ENOSPC").output or "")
 
 
-def test_a_machine_that_is_gone_still_leaves_what_the_condition_said() -> None:
+def test_the_conditions_explanation_is_diagnosed_even_if_the_machine_is_unreachable() -> None:
     host = FakeHost()
     host.unreachable = True
     assert named(host, FailedWait("x", "not yet", "no space left on device")) == "space"

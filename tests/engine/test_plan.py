@@ -1,4 +1,4 @@
-"""The engine's order: values from giver to taker, slots, references, and looking alone."""
+"""Plans in the engine: values from producer to consumer, semaphores, step references and previews."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.fakes.host import FakeHost
 pytestmark = pytest.mark.sim
 
 
-def test_values_flow_from_giver_to_taker() -> None:
+def test_values_flow_from_producer_to_consumer() -> None:
     seen: list[str | None] = []
 
     @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -34,7 +34,7 @@ def test_values_flow_from_giver_to_taker() -> None:
 
 
 @pytest.mark.parametrize("room", [1, 3])
-def test_no_more_run_at_once_than_a_slot_has_room_for(room: int) -> None:
+def test_concurrent_steps_never_exceed_their_semaphores_limit(room: int) -> None:
     inside: list[str] = []
     most: list[int] = []
 
@@ -54,7 +54,7 @@ def test_no_more_run_at_once_than_a_slot_has_room_for(room: int) -> None:
     assert len(most) == 9 and max(most) <= room
 
 
-def test_looking_changes_nothing_and_knows_later_from_drift() -> None:
+def test_a_preview_changes_nothing_and_distinguishes_later_from_drift() -> None:
     host = FakeHost()
     before = host.snapshot()
     events: list[Event] = []
@@ -66,19 +66,19 @@ def test_looking_changes_nothing_and_knows_later_from_drift() -> None:
     assert states(events) == {"a": "drift", "b": "drift", "z": "later"}
 
 
-def test_looking_after_a_run_says_that_nothing_would_change() -> None:
+def test_a_preview_after_a_run_reports_no_changes() -> None:
     host = FakeHost()
     go(host, put("a"), put("b"))
     assert preview(plan(put("a"), put("b")), {"cp-1": View(host, NoApi())}, lambda event: None)
 
 
-def test_a_ref_to_nothing_is_refused_but_not_to_a_skipped_step() -> None:
+def test_a_reference_to_an_unknown_step_is_rejected_but_one_to_a_skipped_step_is_not() -> None:
     with pytest.raises(ValueError, match="'nobody'"):
         predecessors(plan(put("a", "nobody")))
     assert predecessors(plan(put("a", "b"), put("b")).without(["b"])) == {("cp-1", "a"): frozenset()}
 
 
-def test_refs_reach_prefixes_roles_and_the_cluster() -> None:
+def test_references_resolve_prefixes_roles_and_the_cluster() -> None:
     steps = (
         put("pki/ca"),
         put("pki/leaf"),
@@ -99,7 +99,7 @@ def test_two_steps_with_one_id_are_a_bug() -> None:
         predecessors(plan(put("a"), put("a")))
 
 
-def test_the_longest_remaining_path_counts_followers() -> None:
+def test_the_longest_remaining_path_includes_dependent_steps() -> None:
     steps = plan(put("a", cost=1.0), put("b", "a", cost=5.0), put("c", cost=2.0))
     assert remaining_seconds(steps) == {
         ("cp-1", "a"): 6.0,
@@ -108,14 +108,14 @@ def test_the_longest_remaining_path_counts_followers() -> None:
     }
 
 
-def test_secrets_do_not_show() -> None:
+def test_secrets_are_masked_when_printed() -> None:
     secret = Secret(b"hush")
     assert (repr(secret), str(secret), f"{secret}") == ("***", "***", "***")
     assert secret.reveal() == b"hush"
     assert secret == Secret(b"hush") and secret != Secret(b"other") and secret != b"hush"
 
 
-def test_a_skipped_step_that_is_none_is_refused_unless_others_may_have_it() -> None:
+def test_skipping_an_unknown_step_is_rejected_in_strict_mode_unless_other_plans_may_have_it() -> None:
     whole = plan(put("etcd/manifest"), put("pki/ca"))
     with pytest.raises(errors.UsageProblem, match="there is no step `etcd/manifst` to skip") as caught:
         whole.without(["etcd/manifst"], strict=True)

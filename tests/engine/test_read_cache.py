@@ -1,4 +1,4 @@
-"""What a step asks its machine: nothing twice before it writes, everything again after that."""
+"""A step's reads from its machine are cached until the step writes, and are repeated after that."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.sim
 
 
 class Asked(FakeHost):
-    """Notes which files it was asked for, what had been written by then, and each question for entries."""
+    """Records each file read with the number of writes before it, and each call of `stats`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,13 +40,13 @@ class Asked(FakeHost):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Restores(Put):
-    """Its undo asks what its check has asked."""
+    """A step whose undo reads the same file as its check."""
 
     def undo(self, view: View) -> Sequence[Undo]:
         return () if view.host.read(self.path) else super().undo(view)
 
 
-def test_a_step_asks_nothing_twice_before_it_writes_and_everything_again_after_that() -> None:
+def test_reads_are_cached_until_the_step_writes() -> None:
     host = Asked()
     go(host, Restores(id="a", title="", on="cp-1", path="/etc/a"))
     assert [entry for entry in host.asked if entry[0] == "/etc/a"] == [("/etc/a", 0), ("/etc/a", 1)]
@@ -54,7 +54,7 @@ def test_a_step_asks_nothing_twice_before_it_writes_and_everything_again_after_t
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Looks(Put):
-    """Looks before it writes, as often as `times` says; the connection may be lost after that."""
+    """A step that reads its file `times` times before it writes, and may lose the connection in between."""
 
     times: int = 1
     lost: list[ConnectionLost] = dataclasses.field(default_factory=list)
@@ -68,7 +68,7 @@ class Looks(Put):
 
 
 @pytest.mark.parametrize(("times", "before"), [(1, 1), (2, 2), (3, 3)])
-def test_an_apply_knows_what_its_check_has_seen_and_sees_a_change_when_it_looks_again(
+def test_apply_reuses_the_read_of_its_check_once_and_then_reads_from_the_machine(
     times: int, before: int
 ) -> None:
     host = Asked()
@@ -76,13 +76,13 @@ def test_an_apply_knows_what_its_check_has_seen_and_sees_a_change_when_it_looks_
     assert [at for path, at in host.asked if path == "/etc/a"] == [*[0] * before, 1]
 
 
-def test_what_was_seen_before_a_connection_was_lost_is_asked_anew() -> None:
+def test_reads_are_repeated_after_a_lost_connection() -> None:
     host = Asked()
     go(host, Looks(id="a", title="", on="cp-1", path="/etc/a", lost=[ConnectionLost("gone")]))
     assert [at for path, at in host.asked if path == "/etc/a"] == [0, 0, 0, 1]
 
 
-def test_of_what_is_not_there_nothing_more_is_asked() -> None:
+def test_a_file_that_is_known_to_be_missing_is_not_read() -> None:
     host = Asked()
     go(
         host,
@@ -93,7 +93,7 @@ def test_of_what_is_not_there_nothing_more_is_asked() -> None:
     assert [entry for entry in host.asked if entry[0] == "/etc/a"] == [("/etc/a", 1)]
 
 
-def test_a_path_and_the_directories_above_it_are_one_question() -> None:
+def test_a_path_and_its_parent_directories_are_checked_in_one_request() -> None:
     host = Asked()
     go(host, EnsureFile(id="a", title="", on="cp-1", path="/etc/new/deep/a", data=b"x"))
     assert host.entries == [("/etc/new/deep/a", "/etc/new/deep", "/etc/new", "/etc", "/")]

@@ -42,7 +42,7 @@ def test_a_second_run_changes_nothing() -> None:
     }
 
 
-def test_a_failure_takes_its_followers_and_nothing_else() -> None:
+def test_a_failure_skips_only_its_dependent_steps() -> None:
     host = FakeHost()
     bad = Says(id="bad", title="Bad", on="cp-1", answer=Blocked("no", "do yes", "KB_NO"))
     outcome, events = go(host, bad, put("follower", "bad"), put("far", "follower"), put("other"))
@@ -52,7 +52,7 @@ def test_a_failure_takes_its_followers_and_nothing_else() -> None:
     assert (caught.value.reason, caught.value.step, caught.value.host) == ("KB_NO", "bad", "cp-1")
 
 
-def test_what_is_only_behind_a_failure_is_tried_all_the_same() -> None:
+def test_a_step_that_is_only_ordered_after_a_failed_step_still_runs() -> None:
     bad = Says(id="bad", title="Bad", on="cp-1", answer=Blocked("no"))
     _, events = go(FakeHost(), bad, dataclasses.replace(put("next"), after=frozenset({"bad"})))
     assert [(e.step, e.state) for e in events if isinstance(e, StepFinished)] == [
@@ -61,7 +61,7 @@ def test_what_is_only_behind_a_failure_is_tried_all_the_same() -> None:
     ]
 
 
-def test_an_error_whose_effect_came_about_counts_as_done() -> None:
+def test_a_step_succeeds_if_its_change_took_effect_despite_an_error() -> None:
     host = FakeHost()
     host.fail_at("/etc/a", errors.Unreachable("the answer was lost"), after=True)
     outcome, _ = go(host, put("a"))
@@ -75,26 +75,26 @@ def test_an_error_without_effect_fails() -> None:
     assert [e.message for e in outcome.failures] == ["gone"]
 
 
-def test_a_step_that_does_not_converge_says_so() -> None:
+def test_a_step_that_does_not_converge_is_reported() -> None:
     stubborn = Says(id="s", title="Stubborn", on="cp-1", answer=Drift("always"))
     outcome, _ = go(FakeHost(), stubborn)
     assert outcome.failures[0].reason == "KB_NOT_CONVERGED"
 
 
-def test_what_cannot_be_known_in_a_run_is_an_error() -> None:
+def test_a_check_that_returns_later_during_a_run_is_an_error() -> None:
     outcome, _ = go(FakeHost(), Says(id="s", title="S", on="cp-1", answer=Later("the API server")))
     assert outcome.failures[0].reason == "KB_NOT_READY"
 
 
-def test_a_bug_is_raised_after_the_others_have_ended() -> None:
+def test_a_bug_is_raised_after_the_other_steps_have_finished() -> None:
     host = FakeHost()
     host.fail_at("/etc/a", ZeroDivisionError("a bug"))
     with pytest.raises(ZeroDivisionError):
         go(host, put("a"), put("b"))
 
 
-def test_a_run_ends_whose_news_nobody_takes() -> None:
-    """Else the run would wait for ever for the step whose beginning could not be told."""
+def test_a_run_terminates_if_its_event_handler_raises() -> None:
+    """Otherwise the run would wait forever for the step whose start event could not be delivered."""
     host = FakeHost()
     site = HostContext(Target(host, NoApi()), Journal(host))
 
@@ -126,7 +126,7 @@ def test_settling_reports_what_it_sees_and_waits() -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Laborious(After):
-    """Each look takes 20 ms of the CPU."""
+    """A condition that uses 20 ms of CPU time for each poll."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         end = time.thread_time() + 0.02
@@ -135,7 +135,7 @@ class Laborious(After):
         return super().unmet_reason(view, values)
 
 
-def test_a_wait_leaves_the_cpu_to_what_it_waits_for() -> None:
+def test_a_wait_limits_the_cpu_share_of_its_polling() -> None:
     looks: list[int] = []
     began = time.monotonic()
     go(FakeHost(), dataclasses.replace(put("a"), settle=Laborious(looks)))
@@ -143,7 +143,7 @@ def test_a_wait_leaves_the_cpu_to_what_it_waits_for() -> None:
     assert time.monotonic() - began >= waits * 0.02 / execute.MAX_CPU_SHARE > waits * execute.POLL_SECONDS
 
 
-def test_a_timeout_names_the_last_thing_seen_and_explains() -> None:
+def test_a_timeout_reports_the_last_observation_and_the_explanation() -> None:
     step = dataclasses.replace(put("a"), settle=After([], deadline=0.0))
     outcome, _ = go(FakeHost(), step)
     error = outcome.failures[0]
@@ -153,7 +153,7 @@ def test_a_timeout_names_the_last_thing_seen_and_explains() -> None:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Restorable(Put):
-    """Its file existed before."""
+    """A step whose undo restores a file that already existed."""
 
     def undo(self, view: View) -> Sequence[Undo]:
         return files.undo_path(view, self.path)
@@ -161,7 +161,7 @@ class Restorable(Put):
 
 @dataclasses.dataclass(frozen=True)
 class Never(After):
-    """What does not come."""
+    """A condition that is never met."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         return "nothing"
@@ -169,7 +169,7 @@ class Never(After):
 
 @dataclasses.dataclass(frozen=True)
 class Crashes(Never):
-    """The new configuration, whose process has crashed often enough; the earlier one works after a while."""
+    """The process crash-loops with the new configuration, and works after a delay with the previous one."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         self.looks.append(1)
@@ -194,8 +194,8 @@ def test_crashes_of_the_new_configuration_do_not_count_against_the_restored_one(
     assert host.files["/etc/a"].data == b"old"
 
 
-def test_a_wait_does_not_outlast_by_much_what_failed_beside_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An image that did not fit on the disk is told at once, not when its container is given up."""
+def test_a_wait_is_abandoned_soon_after_a_concurrent_step_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An image that does not fit on the disk is reported at once, not after the wait for its container."""
     monkeypatch.setattr(execute, "GRACE", 0.2)
     host = FakeHost()
     host.fail_at("/etc/b", CommandFailed("no space left on device"))
@@ -208,7 +208,7 @@ def test_a_wait_does_not_outlast_by_much_what_failed_beside_it(monkeypatch: pyte
     assert "no space left" in full and given_up.startswith("waited ")
 
 
-def test_stopping_finishes_what_runs_and_skips_the_rest() -> None:
+def test_stopping_finishes_running_steps_and_skips_the_rest() -> None:
     stop = threading.Event()
     host = FakeHost()
 
@@ -227,7 +227,7 @@ def test_stopping_finishes_what_runs_and_skips_the_rest() -> None:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Meets(Put):
-    """While it is at work somebody else comes."""
+    """A step during which another run tries to acquire the lock."""
 
     def apply(self, target: Target, values: Values) -> None:
         with (
@@ -238,6 +238,6 @@ class Meets(Put):
         super().apply(target, values)
 
 
-def test_who_comes_while_a_run_holds_the_machine_is_told_its_step() -> None:
+def test_a_second_run_is_shown_the_current_step_of_the_lock_holder() -> None:
     plan = Plan("init", "", (Meets(id="one", title="One", on="cp-1", path="/etc/one"),), {"cp-1": "worker"})
     assert run_and_report(plan, FakeHost(), NoApi(), lambda event: None).changed == 1

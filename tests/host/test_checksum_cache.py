@@ -1,4 +1,4 @@
-"""Sums that were noted when a binary was put: believed as long as nobody has touched the file."""
+"""The checksum that is cached when a binary is installed is trusted as long as the file is unchanged."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def host(
 
 
 def put(host: HostTarget, path: Path) -> None:
-    """A binary whose note lies, so that it shows whether the note is believed."""
+    """Install a binary and falsify its cached checksum, so that a test can see whether the cache is used."""
     host.put(str(path), (DATA,), SUM)
     noted = Path(transfer.CHECKSUMS_PATH).read_text()
     assert noted.split()[0] == SUM and noted.split()[-1] == str(path)
@@ -51,7 +51,7 @@ def put(host: HostTarget, path: Path) -> None:
 
 
 def batched(host: HostTarget, path: Path) -> str | None:
-    """What a batch answers; a local look has none."""
+    """Return the checksum from a batched read, or from a direct read on a local host, which has no batch."""
     if not isinstance(host, SshHost):
         return host.sha256(str(path))
     view = BatchView(host.connection)
@@ -61,7 +61,7 @@ def batched(host: HostTarget, path: Path) -> str | None:
     return view.sha256(str(path))
 
 
-def test_a_note_is_believed(host: HostTarget, tmp_path: Path) -> None:
+def test_a_cached_checksum_is_trusted(host: HostTarget, tmp_path: Path) -> None:
     put(host, tmp_path / "tool")
     assert host.sha256(str(tmp_path / "tool")) == batched(host, tmp_path / "tool") == LIE
 
@@ -86,7 +86,7 @@ def _linked(path: Path) -> None:
 
 
 @pytest.mark.parametrize("touch", [_same_size_and_times, _replaced, _linked])
-def test_a_file_that_was_touched_is_read(
+def test_a_modified_file_is_hashed_again(
     host: HostTarget, tmp_path: Path, touch: Callable[[Path], None]
 ) -> None:
     path = tmp_path / "tool"
@@ -96,7 +96,7 @@ def test_a_file_that_was_touched_is_read(
     assert host.sha256(str(path)) == batched(host, path) == true
 
 
-def test_another_version_is_noted_anew(host: HostTarget, tmp_path: Path) -> None:
+def test_a_new_version_gets_a_new_cache_entry(host: HostTarget, tmp_path: Path) -> None:
     path = tmp_path / "tool"
     put(host, path)
     host.put(str(path), (b"newer",), hashlib.sha256(b"newer").hexdigest())
@@ -104,7 +104,9 @@ def test_another_version_is_noted_anew(host: HostTarget, tmp_path: Path) -> None
     assert len(Path(transfer.CHECKSUMS_PATH).read_text().splitlines()) == 2
 
 
-def test_nothing_is_noted_on_a_machine_that_is_not_ours(host: HostTarget, tmp_path: Path) -> None:
+def test_nothing_is_cached_on_a_machine_without_a_kubeboot_directory(
+    host: HostTarget, tmp_path: Path
+) -> None:
     Path(transfer.CHECKSUMS_PATH).parent.rmdir()
     host.put(str(tmp_path / "tool"), (DATA,), SUM)
     assert not Path(transfer.CHECKSUMS_PATH).parent.exists() and host.sha256(str(tmp_path / "tool")) == SUM
@@ -112,7 +114,9 @@ def test_nothing_is_noted_on_a_machine_that_is_not_ours(host: HostTarget, tmp_pa
 
 
 @pytest.mark.parametrize("openssl", ["exit 1", "echo rubbish", "exec sha256sum"])
-def test_a_sum_needs_no_openssl_and_a_wrong_one_is_found_in_any_case(openssl: str, tmp_path: Path) -> None:
+def test_checksums_work_without_openssl_and_a_mismatch_is_always_detected(
+    openssl: str, tmp_path: Path
+) -> None:
     tool, notes = tmp_path / "openssl", tmp_path / "notes"
     tool.write_text(f"#!/bin/sh\n{openssl}\n")
     tool.chmod(0o755)
@@ -129,8 +133,8 @@ def test_a_sum_needs_no_openssl_and_a_wrong_one_is_found_in_any_case(openssl: st
 
 
 @pytest.mark.parametrize("ctime", ["%Z", "%Z.000000000"])
-def test_a_note_is_not_believed_where_stat_prints_whole_seconds(ctime: str, tmp_path: Path) -> None:
-    """As that of uutils before 0.7 does: a change in the second of the note would not show."""
+def test_the_cache_is_not_trusted_if_stat_prints_whole_seconds(ctime: str, tmp_path: Path) -> None:
+    """The stat of uutils before 0.7 does so, which hides a change in the same second as the cache entry."""
     stat, path, notes = tmp_path / "stat", tmp_path / "tool", tmp_path / "notes"
     stat.write_text(f'#!/bin/sh\nshift 2\nexec {shutil.which("stat")} -c "%d:%i %s %.9Y {ctime} %n" "$@"\n')
     stat.chmod(0o755)
@@ -146,7 +150,7 @@ def test_a_note_is_not_believed_where_stat_prints_whole_seconds(ctime: str, tmp_
     assert run(*sh("sha256", read.SHA256, str(notes), str(path))).split()[0] == SUM
 
 
-def test_a_note_is_not_believed_on_a_file_system_with_whole_seconds(
+def test_the_cache_is_not_trusted_on_a_file_system_with_whole_second_timestamps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(

@@ -1,4 +1,4 @@
-"""The closed table: what is run on machines, word for word, and what its ends mean."""
+"""The fixed set of commands that run on machines: their exact arguments and the meaning of their results."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
 
 
 @every("name", TABLE)
-def test_the_words_of_each_command(name: str) -> None:
+def test_each_command_has_the_expected_arguments(name: str) -> None:
     command, line = TABLE[name]
     assert shlex.join(command.argv) == line
 
@@ -117,7 +117,7 @@ REPEATED = {
 
 
 @pytest.mark.parametrize("name", REPEATED)
-def test_removing_what_is_gone_is_no_failure(name: str) -> None:
+def test_removing_something_that_does_not_exist_succeeds(name: str) -> None:
     tell, words = REPEATED[name]
     tell.verify(Result(1, b"", words), "cp-1")
     with pytest.raises(CommandFailed) as raised:
@@ -127,21 +127,21 @@ def test_removing_what_is_gone_is_no_failure(name: str) -> None:
 
 
 @pytest.mark.parametrize("ask", [containerd.list_images(), containerd.list_containers()])
-def test_no_containerd_means_nothing_is_there(ask: Query[Sequence[object]]) -> None:
+def test_lists_are_empty_without_containerd(ask: Query[Sequence[object]]) -> None:
     assert ask.parse_result(Result(127, b"", b"ctr: not found"), "cp-1") == ()
     assert ask.parse_result(Result(44, b"", b""), "cp-1") == ()
     with pytest.raises(CommandFailed):
         ask.parse_result(Result(1, b"", b"ctr: context deadline exceeded"), "cp-1")
 
 
-def test_no_route_is_no_source() -> None:
+def test_an_unreachable_network_has_no_source_address() -> None:
     ask = commands.route_source("2001:db8::1")
     assert ask.parse_result(Result(2, b"", b"RTNETLINK answers: Network is unreachable\n"), "cp-1") is None
     with pytest.raises(CommandFailed):
         ask.parse_result(Result(1, b"", b'Error: any valid prefix is expected rather than "x".\n'), "cp-1")
 
 
-def test_a_container_s_process_is_asked_to_end_and_waited_for(tmp_path: Path) -> None:
+def test_a_containers_process_gets_sigterm_and_is_waited_for(tmp_path: Path) -> None:
     with subprocess.Popen(("sleep", "600")) as mine, subprocess.Popen(("sleep", "600")) as other:
         rows = f"TASK PID STATUS\na {mine.pid} RUNNING\nab {other.pid} RUNNING\n"
         (tmp_path / "ctr").write_text(f"#!/bin/sh\nprintf '{rows}'\n")
@@ -155,12 +155,12 @@ def test_a_container_s_process_is_asked_to_end_and_waited_for(tmp_path: Path) ->
         other.kill()
 
 
-def test_an_answer_that_makes_no_sense_says_so() -> None:
+def test_unparsable_output_is_reported() -> None:
     with pytest.raises(CommandFailed, match=r"`ip -details -json address show` printed unexpected output"):
         commands.links().parse_result(Result(0, b"not json", b""), "cp-1")
 
 
-def test_a_silent_failure_still_has_words() -> None:
+def test_a_failure_without_output_still_has_a_message() -> None:
     with pytest.raises(CommandFailed, match="`nft list tables` exited with status 1: no output"):
         commands.nft_tables().parse_result(Result(1, b"", b"\n"), "cp-1")
 
@@ -173,7 +173,7 @@ def test_a_script_is_named_in_errors_and_its_text_is_not() -> None:
 
 @settings(max_examples=40)
 @given(st.text(st.characters(codec="utf-8", exclude_characters="\0", exclude_categories=["Cs"])))
-def test_nothing_in_an_argument_is_ever_code(word: str) -> None:
+def test_arguments_are_never_interpreted_as_shell_code(word: str) -> None:
     argv = commands.sh("echo", 'printf %s "$1"', word)
     direct = subprocess.run(argv, capture_output=True, check=True)
     quoted = subprocess.run(["sh", "-c", shlex.join(argv)], capture_output=True, check=True)
@@ -201,7 +201,7 @@ def test_modes_have_five_digits_so_that_special_bits_are_cleared() -> None:
     [(read.READ, "cat"), (read.READ_END, "tail"), (read.READ_PART, "dd"), (read.STAT, "stat")],
 )
 @pytest.mark.parametrize(("meanwhile", "status"), [('/bin/rm "$FILE"', 44), ("", 1)])
-def test_a_file_that_goes_while_it_is_read_does_not_exist(
+def test_a_file_that_is_removed_during_a_read_is_reported_as_missing(
     tmp_path: Path, script: str, program: str, meanwhile: str, status: int
 ) -> None:
     file = tmp_path / "0.log"

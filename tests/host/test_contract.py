@@ -1,4 +1,4 @@
-"""What a real machine shows: the same from inside and through SSH."""
+"""A real machine gives the same results locally and over SSH."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def real(request: pytest.FixtureRequest) -> HostTarget:
 
 
 @pytest.mark.parametrize("question", ["links", "mounts", "nft_tables", "images", "containers", "listeners"])
-def test_both_ways_show_the_same_machine(remote: SshHost, question: str) -> None:
-    """Soon: other tests begin and end servers and mounts between the one look and the other."""
+def test_local_and_ssh_reads_return_the_same_result(remote: SshHost, question: str) -> None:
+    """The comparison is retried: other tests start and stop servers and mounts between the two reads."""
     here = LocalHost("machine")
     until(lambda: getattr(remote, question)() == getattr(here, question)())
 
 
-def test_facts_are_the_same_but_for_the_clock(remote: SshHost) -> None:
+def test_facts_are_the_same_except_for_the_clock(remote: SshHost) -> None:
     same = {"clock": 0.0, "commands": frozenset[str]()}
 
     def agree() -> bool:
@@ -46,7 +46,7 @@ def test_facts_are_the_same_but_for_the_clock(remote: SshHost) -> None:
     until(agree)
 
 
-def test_processes_are_seen_and_signalled(real: HostTarget) -> None:
+def test_processes_are_listed_and_signalled(real: HostTarget) -> None:
     child = subprocess.Popen(["sleep", "100"])
     try:
         mine = {process.pid: process for process in real.processes()}[child.pid]
@@ -80,7 +80,7 @@ def test_sysctls_and_modules_are_read(real: HostTarget) -> None:
     assert real.has_module(next(Path("/sys/module").iterdir()).name)
 
 
-def test_a_connection_can_be_made_from_the_machine(real: HostTarget) -> None:
+def test_a_connection_can_be_opened_from_the_machine(real: HostTarget) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with real.dial("127.0.0.1", port) as near:
@@ -95,7 +95,7 @@ def test_a_connection_can_be_made_from_the_machine(real: HostTarget) -> None:
         real.dial("127.0.0.1", port)
 
 
-def test_the_route_and_the_room_are_known(real: HostTarget, tmp_path: Path) -> None:
+def test_the_route_source_and_free_space_are_read(real: HostTarget, tmp_path: Path) -> None:
     assert real.route_source("127.0.0.1") == "127.0.0.1"
     assert real.route_source("localhost") in ("127.0.0.1", "::1")
     assert real.route_source("no-such-machine.invalid") is None
@@ -103,13 +103,13 @@ def test_the_route_and_the_room_are_known(real: HostTarget, tmp_path: Path) -> N
     assert real.free_bytes(f"{tmp_path}/not/there") == pytest.approx(room.f_bavail * room.f_frsize, rel=0.5)
 
 
-def test_a_local_and_a_remote_failure_say_what_failed(real: HostTarget) -> None:
+def test_local_and_remote_errors_name_the_path_that_failed(real: HostTarget) -> None:
     with pytest.raises(CommandFailed) as raised:
         real.write("/proc/nowhere/file", b"", owner=OWNER)
     assert "/proc/nowhere" in str(raised.value)
 
 
-def test_fitness_is_told_and_nothing_is_left(real: HostTarget, tmp_path: Path) -> None:
+def test_health_queries_return_results_and_leave_no_files(real: HostTarget, tmp_path: Path) -> None:
     room = os.statvfs(tmp_path)
     found = real.space(f"{tmp_path}/not/there")
     assert found.size == room.f_blocks * room.f_frsize and found.inodes == room.f_files

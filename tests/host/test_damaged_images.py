@@ -1,4 +1,4 @@
-"""Unpacked images with damaged files: found by real layers, and removed from a table of snapshots."""
+"""Unpacked images with damaged files: detection with real layers, removal from a fake snapshot table."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kubeboot.host.model import DamagedImage
 
 PROXY, DNS = "registry.k8s.io/kube-proxy:v1", "registry.k8s.io/coredns:v1"
 LAYERS = {"base": "usr/lib/libc.so", "proxy": "usr/local/bin/kube-proxy", "dns": "coredns"}
-"""Each has one file. Both images begin with the first."""
+"""Each layer has one file. Both images start with the first layer."""
 IMAGES = {PROXY: ("base", "proxy"), DNS: ("base", "dns")}
 CONTAINERS = {"a1": PROXY, "b2": DNS, "c3": DNS}
 CTR = """#!/bin/sh
@@ -55,7 +55,7 @@ class Machine:
         self._write_tables()
 
     def _write_tables(self) -> None:
-        """As ctr prints them."""
+        """Write the tables of snapshots, content and containers as ctr prints them."""
         snapshots, contents = ["KEY PARENT KIND"], ["DIGEST SIZE AGE LABELS"]
         for image, layers in IMAGES.items():
             config, top = digest(f"config {layers[-1]}"), layers[-1]
@@ -78,7 +78,7 @@ class Machine:
             (self.root / name).write_text("".join(f"{line}\n" for line in lines))
 
     def says(self, id: str, text: str) -> None:
-        """A container's whole log."""
+        """Write `text` as the container's entire log."""
         (self.root / "logs" / f"pod_kube-system_main-{id}.log").write_text(
             f"2026-11-21T03:00:00Z stderr F {text}\n"
         )
@@ -105,7 +105,7 @@ def machine(tmp_path: Path) -> Machine:
     return Machine(tmp_path)
 
 
-def test_an_empty_program_is_found_when_its_container_complains(machine: Machine) -> None:
+def test_an_empty_executable_is_detected_when_its_container_logs_an_error(machine: Machine) -> None:
     (machine.root / "proxy" / LAYERS["proxy"]).write_text("")
     assert machine.damaged() == (), "nothing complains, so nothing is compared"
     machine.says("a1", "exec /usr/local/bin/kube-proxy: exec format error")
@@ -114,7 +114,7 @@ def test_an_empty_program_is_found_when_its_container_complains(machine: Machine
     assert str(found) == f"{PROXY} (/usr/local/bin/kube-proxy)"
 
 
-def test_a_file_of_zeros_has_its_size_and_is_found_too(machine: Machine) -> None:
+def test_a_zero_filled_file_of_the_right_size_is_detected(machine: Machine) -> None:
     path = machine.root / "proxy" / LAYERS["proxy"]
     path.write_bytes(bytes(path.stat().st_size))
     machine.says("a1", "exec /usr/local/bin/kube-proxy: exec format error")
@@ -126,13 +126,13 @@ def test_a_program_for_another_architecture_is_not_damaged(machine: Machine) -> 
     assert machine.damaged() == ()
 
 
-def test_a_log_of_a_container_that_is_gone_says_nothing(machine: Machine) -> None:
+def test_the_log_of_a_removed_container_is_ignored(machine: Machine) -> None:
     (machine.root / "proxy" / LAYERS["proxy"]).write_text("")
     machine.says("d4", "exec /usr/local/bin/kube-proxy: exec format error")
     assert machine.damaged() == ()
 
 
-def test_only_what_is_on_the_damaged_layer_goes(machine: Machine) -> None:
+def test_only_the_damaged_layer_and_its_dependents_are_removed(machine: Machine) -> None:
     (machine.root / "proxy" / LAYERS["proxy"]).write_text("")
     machine.says("a1", "exec /usr/local/bin/kube-proxy: exec format error")
     [found] = machine.damaged()
@@ -141,7 +141,7 @@ def test_only_what_is_on_the_damaged_layer_goes(machine: Machine) -> None:
     assert (machine.root / "ended").read_text().split() == ["a1"]
 
 
-def test_a_damaged_layer_that_images_share_takes_them_along(machine: Machine) -> None:
+def test_removing_a_damaged_shared_layer_removes_the_snapshots_of_all_its_images(machine: Machine) -> None:
     (machine.root / "base" / LAYERS["base"]).write_text("")
     (machine.root / "dns" / LAYERS["dns"]).write_text("")
     machine.says("b2", "/coredns: error while loading shared libraries: libc.so: file too short")

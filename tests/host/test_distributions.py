@@ -37,7 +37,7 @@ LEAP = 'ID="opensuse-leap";ID_LIKE="suse opensuse"'
         (probed("ID=arch"), "install this distribution's package that provides ip manually"),
     ],
 )
-def test_the_command_is_that_of_the_machines_own_family(facts: Facts, hint: str) -> None:
+def test_the_install_hint_matches_the_distribution_family(facts: Facts, hint: str) -> None:
     found = distributions.install_hint(facts, "ip")
     assert found == hint or found.startswith((f"{hint} (", f"{hint}:"))
 
@@ -58,7 +58,7 @@ def test_the_command_is_that_of_the_machines_own_family(facts: Facts, hint: str)
         (probed("ID=debian", "apt-get"), "boot a kernel that has this module"),
     ],
 )
-def test_a_module_is_in_the_package_of_the_running_kernel(facts: Facts, hint: str) -> None:
+def test_the_module_hint_names_the_package_for_the_running_kernel(facts: Facts, hint: str) -> None:
     assert distributions.modules_hint(facts).startswith(hint)
 
 
@@ -76,7 +76,7 @@ def test_the_probe_looks_for_every_command_that_has_a_package() -> None:
     assert tools | {manager.program for manager in distributions.MANAGERS} <= set(listed.split())
 
 
-def test_no_other_module_names_a_command_that_installs_a_package() -> None:
+def test_package_install_commands_appear_only_in_the_distributions_module() -> None:
     command = re.compile(r"\b(apt|apt-get|dnf|yum|zypper) install\b|-modules-extra")
     naming = [path.name for path in PACKAGE.rglob("*.py") if command.search(path.read_text())]
     assert naming == ["distributions.py"]

@@ -1,4 +1,4 @@
-"""Facts from what probe.sh printed: recorded here and in the lab, written for systems not at hand."""
+"""Parsing of probe.sh output, recorded locally and in the lab, or written for unavailable systems."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def recorded(name: str) -> Facts:
     return model.parse_facts((RECORDED / f"probe-{name}.txt").read_bytes())
 
 
-def test_a_machine_of_the_lab_with_two_networks() -> None:
+def test_a_lab_machine_with_two_networks() -> None:
     found = recorded("debian12-lab-node")
     assert (found.hostname, found.arch) == ("cp-1", "amd64")
     assert found.nics == (
@@ -47,7 +47,7 @@ def test_a_machine_without_systemd() -> None:
     assert found.default_source == "192.0.2.2"
 
 
-def test_ubuntu_with_resolved_swap_and_two_ways_out() -> None:
+def test_ubuntu_with_systemd_resolved_swap_and_two_default_routes() -> None:
     found = recorded("written-ubuntu2404")
     assert found.arch == "arm64"
     assert found.swap == ("/swap.img",)
@@ -62,7 +62,7 @@ def test_ubuntu_with_resolved_swap_and_two_ways_out() -> None:
     assert found.may_lower_oom_score
 
 
-def test_rhel_with_ipv6_alone_and_no_root() -> None:
+def test_rhel_with_only_ipv6_and_a_non_root_user() -> None:
     found = recorded("written-rhel9")
     assert found.selinux == "enforcing"
     assert (found.uid, found.user) == (1000, "admin")
@@ -70,19 +70,19 @@ def test_rhel_with_ipv6_alone_and_no_root() -> None:
     assert found.default_source == "2001:db8:2::20", "the one in the gateway's network"
 
 
-def test_words_that_were_not_said_have_defaults() -> None:
+def test_missing_keys_get_default_values() -> None:
     assert dataclasses.replace(model.parse_facts(b"hostname=a\nend=1\n"), hostname="b") == Facts(
         hostname="b", arch="", cgroup_v2=False, init="", capabilities=0, user=""
     )
 
 
-def test_a_probe_that_broke_off_is_no_answer() -> None:
+def test_truncated_probe_output_is_an_error() -> None:
     ask = commands.probe()
     with pytest.raises(CommandFailed, match="incomplete"):
         ask.parse_result(Result(0, b"hostname=a\nkernel=6", b""), "cp-1")
 
 
-def test_the_probe_itself_waits_for_nothing_and_is_ours() -> None:
+def test_the_real_probe_finishes_quickly_and_describes_this_machine() -> None:
     ask = commands.probe()
     began = time.perf_counter()
     result = run(ask.argv, (ask.stdin,), ask.deadline)
@@ -93,14 +93,14 @@ def test_the_probe_itself_waits_for_nothing_and_is_ours() -> None:
     assert found.kernel == os.uname().release
     assert found.uid == os.getuid()
     assert abs(found.clock - time.time()) < 30
-    assert took < 10  # it takes a twentieth of a second where nothing else runs
+    assert took < 10  # the probe takes 0.05 s on an idle machine
 
 
 ADDRESS = "nic=2: eth0    inet6 {} scope global {} valid_lft forever preferred_lft forever\n"
 
 
-def test_ipv6_addresses_that_end_soon_are_left_out() -> None:
-    """A virtual IP is marked as deprecated too, and stays."""
+def test_short_lived_ipv6_addresses_are_omitted() -> None:
+    """A virtual IP is also marked as deprecated, but is kept."""
     lines = (
         ("2001:db8::1:2:3/64", "temporary dynamic"),
         ("2001:db8::2/64", "deprecated dynamic mngtmpaddr"),
@@ -114,7 +114,9 @@ def test_ipv6_addresses_that_end_soon_are_left_out() -> None:
 
 
 @pytest.mark.parametrize(("accepts", "links"), [("1", ("eth0",)), ("2", ("eth0",)), ("0", ()), ("", ())])
-def test_router_advertisements_that_the_kernel_reads(accepts: str, links: tuple[str, ...]) -> None:
+def test_links_on_which_the_kernel_accepts_router_advertisements_are_listed(
+    accepts: str, links: tuple[str, ...]
+) -> None:
     route = "default=default via fe80::1 dev eth0 proto ra metric 1024 expires 59sec pref medium\n"
     text = f"hostname=cp-1\n{route}advertised_eth0={accepts}\nend=1\n"
     assert model.parse_facts(text.encode()).advertised_links == links

@@ -42,7 +42,7 @@ def names(host: HostTarget, folder: str) -> tuple[str, ...]:
     return host.listdir(folder)
 
 
-def test_what_is_not_there_is_none_or_empty(host: HostTarget, folder: str) -> None:
+def test_a_missing_path_reads_as_none_or_empty(host: HostTarget, folder: str) -> None:
     for path in (f"{folder}/no", f"{folder}/no/such"):
         assert host.read(path) is host.read_end(path, 5) is host.read_part(path, 0, 5) is None
         assert host.stat(path) is None
@@ -54,7 +54,7 @@ def test_what_is_not_there_is_none_or_empty(host: HostTarget, folder: str) -> No
 
 
 @pytest.mark.parametrize("data", [b"", BYTES, b"no newline", b"x" * 200_000])
-def test_bytes_come_back_as_they_were(host: HostTarget, folder: str, data: bytes) -> None:
+def test_written_bytes_are_read_back_unchanged(host: HostTarget, folder: str, data: bytes) -> None:
     path = f"{folder}/{ODD}/file"
     host.write(path, data, 0o640, OWNER)
     assert host.read(path) == data
@@ -77,7 +77,7 @@ def test_writing_again_changes_bytes_and_mode(host: HostTarget, folder: str) -> 
     assert found is not None and found.mode == 0o4755
 
 
-def test_several_entries_are_what_each_of_them_is(host: HostTarget, folder: str) -> None:
+def test_stats_returns_the_same_as_stat_for_each_path(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/dir/file", BYTES, 0o640, OWNER)
     host.symlink(f"{folder}/link", "nowhere")
     names = ("", "/dir", "/dir/file", "/link", "/no", "/dir/file/no")
@@ -88,7 +88,7 @@ def test_several_entries_are_what_each_of_them_is(host: HostTarget, folder: str)
     ]  # fmt: skip
 
 
-def test_missing_directories_are_made_0755(host: HostTarget, folder: str) -> None:
+def test_missing_directories_are_created_with_mode_0755(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/x/y/z", b"", 0o600, OWNER)
     for path in ("x", "x/y"):
         found = host.stat(f"{folder}/{path}")
@@ -106,10 +106,10 @@ def test_a_write_replaces_a_link_and_never_a_directory(host: HostTarget, folder:
     assert names(host, folder) == ("dir", "link", "target")
 
 
-def test_who_watches_a_file_learns_that_it_is_replaced_though_a_container_still_has_the_old_one(
+def test_a_watcher_is_notified_of_a_replaced_file_while_the_old_one_is_still_open(
     host: HostTarget, folder: str
 ) -> None:
-    """As the API server watches ca.crt, which haproxy's container has mounted."""
+    """For example, the API server watches ca.crt while the haproxy container has the file mounted."""
     if isinstance(host, FakeHost):
         pytest.skip("nobody can watch its files")
     path, moved = f"{folder}/ca.crt", 0x800  # IN_MOVE_SELF
@@ -134,7 +134,7 @@ def test_an_unknown_owner_is_refused_before_anything_changes(host: HostTarget, f
     assert names(host, folder) == ()
 
 
-def test_append_adds_and_keeps_the_first_mode(host: HostTarget, folder: str) -> None:
+def test_append_adds_data_and_keeps_the_original_mode(host: HostTarget, folder: str) -> None:
     host.append(f"{folder}/sub/journal", b"1\n")
     host.append(f"{folder}/sub/journal", b"2\n", 0o644)
     found = host.stat(f"{folder}/sub/journal")
@@ -165,7 +165,7 @@ def test_a_source_that_fails_half_way_leaves_nothing(host: HostTarget, folder: s
     assert names(host, folder) == ()
 
 
-def test_directories_have_the_mode_that_was_asked_for(host: HostTarget, folder: str) -> None:
+def test_directories_get_the_requested_mode(host: HostTarget, folder: str) -> None:
     host.mkdir(f"{folder}/a/b", 0o700)
     above, below = host.stat(f"{folder}/a"), host.stat(f"{folder}/a/b")
     assert above is not None and below is not None
@@ -179,7 +179,7 @@ def test_directories_have_the_mode_that_was_asked_for(host: HostTarget, folder: 
         host.mkdir(f"{folder}/file")
 
 
-def test_links_are_made_moved_and_shown(host: HostTarget, folder: str) -> None:
+def test_symlinks_are_created_retargeted_and_read(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/1.pem", b"1", owner=OWNER)
     host.write(f"{folder}/2.pem", b"2", owner=OWNER)
     host.symlink(f"{folder}/current", "1.pem")
@@ -195,14 +195,14 @@ def test_links_are_made_moved_and_shown(host: HostTarget, folder: str) -> None:
     assert host.read(f"{folder}/2.pem") == b"2"
 
 
-def test_a_link_does_not_take_the_place_of_a_directory(host: HostTarget, folder: str) -> None:
+def test_a_symlink_does_not_replace_a_directory(host: HostTarget, folder: str) -> None:
     host.mkdir(f"{folder}/dir")
     with pytest.raises(CommandFailed):
         host.symlink(f"{folder}/dir", "x")
     assert names(host, folder) == ("dir",)
 
 
-def test_chmod_changes_files_and_directories_but_no_links(host: HostTarget, folder: str) -> None:
+def test_chmod_changes_a_file_and_rejects_symlinks_and_missing_paths(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/file", b"", 0o644, OWNER)
     host.chmod(f"{folder}/file", 0o600, OWNER)
     host.symlink(f"{folder}/link", "file")
@@ -214,7 +214,9 @@ def test_chmod_changes_files_and_directories_but_no_links(host: HostTarget, fold
     assert found is not None and found.mode == 0o600
 
 
-def test_remove_takes_a_file_a_link_and_an_empty_directory(host: HostTarget, folder: str) -> None:
+def test_remove_deletes_a_file_and_an_empty_directory_but_not_a_non_empty_one(
+    host: HostTarget, folder: str
+) -> None:
     host.write(f"{folder}/dir/file", b"", owner=OWNER)
     with pytest.raises(CommandFailed):
         host.remove(f"{folder}/dir")
@@ -223,7 +225,7 @@ def test_remove_takes_a_file_a_link_and_an_empty_directory(host: HostTarget, fol
     assert names(host, folder) == ()
 
 
-def test_a_tree_goes_with_hidden_files_but_not_what_its_links_name(host: HostTarget, folder: str) -> None:
+def test_remove_tree_deletes_hidden_files_but_not_symlink_targets(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/outside/file", b"", owner=OWNER)
     host.write(f"{folder}/tree/.hidden/..odd", b"", owner=OWNER)
     host.write(f"{folder}/tree/{ODD}", b"", owner=OWNER)
@@ -235,7 +237,7 @@ def test_a_tree_goes_with_hidden_files_but_not_what_its_links_name(host: HostTar
     assert names(host, f"{folder}/outside") == ("file",)
 
 
-def test_a_file_is_copied_if_it_is_the_right_one(host: HostTarget, folder: str) -> None:
+def test_a_file_is_copied_only_if_its_checksum_matches(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/{ODD}", BYTES, 0o600, OWNER)
     checksum = hashlib.sha256(BYTES).hexdigest()
     for _ in range(2):
@@ -248,7 +250,7 @@ def test_a_file_is_copied_if_it_is_the_right_one(host: HostTarget, folder: str) 
     assert names(host, f"{folder}/new") == ("copy",) and host.read(f"{folder}/new/copy") == BYTES
 
 
-def test_a_tree_is_copied_and_moved_once(host: HostTarget, folder: str) -> None:
+def test_a_tree_is_copied_and_renaming_it_is_idempotent(host: HostTarget, folder: str) -> None:
     host.write(f"{folder}/{ODD}/deep/file", BYTES, 0o600, OWNER)
     host.copy_tree(f"{folder}/{ODD}", f"{folder}/copy")
     for _ in range(2):
@@ -262,13 +264,13 @@ def test_a_tree_is_copied_and_moved_once(host: HostTarget, folder: str) -> None:
         host.rename(f"{folder}/never", f"{folder}/was")
 
 
-def test_names_are_listed_sorted_and_whole(host: HostTarget, folder: str) -> None:
+def test_listdir_returns_sorted_and_unaltered_names(host: HostTarget, folder: str) -> None:
     for name in (ODD, ".hidden", "..two", "b", "a\nb"):
         host.write(f"{folder}/{name}", b"", owner=OWNER)
     assert names(host, folder) == tuple(sorted((ODD, ".hidden", "..two", "b", "a\nb")))
 
 
-def test_one_lock_one_holder(host: HostTarget, folder: str) -> None:
+def test_a_lock_has_only_one_holder(host: HostTarget, folder: str) -> None:
     path = f"{folder}/run/lock"
     with (
         host.lock(path, "alice@ws1 pid 8 since 14:02: kubeboot init"),
@@ -280,7 +282,7 @@ def test_one_lock_one_holder(host: HostTarget, folder: str) -> None:
         pass
 
 
-def test_the_other_party_is_told_what_the_holder_says_last(host: HostTarget, folder: str) -> None:
+def test_a_lock_conflict_reports_the_holders_latest_description(host: HostTarget, folder: str) -> None:
     path = f"{folder}/run/lock"
 
     def told() -> str:
@@ -306,7 +308,7 @@ def test_a_lock_excludes_local_and_remote_runs_alike(remote: SshHost, tmp_path: 
 
 
 @pytest.mark.parametrize("umask", [0o000, 0o022, 0o027, 0o077])
-def test_directories_on_the_way_to_a_file_have_one_mode_whatever_the_umask(
+def test_parent_directories_get_mode_0755_regardless_of_the_umask(
     host: HostTarget, folder: str, umask: int
 ) -> None:
     before = os.umask(umask)

@@ -1,4 +1,4 @@
-"""What a machine says of its fitness, parsed; the words are those that Debian's tools print."""
+"""Parsing of the commands that check a machine's health. The samples are the output of Debian's tools."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def answer(ask: Query, out: bytes, status: int = 0) -> object:  # type: ignore[t
     return ask.parse_result(Result(status, out, b""), "cp-1")
 
 
-def test_units_are_the_first_words() -> None:
+def test_unit_names_are_read_from_the_first_column() -> None:
     out = b"ssh.service loaded active running Secure Shell\ndev-vda2.swap loaded active active /dev/vda2\n\n"
     assert answer(commands.active_units(), out) == {"ssh.service", "dev-vda2.swap"}
     assert answer(commands.active_units(), b"", 1) == frozenset(), "a machine without systemd has none"
@@ -40,7 +40,7 @@ def test_space_counts_bytes_and_inodes() -> None:
         (b"", {}),
     ],
 )  # fmt: skip
-def test_versions_are_found_in_what_tools_say(said: bytes, found: dict[str, str]) -> None:
+def test_versions_are_parsed_from_tool_output(said: bytes, found: dict[str, str]) -> None:
     assert answer(commands.installed_versions(), said) == found
 
 
@@ -69,7 +69,7 @@ table inet filter {
     )
 
 
-def test_rules_that_refuse_are_found_with_their_chains() -> None:
+def test_drop_and_reject_rules_are_found_with_their_chains() -> None:
     out = b"""table inet f {
 \tset blocked {
 \t\ttype ipv4_addr
@@ -101,22 +101,22 @@ table ip filter {
         (b"", None),
     ],
 )
-def test_the_disks_speed_is_the_mean_of_what_was_written(said: bytes, mean: float | None) -> None:
+def test_the_disk_sync_time_is_the_mean_over_all_writes(said: bytes, mean: float | None) -> None:
     assert answer(commands.sync_seconds("/x"), said) == (None if mean is None else pytest.approx(mean))
 
 
-def test_measuring_here_leaves_nothing(tmp_path: Path) -> None:
+def test_the_local_measurement_leaves_no_files(tmp_path: Path) -> None:
     before = tmp_path.stat().st_mtime_ns
     found = commands.local_sync_seconds(f"{tmp_path}/not/there")
     assert found is None or 0 < found < commands.MAX_SYNC_SECONDS * 2
     assert not any(tmp_path.iterdir()) and tmp_path.stat().st_mtime_ns == before
 
 
-def test_where_files_must_have_names_nothing_is_measured() -> None:
+def test_nothing_is_measured_on_a_file_system_without_anonymous_files() -> None:
     assert commands.local_sync_seconds("/proc") is None
 
 
-def test_a_machine_that_is_too_busy_for_a_second_write_is_measured_by_one(
+def test_a_machine_too_busy_for_a_second_write_is_measured_with_one_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = itertools.count(0.0, 2 * commands.MAX_SYNC_SECONDS)

@@ -1,4 +1,4 @@
-"""Images that containerd pulls from this machine's files, by a registry client's requests."""
+"""The registry from which containerd pulls images in local files, tested with a client's requests."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def on_machine(source: Bundle | ReleaseSource) -> AssembledOnMachine:
 
 
 def registry(directory: str) -> str:
-    """The only server for all registries, as containerd reads it."""
+    """Return the single server that hosts.toml configures for all registries, as containerd reads it."""
     hosts = tomllib.loads(Path(directory, "_default/hosts.toml").read_text())
     assert list(hosts["host"]) == [hosts["server"]]
     return str(hosts["server"])

@@ -1,4 +1,4 @@
-"""iptables' rules as they are saved, and what is told to take the pods' away."""
+"""Parsing of iptables-save output, and the commands that remove the pod network's rules."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def saved() -> tuple[IptablesTable, ...]:
     return iptables.tables().parse_result(Result(0, SAVED, b""), "cp-1")
 
 
-def test_tables_are_read_with_the_chains_that_someone_added() -> None:
+def test_tables_are_read_with_their_user_defined_chains() -> None:
     nat, filtering, legacy = saved()
     assert (nat.tool, nat.name, len(nat.rules)) == ("iptables-nft", "nat", 6)
     assert nat.chains == ("CNI-DN-0abc", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "MINE")
@@ -55,7 +55,7 @@ def test_tables_are_read_with_the_chains_that_someone_added() -> None:
     assert legacy == IptablesTable("iptables-legacy", "nat", ("KUBE-SERVICES",))
 
 
-def test_the_pods_rules_are_told_from_others() -> None:
+def test_pod_rules_are_distinguished_from_other_rules() -> None:
     nat, filtering, legacy = map(cluster_rules, saved())
     leads = "-m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT"
     assert nat.chains == ("CNI-DN-0abc", "CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ")
@@ -64,13 +64,13 @@ def test_the_pods_rules_are_told_from_others() -> None:
     assert legacy.chains == ("KUBE-SERVICES",)
 
 
-def test_the_chain_that_opens_a_firewall_is_deleted_with_the_kubelets() -> None:
+def test_kubeboots_firewall_chain_is_deleted_together_with_the_kubelets() -> None:
     chains = ("KUBE-FIREWALL", "KUBEBOOT-INPUT")
     table = IptablesTable("iptables-nft", "filter", chains, tuple(f"INPUT -j {chain}" for chain in chains))
     assert cluster_rules(table) == table
 
 
-def test_what_podman_has_by_the_same_plugin_stays() -> None:
+def test_podman_rules_from_the_same_cni_plugin_are_kept() -> None:
     nat = saved()[0]
     both = IptablesTable(nat.tool, nat.name, (*nat.chains, "CNI-DN-podman"), (*nat.rules, PODMAN))
     found = cluster_rules(both)
@@ -117,12 +117,12 @@ def reset_in_a_namespace(tool: str, before_init: str = "", before_reset: str = "
 
 @pytest.mark.skipif(not HERE, reason="needs root, nft and iptables")
 @pytest.mark.parametrize("tool", iptables.TOOLS)
-def test_the_kernels_rules_are_as_they_were(tool: str) -> None:
+def test_reset_restores_the_kernels_original_rules(tool: str) -> None:
     assert "remove chains" in reset_in_a_namespace(tool)
 
 
 @pytest.mark.skipif(not HERE, reason="needs root, nft and iptables")
 @pytest.mark.parametrize("own", ["-P FORWARD DROP", "-N MINE", "-A INPUT -i lo -j ACCEPT"])
-def test_a_flushed_table_is_deleted_and_one_in_use_stays(own: str) -> None:
+def test_a_flushed_table_is_deleted_and_one_in_use_is_kept(own: str) -> None:
     flush = '"$0" -t nat -F; "$0" -t nat -X CNI-DN-1; "$0" -t nat -X CNI-HOSTPORT-DNAT'
     assert "delete the empty tables ip nat'" in reset_in_a_namespace("iptables-nft", f'"$0" {own}', flush)

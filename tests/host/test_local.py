@@ -1,4 +1,4 @@
-"""What only this machine can be tried for: children, durability, and what importing it costs."""
+"""Behaviour that can be tested only on the local host: child processes, durability and import cost."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from kubeboot.host.command import Result
 from kubeboot.host.local import LocalHost, LocalView, run
 
 
-def test_a_view_has_no_way_to_change_anything() -> None:
+def test_a_view_has_no_write_methods() -> None:
     writes = {name for name in vars(api.HostTarget) if not name.startswith("_")} - {"name"}
     assert len(writes) > 20
     assert not [name for name in writes if hasattr(LocalView, name)]
@@ -39,41 +39,41 @@ def test_the_types_agree_with_the_contract() -> None:
     assert target.name == os.uname().nodename
 
 
-def test_importing_it_is_light() -> None:
+def test_importing_the_local_host_loads_no_heavy_dependencies() -> None:
     heavy = ("paramiko", "fabric", "pydantic", "rich", "jinja2", "cryptography", "lightkube", "yaml")
     code = f"import sys, kubeboot.host.local; print([m for m in {heavy!r} if m in sys.modules])"
     assert subprocess.check_output([sys.executable, "-c", code]) == b"[]\n"
 
 
-def test_a_child_speaks_english_and_finds_our_binaries_first() -> None:
+def test_a_child_has_the_c_locale_and_usr_local_first_in_its_path() -> None:
     result = run(("sh", "-c", 'echo "$LC_ALL"; echo "$PATH"; pwd'), (), 10.0)
     locale, path, folder = result.out.decode().splitlines()
     assert (locale, folder) == ("C", "/")
     assert path.startswith("/usr/local/sbin:/usr/local/bin:")
 
 
-def test_a_child_is_out_of_reach_of_ctrl_c() -> None:
+def test_a_child_has_its_own_process_group_so_that_ctrl_c_does_not_reach_it() -> None:
     result = run(("sh", "-c", "ps -o pgid= -p $$ 2>/dev/null || cut -d' ' -f5 /proc/$$/stat"), (), 10.0)
     assert int(result.out) != os.getpgrp()
 
 
-def test_input_and_both_outputs_larger_than_any_pipe() -> None:
+def test_input_and_both_outputs_may_exceed_the_pipe_buffer() -> None:
     chunks = (bytes([65 + number]) * 100_000 for number in range(20))
     result = run(("sh", "-c", "tee /dev/stderr"), chunks, 30.0)
     assert len(result.out) == len(result.err) == 2_000_000
 
 
-def test_a_command_that_is_not_there() -> None:
+def test_a_missing_command_has_status_127() -> None:
     assert run(("no-such-command", "x"), (), 1.0) == Result(127, b"", b"no-such-command: not found")
 
 
-def test_a_closed_directory_of_the_path_has_no_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`su` keeps the PATH of root, whose own directories are closed to everybody else."""
+def test_an_inaccessible_path_directory_results_in_command_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`su` keeps root's PATH, and other users cannot access root's own directories."""
 
     def closed(*args: object, **options: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr(subprocess, "Popen", closed)  # nothing is closed to root, who runs this
+    monkeypatch.setattr(subprocess, "Popen", closed)  # simulated, because the tests run as root
     assert run(("no-such-command",), (), 1.0) == Result(127, b"", b"no-such-command: not found")
 
 
@@ -83,7 +83,7 @@ def test_a_closed_directory_of_the_path_has_no_command(monkeypatch: pytest.Monke
 def test_a_file_that_cannot_be_run_fails_as_in_a_shell(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int, said: bytes
 ) -> None:
-    """Such as a binary for another architecture that someone has copied here."""
+    """An example is a binary for another architecture that was copied to the machine."""
     command = tmp_path / "command"
     command.write_bytes(b"\x7fELF of another machine")
     command.chmod(mode)
@@ -99,7 +99,7 @@ def test_a_child_has_a_deadline(stdin: Iterator[bytes]) -> None:
     assert time.monotonic() - began < 50
 
 
-def test_a_source_that_fails_kills_its_reader_and_is_raised(tmp_path: Path) -> None:
+def test_an_error_in_the_input_source_kills_the_child_and_is_raised(tmp_path: Path) -> None:
     marker = tmp_path / "complete"
 
     def source() -> Iterator[bytes]:
@@ -111,7 +111,7 @@ def test_a_source_that_fails_kills_its_reader_and_is_raised(tmp_path: Path) -> N
     assert not marker.exists()
 
 
-def test_a_reader_that_ends_early_ends_its_source() -> None:
+def test_a_child_that_exits_early_stops_the_input_thread() -> None:
     endless = iter(lambda: b"x" * 65536, b"")
     assert run(("sh", "-c", "exit 3"), endless, 30.0).status == 3
     assert not [thread for thread in threading.enumerate() if thread.name.endswith("(_feed)")]
@@ -132,7 +132,7 @@ def test_a_replaced_file_has_exactly_its_bytes_and_mode(data: bytes, mode: int) 
         files.remove_tree(str(Path(path).parent), ())
 
 
-def test_a_reader_never_sees_half_a_file(tmp_path: Path) -> None:
+def test_a_reader_never_sees_a_partly_written_file(tmp_path: Path) -> None:
     path, seen, stop = str(tmp_path / "manifest"), set[bytes | None](), threading.Event()
     whole = {b"a" * 50_000, b"b" * 50_000}
     files.replace(path, (b"a" * 50_000,), 0o600, None)
@@ -150,7 +150,7 @@ def test_a_reader_never_sees_half_a_file(tmp_path: Path) -> None:
     assert seen <= whole
 
 
-def test_a_kill_in_the_middle_leaves_the_old_file(tmp_path: Path) -> None:
+def test_an_interrupted_write_leaves_the_old_file(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"old")
 
@@ -164,7 +164,7 @@ def test_a_kill_in_the_middle_leaves_the_old_file(tmp_path: Path) -> None:
     assert [entry.name for entry in tmp_path.iterdir()] == ["file"]
 
 
-def test_secrets_are_never_readable_by_others_on_the_way(tmp_path: Path) -> None:
+def test_secrets_are_never_readable_by_others_while_being_written(tmp_path: Path) -> None:
     modes = set[int]()
 
     def watched() -> Iterator[bytes]:
@@ -177,7 +177,7 @@ def test_secrets_are_never_readable_by_others_on_the_way(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("natively", [True, False])
-def test_a_tree_is_removed_around_its_mounts(tmp_path: Path, natively: bool) -> None:
+def test_removing_a_tree_skips_its_mount_points(tmp_path: Path, natively: bool) -> None:
     for name in ("tree/a", "tree/pods/1/vol/data", "tree/pods/1/.other", "tree/pods/2", "tree/pods/12/a b"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(b"")
@@ -193,7 +193,7 @@ def test_a_tree_is_removed_around_its_mounts(tmp_path: Path, natively: bool) -> 
     ]
 
 
-def test_an_owner_that_nobody_knows() -> None:
+def test_an_unknown_owner_is_rejected() -> None:
     assert files.owner_ids("root:root") == files.owner_ids("0:0") == (0, 0)
     for owner in ("no-such-user:root", "root:no-such-group", "root"):
         with pytest.raises(CommandFailed, match="no such user or group"):
@@ -206,20 +206,20 @@ def test_sysctls_with_dots_in_their_names() -> None:
     assert proc.sysctl_path("net.ipv4.conf.eth0/1.rp_filter") == "/proc/sys/net/ipv4/conf/eth0.1/rp_filter"
 
 
-def test_killing_what_is_gone_is_no_failure() -> None:
+def test_killing_a_process_that_has_exited_succeeds() -> None:
     child = subprocess.Popen(["true"])
     child.wait()
     LocalHost().kill(child.pid, signal.SIGTERM)
 
 
-def test_a_command_s_time_is_scaled() -> None:
+def test_a_commands_timeout_is_scaled() -> None:
     began = time.monotonic()
     with pytest.raises(errors.TimedOut, match=r"within 0\.2 s"):
         run(("sleep", "100"), (), 2.0, scale=0.1)
     assert time.monotonic() - began < 50
 
 
-def test_a_connection_s_time_is_scaled_and_stays_with_it() -> None:
+def test_a_connections_timeout_is_scaled_and_stays_set_on_the_socket() -> None:
     see = LocalView(timeout_scale=3.0)
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
@@ -241,12 +241,12 @@ except CommandFailed:
 
 
 def no_room() -> None:
-    """In a child: files that grow beyond a few bytes are cut in the middle of a write, as on a full disk."""
+    """Limit a child process's files to a few bytes, so that a write is cut short as on a full disk."""
     resource.setrlimit(resource.RLIMIT_FSIZE, (ROOM, ROOM))
 
 
 @pytest.mark.parametrize("local", [True, False])
-def test_an_append_that_the_disk_has_no_room_for_adds_nothing(tmp_path: Path, local: bool) -> None:
+def test_an_append_on_a_full_disk_adds_nothing(tmp_path: Path, local: bool) -> None:
     path, line = tmp_path / "journal", b"a line, whole\n"
     path.write_bytes(line)
     remote = scripts.append(str(path), line, 0o600).argv
@@ -258,7 +258,7 @@ def test_an_append_that_the_disk_has_no_room_for_adds_nothing(tmp_path: Path, lo
     assert path.read_bytes() == 2 * line
 
 
-def test_a_full_disk_is_named_with_what_mends_it() -> None:
+def test_a_full_disk_is_reported_with_a_hint() -> None:
     with (
         pytest.raises(CommandFailed, match="/etc/x: no space left on device") as caught,
         files.wrap_os_errors("/etc/x"),

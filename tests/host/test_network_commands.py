@@ -26,12 +26,12 @@ def leaked(directory: Path, ctr: str) -> tuple[str, ...]:
     return query.parse_result(Result(done.returncode, done.stdout, done.stderr), "cp-1")
 
 
-def test_pods_that_start_or_end_meanwhile_are_no_leaks(tmp_path: Path) -> None:
+def test_pods_that_start_or_stop_during_the_scan_are_not_leaks(tmp_path: Path) -> None:
     ctr = "rm -f 10.0.0.2; echo new >10.0.0.9; [ $1 = leases ] && echo starting || echo running"
     assert leaked(tmp_path, ctr) == ("10.0.0.3", "10.0.0.4")
 
 
-def test_nothing_has_leaked_while_containerd_does_not_answer(tmp_path: Path) -> None:
+def test_no_leaks_are_reported_while_containerd_does_not_respond(tmp_path: Path) -> None:
     assert leaked(tmp_path, "false") == ()
 
 

@@ -1,4 +1,4 @@
-"""The scripts for updates and reboots, run by sh with programs that stand in for the package managers."""
+"""The scripts for updates and reboots, run by sh with fake package managers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ echo "<solvable type=\\"package\\" name=\\"$name\\" edition=\\"2-1\\"/>"; done""
 
 
 def run(directory: Path, argv: tuple[str, ...], program: str = "dnf", behaviour: str = "") -> Result:
-    """The script's own files are in the directory, and its programs write their calls there."""
+    """Run the script with its files redirected to `directory`, where the fake programs log their calls."""
     programs = dict.fromkeys(("systemctl", "dpkg"), "") | {"apt-config": f"echo lists={directory}/lists"}
     for name, text in (programs | {program: behaviour}).items():
         (directory / name).write_text(f'#!/bin/sh\necho "{name} $*" >>{directory}/calls\n{text}\n')
@@ -53,7 +53,7 @@ def test_updates_are_listed_and_a_failure_is_not_an_empty_list(tmp_path: Path, p
     assert not list(tmp_path.glob("kubeboot-packages.*"))
 
 
-def test_apt_succeeds_although_repositories_do_not_answer(tmp_path: Path) -> None:
+def test_apt_fetch_failures_are_detected_although_apt_exits_with_0(tmp_path: Path) -> None:
     query, warns = os_updates.list_updates(BY_NAME["apt-get"], {}), "echo 'W: Failed to fetch http://a'"
     assert run(tmp_path, query.argv, "apt-get", warns).status == 1
     some = run(tmp_path, query.argv, "apt-get", f"echo Hit:1 http://b; {warns}")
@@ -93,7 +93,7 @@ def test_a_service_with_a_replaced_file_needs_a_reboot(
     assert (tmp_path / "kubeboot-reboot-required").exists() is reboots
 
 
-def test_a_node_reports_its_reasons_when_they_change(tmp_path: Path) -> None:
+def test_a_node_reports_its_reboot_reasons_when_they_change(tmp_path: Path) -> None:
     machine, kubectl = Machine(tmp_path), tmp_path / "bin/kubectl"
     machine.servers(f"{A} {A}")
     machine.settings = {"KUBEBOOT_BACKENDS_NODE": "w-1", "KUBEBOOT_BACKENDS_ROOT": str(tmp_path)}

@@ -1,4 +1,4 @@
-"""The script that installs packages, with programs that stand in for the package managers."""
+"""The script that installs packages, run with fake package managers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def install(
     lock_seconds: int = 60,
     **environment: str,
 ) -> subprocess.CompletedProcess[bytes]:
-    """The stand-in notes its calls and its environment, and would read an answer from its input."""
+    """Run the script with a fake package manager that logs its calls and environment and reads stdin."""
     programs = {
         manager.program: f'cd {directory}\necho "$*" >>calls\nenv >environment\n! read -r answer || exit 9\n',
         "sleep": "",
@@ -54,7 +54,7 @@ def lines(path: Path) -> list[str]:
         ("zypper", "--non-interactive refresh", "--non-interactive install"),
     ],
 )
-def test_lists_are_refreshed_and_nothing_asks_or_starts(
+def test_package_lists_are_refreshed_and_the_install_neither_prompts_nor_starts_services(
     tmp_path: Path, program: str, refresh: str, start: str
 ) -> None:
     assert install(tmp_path, BY_NAME[program]).returncode == 0
@@ -66,7 +66,7 @@ def test_lists_are_refreshed_and_nothing_asks_or_starts(
 
 
 @pytest.mark.parametrize("program", LOCKED)
-def test_a_lock_is_waited_for_until_the_time_is_up(tmp_path: Path, program: str) -> None:
+def test_a_package_manager_lock_is_waited_for_until_the_timeout(tmp_path: Path, program: str) -> None:
     locked = f"echo '{LOCKED[program]}' >&2; exit 7"
     assert (
         install(tmp_path, BY_NAME[program], f'[ "$(wc -l <calls)" -gt 3 ] || {{ {locked}; }}').returncode == 0
@@ -76,7 +76,7 @@ def test_a_lock_is_waited_for_until_the_time_is_up(tmp_path: Path, program: str)
     assert failed.returncode == 7 and LOCKED[program].encode() in failed.stderr
 
 
-def test_one_broken_repository_does_not_hide_the_others(tmp_path: Path) -> None:
+def test_one_broken_repository_does_not_prevent_the_install(tmp_path: Path) -> None:
     assert install(tmp_path, APT, '[ "$1" != update ] || exit 100').returncode == 0
 
 
@@ -94,7 +94,7 @@ def test_a_failure_shows_why_the_lists_are_missing(tmp_path: Path) -> None:
         ({"https_proxy": "http://own", "NO_PROXY": "a"}, {"https_proxy=http://own", "no_proxy=a"}),
     ],
 )
-def test_the_environments_proxy_precedes_the_configured_one(
+def test_the_environments_proxy_takes_precedence_over_the_configured_one(
     tmp_path: Path, environment: dict[str, str], used: set[str]
 ) -> None:
     proxy = {"HTTP_PROXY": "http://u:p$w d@configured", "NO_PROXY": ".lan"}

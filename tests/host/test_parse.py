@@ -1,4 +1,4 @@
-"""Parsers against what the commands really printed (tests/host/recorded)."""
+"""Parsers, tested against real command output (tests/host/recorded)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_a_running_unit_with_the_environment_it_was_started_with() -> None:
     )
 
 
-def test_a_unit_that_is_not_there() -> None:
+def test_a_unit_that_does_not_exist() -> None:
     shown = parse.properties(recorded("systemctl-252-show-not-found.txt"))
     found = parse.unit("no-such.service", shown, b"")
     assert (found.loaded, found.active, found.enabled, found.pid) == (False, "inactive", False, 0)
@@ -60,7 +60,7 @@ def test_no_images() -> None:
 
 
 @given(st.lists(st.text(HEX, min_size=64, max_size=64), unique=True, max_size=5), st.booleans())
-def test_any_image_line_is_understood(digests: list[str], pinned: bool) -> None:
+def test_any_image_line_is_parsed(digests: list[str], pinned: bool) -> None:
     labels = "a=b,io.cri-containerd.pinned=pinned" if pinned else "-"
     lines = [f"r.io/n/{d[:9]}:v1   app/type sha256:{d} 1.2 MiB linux/amd64 {labels}   " for d in digests]
     expected = tuple(Image(f"r.io/n/{d[:9]}:v1", f"sha256:{d}", pinned) for d in digests)
@@ -76,7 +76,7 @@ def test_containers_with_their_pods_and_processes() -> None:
     assert sandbox.labels["component"] == "etcd"
 
 
-def test_a_container_whose_process_ended_has_no_pid() -> None:
+def test_a_container_whose_process_exited_has_no_pid() -> None:
     text = b'{"ID": "a", "Image": "i"}\nTASKS\nTASK PID STATUS\na 12 STOPPED\n'
     assert containerd.parse_containers(text) == (Container("a", "i"),)
     assert containerd.parse_containers(b"TASKS\nTASK    PID     STATUS    \n") == ()
@@ -107,7 +107,7 @@ def test_nftables_tables() -> None:
     assert parse.nft_tables(b"") == ()
 
 
-def test_mounts_with_blanks_in_their_names() -> None:
+def test_mounts_with_spaces_in_their_names() -> None:
     found = parse.mounts(recorded("proc-mounts-debian12.txt"))
     assert Mount("cgroup2", "/sys/fs/cgroup/unified", "cgroup2", ("rw", "relatime")) in found
     assert parse.mounts(b"/dev/sdb1 /mnt/a\\040b\\134c ext4 rw 0 0\n")[0].point == "/mnt/a b\\c"
@@ -123,7 +123,7 @@ def test_listening_sockets_of_both_families() -> None:
     assert all(inode.isdigit() for inode in four.values())
 
 
-def test_an_ipv6_address_in_the_kernels_words() -> None:
+def test_an_ipv6_address_in_the_format_of_proc_net() -> None:
     header = b"  sl  local_address\n"
     line = b"   0: 0000000000000000FFFF00000100007F:1F90 0:0 0A 00000000:00000000 00:0 0 0 0 77 1 0 100\n"
     assert parse.sockets("tcp", header + line) == ((Listener("tcp", "::ffff:127.0.0.1", 8080), "77"),)
@@ -138,7 +138,7 @@ def test_a_process_on_both_cgroup_versions() -> None:
     assert parse.process(7, b"sshd\n", b"", b"sshd: root@notty\0\0\0").cmdline == ("sshd: root@notty",)
 
 
-def test_the_remote_scripts_answers() -> None:
+def test_the_output_of_the_remote_scripts_is_parsed() -> None:
     sockets = b"NET tcp\n" + recorded("proc-net-tcp-node.txt") + b"NET udp6\nheader\n"
     _, inode = parse.sockets("tcp", recorded("proc-net-tcp-node.txt"))[0]
     listing = f"/proc/10/fd:\nlrwx 3 -> socket:[{inode}]\n/proc/9/fd:\nlrwx 4 -> socket:[{inode}]\n".encode()
@@ -151,5 +151,5 @@ def test_the_remote_scripts_answers() -> None:
     assert (stat.kind, stat.gid, stat.target) == ("link", 1, "../target\nwith newline")
 
 
-def test_the_sum_of_an_append_is_that_of_its_data() -> None:
+def test_an_append_carries_the_checksum_of_its_data() -> None:
     assert hashlib.sha256(b"x").hexdigest() in scripts.append("/a", b"x", 0o600).argv

@@ -1,4 +1,4 @@
-"""The relay where sshd forbids forwarding: real bash, real sockets on loopback."""
+"""The relay that is used if sshd forbids forwarding, tested with real bash and real loopback sockets."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ def started(listener: socket.socket) -> subprocess.Popen[bytes]:
 
 
 @every("turn", range(40))
-def test_it_ends_with_a_server_that_says_a_word_and_goes(listener: socket.socket, turn: int) -> None:
-    """Forty times: bash may hear of the end before it waits for it."""
+def test_the_relay_exits_when_the_server_sends_data_and_disconnects(
+    listener: socket.socket, turn: int
+) -> None:
+    """The test runs 40 times to catch a race: bash may see the exit before it starts to wait for it."""
     with started(listener) as relay:
         server, _ = listener.accept()
         with server:
@@ -41,7 +43,7 @@ def test_it_ends_with_a_server_that_says_a_word_and_goes(listener: socket.socket
         relay.wait(WITHIN)
 
 
-def test_it_ends_with_its_client(listener: socket.socket) -> None:
+def test_the_relay_exits_when_its_client_disconnects(listener: socket.socket) -> None:
     with started(listener) as relay:
         server, _ = listener.accept()
         server.settimeout(WITHIN)
@@ -51,7 +53,7 @@ def test_it_ends_with_its_client(listener: socket.socket) -> None:
             assert server.recv(16) == b""
 
 
-def test_a_port_where_nobody_listens_is_not_open() -> None:
+def test_a_port_without_a_listener_is_not_reported_as_open() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         asked = subprocess.run(

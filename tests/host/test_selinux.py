@@ -1,4 +1,4 @@
-"""Every write of local and remote machines labels what it creates, with a stand-in for restorecon."""
+"""Every local and remote write sets the SELinux label of what it creates. The tests use a fake restorecon."""
 
 from __future__ import annotations
 
@@ -39,8 +39,10 @@ for path; do
     fi
 done
 """
-"""As with the real one, a label belongs to an inode, and is right only for the path that it was set for.
-Setting it changes the ctime."""
+"""As with the real restorecon, a label belongs to an inode.
+
+The label is correct only for the path that it was set for. Setting it changes the ctime.
+"""
 
 WRITES: dict[str, Callable[[HostTarget, str, str], object]] = {
     "write": lambda host, path, source: host.write(path, b"data", owner=OWNER),
@@ -50,12 +52,12 @@ WRITES: dict[str, Callable[[HostTarget, str, str], object]] = {
     "symlink": lambda host, path, source: host.symlink(path, source),
     "copy_file": lambda host, path, source: host.copy_file(source, path, SUM),
 }
-"""Those that create their parent directories."""
+"""The write operations that create their parent directories."""
 
 
 @pytest.fixture(params=["local", "ssh"])
 def host(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> HostTarget:
-    """A machine whose SELinux is enabled while the file `enforce` exists."""
+    """Return a host on which SELinux is enabled while the file `enforce` exists."""
     machine: LocalHost | SshHost = (
         request.getfixturevalue("remote") if request.param == "ssh" else LocalHost()
     )
@@ -96,7 +98,7 @@ def test_what_is_renamed_or_copied_gets_the_label_of_its_new_path(host: HostTarg
     assert {*WRITES, "rename", "copy_tree"} <= HOST_WRITES
 
 
-def test_a_checksum_is_noted_after_the_label_has_changed_the_ctime(host: HostTarget, tmp_path: Path) -> None:
+def test_a_checksum_is_cached_after_labelling_has_changed_the_ctime(host: HostTarget, tmp_path: Path) -> None:
     host.put(str(tmp_path / "tool"), (b"data",), SUM)
     assert transfer.noted_checksum(str(tmp_path / "tool"), transfer.CHECKSUMS_PATH) == SUM
 

@@ -1,4 +1,4 @@
-"""Files that a machine takes from the bundle that it has: put together and checked there, by a real sshd."""
+"""Files that a machine assembles and verifies from its own copy of the bundle, over a real sshd."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def given(folder: Path) -> tuple[AssembledOnMachine, bytes]:
     return AssembledOnMachine(parts, never), wanted
 
 
-def test_a_file_is_put_together_on_the_machine(host: SshHost, tmp_path: Path) -> None:
+def test_a_file_is_assembled_on_the_machine(host: SshHost, tmp_path: Path) -> None:
     chunks, wanted = given(tmp_path)
     host.put(str(tmp_path / "made"), chunks, hashlib.sha256(wanted).hexdigest(), 0o755)
     assert (tmp_path / "made").read_bytes() == wanted
@@ -48,7 +48,9 @@ def test_a_file_is_put_together_on_the_machine(host: SshHost, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("damage", ["changed", "shorter", "gone"])
-def test_a_bundle_that_is_another_leaves_nothing(host: SshHost, tmp_path: Path, damage: str) -> None:
+def test_a_changed_or_missing_bundle_fails_and_leaves_no_file(
+    host: SshHost, tmp_path: Path, damage: str
+) -> None:
     chunks, wanted = given(tmp_path)
     bundle = tmp_path / "a bundle"
     if damage == "gone":

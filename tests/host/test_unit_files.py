@@ -29,7 +29,7 @@ def test_a_planned_file_hides_the_packaged_one_of_the_same_name() -> None:
     assert future.directives == {("Service", "Restart"): (Assignment("always", f"{PACKAGED}.d/20-b.conf"),)}
 
 
-def test_an_empty_assignment_resets_a_list_but_no_dependency() -> None:
+def test_an_empty_assignment_resets_a_list_but_not_dependencies() -> None:
     text = "[Unit]\nAfter=a b\nAfter=\nAfter=c\n[Service]\n" + "".join(
         f"ExecStartPre={value}\n" for value in ("x", "", "y", "z")
     )
@@ -38,7 +38,7 @@ def test_an_empty_assignment_resets_a_list_but_no_dependency() -> None:
     assert unit.values("Service", "ExecStartPre") == ("y", "z")
 
 
-def test_the_command_has_the_variables_of_the_last_file() -> None:
+def test_the_command_uses_the_variables_of_the_last_environment_file() -> None:
     text = """[Service]
 EnvironmentFile=-/etc/one
 EnvironmentFile=-/etc/missing

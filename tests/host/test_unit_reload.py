@@ -13,7 +13,7 @@ from kubeboot.host.local import LocalHost
 
 
 class Systemctl:
-    """`marks_all`: it has `unit_file_state_outdated`, as in systemd's src/core/unit.c."""
+    """A fake systemctl. `marks_all` simulates `unit_file_state_outdated` in systemd's src/core/unit.c."""
 
     def __init__(self, *, marks_all: bool) -> None:
         self.marks_all, self.outdated, self.reloads = marks_all, False, 0
@@ -41,7 +41,9 @@ def host_with(systemctl: Systemctl) -> LocalHost:
 
 
 @pytest.mark.parametrize("marks_all", [False, True])
-def test_systemd_is_reloaded_after_enabling_only_where_it_asks_for_that(marks_all: bool) -> None:
+def test_systemd_is_reloaded_after_enabling_only_if_it_reports_that_a_reload_is_needed(
+    marks_all: bool,
+) -> None:
     systemctl = Systemctl(marks_all=marks_all)
     systemctl.may_reload.set()
     host = host_with(systemctl)

@@ -1,4 +1,4 @@
-"""An API client and the TLS server that it talks to, which answers as a test says."""
+"""An API client and a TLS server whose responses each test defines."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ def scaled_session(to: Endpoint, factor: float) -> http.Session:
 
 @contextlib.contextmanager
 def talking(answer: Callable[[Request], Reply], **more: object) -> Iterator[tuple[client.Client, tls.Server]]:
-    """A client and the server it talks to; waits between tries take no time.
+    """Yield a client and its server. The client does not pause between retries.
 
-    Its second for a handshake is more here: eight at once take longer on a busy computer.
+    The one-second handshake timeout is scaled up, because eight concurrent handshakes take longer on a busy
+    machine.
     """
     with (
         tls.serving(answer) as server,

@@ -1,4 +1,4 @@
-"""An endpoint's host and port, as people write them."""
+"""Parsing of an endpoint's host and port, in the forms that users write."""
 
 from __future__ import annotations
 

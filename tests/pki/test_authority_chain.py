@@ -1,4 +1,4 @@
-"""An intermediate authority: its issuers are found, and told apart from authorities of the cluster."""
+"""An intermediate CA: its issuers are found and distinguished from the cluster's own CAs."""
 
 from __future__ import annotations
 
@@ -48,6 +48,6 @@ def test_openssl_reads_both_labels() -> None:
     assert len(context.get_ca_certs()) == 3
 
 
-def test_a_file_of_one_authority_stays_as_it_is() -> None:
+def test_a_file_with_a_single_ca_is_unchanged() -> None:
     data = b"# ours\n" + joined(ROOT)
     assert authority_chain.label_issuers(data) == data

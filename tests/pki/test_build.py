@@ -1,4 +1,4 @@
-"""Certificates: field for field as kubeadm's, and good for real verification."""
+"""Certificates match kubeadm's field for field, and pass real verification."""
 
 from __future__ import annotations
 
@@ -41,17 +41,17 @@ SITE = profiles.CertificateSettings(
 
 
 def _everything() -> dict[str, bytes]:
-    """Every certificate of a control plane, by its file below the pki directory or its kubeconfig."""
+    """Return every certificate of a control plane, keyed by its file in the pki directory or kubeconfig."""
     signers = {row.name: authority(row.common_name) for row in profiles.AUTHORITIES}
     made = {row.file: signers[row.name].certificate for row in profiles.AUTHORITIES}
     made |= {
         row.file: leaf(row.profile(SITE), signers[row.signer]).certificate for row in profiles.CERTIFICATES
     }
     made |= {f"{row.name}.conf": leaf(row.profile, signers["ca"]).certificate for row in profiles.IDENTITIES}
-    for row in profiles.IDENTITIES:  # kubeadm puts theirs into the kubeconfig
+    for row in profiles.IDENTITIES:  # kubeadm embeds these certificates in the kubeconfig
         if row.local:
             made[f"{row.name}.conf"] = made.pop(f"{row.name}/client")
-    del made["kubelet-server"]  # kubeadm's kubelets sign their own
+    del made["kubelet-server"]  # kubeadm's kubelets self-sign this certificate
     made["kubelet.conf"] = leaf(profiles.kubelet_profile("cp-1"), signers["ca"]).certificate
     return made
 
@@ -63,7 +63,7 @@ KEY_USAGES = (
 
 
 def told(certificate: bytes) -> dict[str, object]:
-    """All fields that matter, in the form in which kubeadm's were recorded."""
+    """Return the relevant fields of a certificate, in the format in which kubeadm's were recorded."""
     found = pem.certificates(certificate)[0]
     extensions = {e.oid._name: e for e in found.extensions}
     usage = extensions["keyUsage"].value
@@ -90,7 +90,7 @@ def told(certificate: bytes) -> dict[str, object]:
 # `kubeadm init phase kubeconfig all`, with ECDSA-P256.
 KUBEADM = json.loads((GOLDEN / "kubeadm-pki.json").read_text())
 MORE = {"apiserver": {"dns": {"localhost"}, "ip": {"127.0.0.1", "::1"}}}
-"""The names that the design adds to kubeadm's."""
+"""The SANs that kubeboot deliberately adds to kubeadm's."""
 
 
 @pytest.fixture(scope="module")
@@ -103,7 +103,7 @@ def test_there_is_a_certificate_for_each_of_kubeadms(everything: dict[str, bytes
 
 
 @pytest.mark.parametrize("name", sorted(KUBEADM))
-def test_fields_are_kubeadms(name: str, everything: dict[str, bytes]) -> None:
+def test_fields_match_kubeadm(name: str, everything: dict[str, bytes]) -> None:
     ours, theirs = told(everything[name]), dict(KUBEADM[name])
     for kind in ("dns", "ip"):
         has, wants = ours.pop(kind), theirs.pop(kind)
@@ -111,7 +111,7 @@ def test_fields_are_kubeadms(name: str, everything: dict[str, bytes]) -> None:
     assert ours == theirs
 
 
-def test_names_are_given_once_and_follow_the_site() -> None:
+def test_sans_are_unique_and_follow_the_settings() -> None:
     site = profiles.CertificateSettings(
         "cp-1", "fd00::11", "10.96.0.0/12, fd01::/112", "example.net", "[fd00::11]:8443", ("cp-1",)
     )
@@ -122,22 +122,22 @@ def test_names_are_given_once_and_follow_the_site() -> None:
     )  # fmt: skip
 
 
-def test_valid_ten_minutes_ago_and_for_as_long_as_asked() -> None:
+def test_a_certificate_is_valid_from_ten_minutes_ago_for_the_requested_days() -> None:
     signer = authority()
     found = pem.certificates(leaf(profiles.kubelet_profile("w-1"), signer, days=90).certificate)[0]
     assert found.not_valid_before_utc == AT - datetime.timedelta(minutes=10)
     assert found.not_valid_after_utc == AT + datetime.timedelta(days=90)
 
 
-def test_a_leaf_does_not_outlive_its_authority() -> None:
+def test_a_leaf_does_not_outlive_its_ca() -> None:
     key = build.new_key()
     signer = build.KeyPair(build.authority("ca", key, days=10, at=AT), pem.encode_key(key))
     found = pem.certificates(leaf(profiles.kubelet_profile("w-1"), signer).certificate)[0]
     assert found.not_valid_after_utc == AT + datetime.timedelta(days=10)
 
 
-def test_an_authority_without_key_identifier_can_sign() -> None:
-    """Some people bring an authority that openssl made without one."""
+def test_a_ca_without_a_key_identifier_can_sign() -> None:
+    """Some users supply a CA that openssl created without a key identifier."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "theirs")])
     made = x509.CertificateBuilder(name, name, key.public_key(), 7, AT, AT + datetime.timedelta(days=9))
@@ -146,8 +146,8 @@ def test_an_authority_without_key_identifier_can_sign() -> None:
     assert inspect.is_issued_by(leaf(Profile("x"), signer).certificate, signer.certificate)
 
 
-def test_an_authority_of_openssl_is_signed_by_another_one(tmp_path: pathlib.Path) -> None:
-    """Its certificate names its own key as the one of its signer."""
+def test_a_ca_created_by_openssl_can_be_cross_signed(tmp_path: pathlib.Path) -> None:
+    """The Authority Key Identifier of such a CA certificate refers to its own key."""
     key, file = tmp_path / "ca.key", tmp_path / "ca.crt"
     command = (
         f"openssl req -x509 -newkey rsa:2048 -nodes -keyout {key} -out {file} -days 3650 -subj /CN=theirs"
@@ -163,7 +163,7 @@ def test_an_authority_of_openssl_is_signed_by_another_one(tmp_path: pathlib.Path
 
 
 @pytest.mark.parametrize("algorithm", ["ECDSA-P256", "ECDSA-P384", "RSA-2048", "RSA-3072"])
-def test_every_algorithm_gives_keys_that_sign_and_files_that_go_reads(algorithm: str) -> None:
+def test_every_algorithm_produces_keys_that_sign_in_a_format_that_go_reads(algorithm: str) -> None:
     signer = authority(algorithm=algorithm)
     made = leaf(Profile("someone"), signer, algorithm=algorithm)
     label = b"EC PRIVATE KEY" if algorithm.startswith("EC") else b"RSA PRIVATE KEY"
@@ -173,17 +173,17 @@ def test_every_algorithm_gives_keys_that_sign_and_files_that_go_reads(algorithm:
     assert size == int(algorithm.partition("-")[2].lstrip("P"))
 
 
-def test_the_configurations_algorithms_are_ours() -> None:
+def test_the_configuration_offers_exactly_the_supported_algorithms() -> None:
     field = spec.Certificates.model_fields["algorithm"]
     assert set(get_args(field.annotation)) == set(build._ALGORITHMS)
 
 
-def test_a_p384_authority_signs_with_sha384() -> None:
+def test_a_p384_ca_signs_with_sha384() -> None:
     signer = authority(algorithm="ECDSA-P384")
     assert told(leaf(Profile("x"), signer).certificate)["signature"] == "sha384"
 
 
-def test_a_name_that_no_certificate_can_carry_is_the_configurations_fault() -> None:
+def test_a_name_that_is_invalid_in_a_certificate_is_a_configuration_error() -> None:
     with pytest.raises(errors.ConfigInvalid, match="müller"):
         leaf(Profile("x", names=("müller.example.org",)), authority())
 
@@ -192,7 +192,7 @@ def test_a_pair_does_not_show_its_key() -> None:
     assert b"PRIVATE".decode() not in repr(authority())
 
 
-def test_a_request_asks_for_the_subject_and_nothing_else() -> None:
+def test_a_csr_contains_only_the_subject() -> None:
     key = build.new_key()
     found = x509.load_pem_x509_csr(build.request(profiles.kubelet_profile("w-1"), key))
     assert found.subject.rfc4514_string() == "CN=system:node:w-1,O=system:nodes"
@@ -200,13 +200,13 @@ def test_a_request_asks_for_the_subject_and_nothing_else() -> None:
     assert list(found.extensions) == []
 
 
-def test_a_request_can_carry_names() -> None:
+def test_a_csr_can_contain_sans() -> None:
     found = x509.load_pem_x509_csr(build.request(Profile("x", names=("a.b", "10.0.0.1")), build.new_key()))
     value = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert value.get_values_for_type(x509.DNSName) == ["a.b"]
 
 
-def test_pem_passes_over_other_blocks_as_client_go_does() -> None:
+def test_pem_parsing_skips_other_blocks_as_client_go_does() -> None:
     made = leaf(Profile("x"), authority())
     parameters = b"-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"
     together = b"a remark\n" + parameters + made.certificate + made.key
@@ -227,7 +227,7 @@ def test_crlf_files_are_read() -> None:
     assert pem.certificates(made.certificate.replace(b"\n", b"\r\n"))
 
 
-def test_an_encrypted_key_is_refused_in_words() -> None:
+def test_an_encrypted_key_is_rejected_with_a_clear_message() -> None:
     key = build.new_key()
     data = key.private_bytes(
         serialization.Encoding.PEM,
@@ -241,7 +241,7 @@ def test_an_encrypted_key_is_refused_in_words() -> None:
 @pytest.mark.parametrize(
     "data", [b"", b"nonsense", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"]
 )
-def test_no_certificate_is_an_error(data: bytes) -> None:
+def test_data_without_a_valid_certificate_is_an_error(data: bytes) -> None:
     with pytest.raises(ValueError):
         pem.certificates(data)
 
@@ -265,7 +265,7 @@ def _apiserver(signer: build.KeyPair, at: datetime.datetime) -> build.KeyPair:
 @pytest.mark.parametrize(
     "subject", ["kubernetes", "localhost", "cp-1", "api.example.org", "10.96.0.1", "::1"]
 )
-def test_the_chain_verifies_by_every_name(subject: str) -> None:
+def test_the_chain_verifies_for_every_name(subject: str) -> None:
     signer = authority()
     served = _apiserver(signer, AT)
     store = verification.Store(pem.certificates(signer.certificate))
@@ -274,7 +274,7 @@ def test_the_chain_verifies_by_every_name(subject: str) -> None:
     assert len(verifier.verify(pem.certificates(served.certificate)[0], [])) == 2
 
 
-def test_the_chain_does_not_verify_by_another_authority_of_the_same_name() -> None:
+def test_the_chain_does_not_verify_against_another_ca_of_the_same_name() -> None:
     served = _apiserver(authority(), AT)
     store = verification.Store(pem.certificates(authority().certificate))
     verifier = verification.PolicyBuilder().store(store).time(AT).build_server_verifier(x509.DNSName("cp-1"))
@@ -283,7 +283,7 @@ def test_the_chain_does_not_verify_by_another_authority_of_the_same_name() -> No
 
 
 def _handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> dict[str, object]:
-    """A mutual TLS handshake over loopback; who the client was to the server."""
+    """Perform a mutual TLS handshake over loopback. Return the server's view of the client, or its error."""
     seen: dict[str, object] = {}
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
@@ -337,7 +337,7 @@ def test_a_real_handshake_with_a_client_certificate(
     )
 
 
-def test_a_serving_certificate_is_not_taken_for_a_client(tmp_path: pathlib.Path) -> None:
+def test_a_serving_certificate_is_not_accepted_as_a_client_certificate(tmp_path: pathlib.Path) -> None:
     now = build.utc_now()
     signer = authority(at=now)
     server = _context(ssl.PROTOCOL_TLS_SERVER, _apiserver(signer, now), signer.certificate, tmp_path)
@@ -355,8 +355,8 @@ def test_etcd_serves_and_dials_with_the_same_certificate(tmp_path: pathlib.Path)
     assert "peer" in _handshake(server, client, "127.0.0.1")
 
 
-def test_a_node_s_name_may_have_63_characters() -> None:
-    """Its common name has 75 then, which Kubernetes takes and X.520 does not."""
+def test_a_node_name_may_have_63_characters() -> None:
+    """The common name then has 75 characters, which Kubernetes accepts although X.520 does not."""
     profile, key = profiles.kubelet_profile("n" * 63), build.new_key()
     made = leaf(profile, authority("kubernetes"))
     asked = x509.load_pem_x509_csr(build.request(profile, key))
@@ -367,6 +367,6 @@ def test_a_node_s_name_may_have_63_characters() -> None:
 @pytest.mark.parametrize(
     ("days", "seconds"), [(365, 31_536_000), (24_855, 2_147_472_000), (36_500, 2**31 - 1)]
 )
-def test_a_request_asks_for_no_longer_than_its_field_can_say(days: int, seconds: int) -> None:
+def test_a_csr_caps_expiration_seconds_at_the_int32_maximum(days: int, seconds: int) -> None:
     asked = certificate.signing_request(profiles.kubelet_profile("w-1"), build.new_key(), days)
     assert asked["spec"]["expirationSeconds"] == seconds

@@ -1,4 +1,4 @@
-"""What is wrong with a certificate, in words that name it."""
+"""Certificate inspection reports each problem with a specific message."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ def problems(
     return inspect.problems(pair.certificate, pair.key, wanted, signer, at=at, renew_days=renew_days)
 
 
-def test_a_good_one_has_none() -> None:
+def test_a_valid_certificate_has_no_problems() -> None:
     assert problems() == ()
 
 
-def test_more_names_than_wanted_are_fine() -> None:
+def test_additional_sans_are_accepted() -> None:
     assert problems(wanted=dataclasses.replace(WANTED, names=("kubernetes",))) == ()
 
 
-def test_names_are_compared_as_what_they_mean() -> None:
+def test_names_are_normalised_before_comparison() -> None:
     assert problems(wanted=dataclasses.replace(WANTED, names=("KUBERNETES", "0:0:0:0:0:0:0:1"))) == ()
 
 
-def test_a_usage_more_is_fine_and_one_less_is_not() -> None:
+def test_an_additional_key_usage_is_accepted_and_a_missing_one_is_not() -> None:
     both = leaf(dataclasses.replace(WANTED, usages=(Usage.SERVER, Usage.CLIENT)), CA)
     assert problems(both) == ()
     wanted = dataclasses.replace(WANTED, usages=(Usage.SERVER, Usage.CLIENT))
@@ -56,25 +56,25 @@ def test_a_usage_more_is_fine_and_one_less_is_not() -> None:
         ({"organizations": ("a", "ops")}, "has the organizations ops instead of a, ops"),
     ],
 )
-def test_what_it_says_must_be_what_is_wanted(change: dict[str, tuple[str, ...]], told: str) -> None:
+def test_the_subject_and_sans_must_match_the_profile(change: dict[str, tuple[str, ...]], told: str) -> None:
     assert problems(wanted=dataclasses.replace(WANTED, **change)) == (told,)  # type: ignore[arg-type]
 
 
-def test_another_authority_of_the_same_name_is_noticed() -> None:
+def test_another_ca_of_the_same_name_is_detected() -> None:
     assert problems(signer=authority().certificate) == ("is not signed by the CA kubernetes",)
 
 
-def test_any_authority_of_a_bundle_may_have_signed() -> None:
+def test_any_ca_of_a_bundle_may_be_the_signer() -> None:
     assert problems(signer=authority().certificate + CA.certificate) == ()
 
 
-def test_another_key_is_noticed() -> None:
+def test_a_mismatched_key_is_detected() -> None:
     other = build.KeyPair(GOOD.certificate, pem.encode_key(build.new_key()))
     assert problems(other) == ("does not match its private key",)
     assert problems(build.KeyPair(GOOD.certificate, b"rubbish")) == ("does not match its private key",)
 
 
-def test_a_missing_key_is_noticed() -> None:
+def test_a_missing_key_is_detected() -> None:
     found = inspect.problems(GOOD.certificate, None, WANTED, CA.certificate, at=AT)
     assert found == ("has no private key",)
 
@@ -90,18 +90,20 @@ def test_a_missing_key_is_noticed() -> None:
         (-1, 0, ("is not valid before 2026-06-01 11:50 UTC",)),
     ],
 )
-def test_time(days: int, renew: int, told: tuple[str, ...]) -> None:
+def test_the_validity_period_and_the_renewal_window_are_checked(
+    days: int, renew: int, told: tuple[str, ...]
+) -> None:
     assert problems(at=AT + days * DAY, renew_days=renew) == told
 
 
-def test_a_certificate_that_ends_with_its_authority_cannot_be_renewed() -> None:
-    """Else a run in the authority's last month would sign anew every time, and never be content."""
+def test_a_certificate_that_expires_with_its_ca_is_not_due_for_renewal() -> None:
+    """Otherwise every run in the CA's last month would reissue the certificate and never converge."""
     key = build.new_key()
     old = build.KeyPair(build.authority("kubernetes", key, days=10, at=AT), pem.encode_key(key))
     assert problems(leaf(WANTED, old), signer=old.certificate, renew_days=30) == ()
 
 
-def test_an_authority_is_no_leaf() -> None:
+def test_a_ca_certificate_is_not_accepted_as_a_leaf() -> None:
     assert "is a CA certificate" in problems(CA, Profile("kubernetes", usages=()))
 
 
@@ -112,7 +114,7 @@ def test_unreadable_files(data: bytes) -> None:
     assert not inspect.is_issued_by(GOOD.certificate, data)
 
 
-def test_authorities() -> None:
+def test_problems_of_a_ca_are_reported() -> None:
     assert inspect.authority_problems(CA.certificate, CA.key, at=AT) == ()
     assert inspect.authority_problems(CA.certificate, GOOD.key, at=AT) == ("does not match its private key",)
     assert inspect.authority_problems(GOOD.certificate, GOOD.key, at=AT) == ("is not a CA certificate",)
@@ -120,7 +122,7 @@ def test_authorities() -> None:
     assert later == ("expired on 2036-05-29",)
 
 
-def test_a_renewed_authority_with_the_same_key_still_verifies_its_leaves() -> None:
+def test_a_renewed_ca_with_the_same_key_still_verifies_its_leaves() -> None:
     again = build.authority("kubernetes", pem.private_key(CA.key), days=3650, at=AT + DAY)
     assert again != CA.certificate
     assert problems(signer=again, at=AT + DAY) == ()

@@ -1,4 +1,4 @@
-"""Kubeconfigs: kubeadm's shape, and back."""
+"""Kubeconfigs are encoded in kubeadm's format and decoded again."""
 
 from __future__ import annotations
 
@@ -60,18 +60,18 @@ def test_round_trip(config: Kubeconfig) -> None:
     assert kubeconfig.decode(kubeconfig.encode(config)) == config
 
 
-def test_cluster_info_comes_back() -> None:
+def test_cluster_info_round_trips() -> None:
     assert kubeconfig.decode(kubeconfig.encode(CLUSTER_INFO)) == CLUSTER_INFO
 
 
 def test_kubeadms_cluster_info_is_read() -> None:
-    """As kubeadm v1.37.1 writes it."""
+    """The text is what kubeadm v1.37.1 writes."""
     text = "apiVersion: v1\nclusters:\n- cluster:\n    certificate-authority-data: Q0E=\n"
     text += '    server: https://10.0.0.11:8443\n  name: ""\ncontexts: null\ncurrent-context: ""\n'
     assert kubeconfig.decode(text + "kind: Config\nusers: null\n") == CLUSTER_INFO
 
 
-def test_the_current_context_is_what_counts() -> None:
+def test_the_current_context_is_used() -> None:
     mine, other = (render.load(kubeconfig.encode(config)) for config in (ADMIN, KUBELET))
     both = {key: other[key] + mine[key] for key in ("clusters", "contexts", "users")}
     both["clusters"][0]["name"] = both["contexts"][0]["context"]["cluster"] = "elsewhere"
@@ -91,7 +91,7 @@ def test_the_current_context_is_what_counts() -> None:
         "kind: Config\nclusters: 3",
     ],
 )
-def test_anything_else_is_an_error_that_shows_nothing(text: str) -> None:
+def test_invalid_input_is_an_error_that_does_not_reveal_the_input(text: str) -> None:
     with pytest.raises(ValueError, match=r"^not a kubeconfig with a current context$"):
         kubeconfig.decode(text)
 
@@ -102,7 +102,7 @@ def test_broken_base64_is_an_error() -> None:
         kubeconfig.decode(text)
 
 
-def test_secrets_do_not_show() -> None:
+def test_secrets_do_not_appear_in_the_repr() -> None:
     text = repr(dataclasses.replace(ADMIN, key=b"hidden-key", token="hidden-token"))
     assert "hidden" not in text
 
@@ -142,11 +142,11 @@ def test_hosts_of_endpoints(text: str, host: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["10.0.0.1", "fd00::1", "api.example.org"])
-def test_an_endpoints_host_comes_back(host: str) -> None:
+def test_an_endpoints_host_round_trips(host: str) -> None:
     assert addresses.host_of(addresses.join(host, 6443)) == host
     assert addresses.url(host, 6443).startswith("https://")
 
 
-def test_the_service_kubernetes_has_the_first_address() -> None:
+def test_the_kubernetes_service_has_the_first_address_of_each_range() -> None:
     assert addresses.first_addresses("10.96.0.0/12") == ("10.96.0.1",)
     assert addresses.first_addresses("10.96.0.0/16,fd01::/108") == ("10.96.0.1", "fd01::1")

@@ -1,4 +1,4 @@
-"""An authority with the serial number 0, as kubeadm made them until 2023."""
+"""A CA with the serial number 0, as kubeadm created them until 2023."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ print(pem.certificates(sys.stdin.buffer.read())[0].serial_number)
 """
 
 
-def test_it_is_read_without_a_warning(tmp_path: Path) -> None:
-    """In a process of its own: pytest replaces the filters of warnings."""
+def test_a_ca_with_serial_number_0_is_read_without_a_warning(tmp_path: Path) -> None:
+    """The check runs in a separate process, because pytest replaces the warning filters."""
     made = subprocess.run((*CREATE.split(), "-keyout", tmp_path / "key"), capture_output=True, check=True)
     read = subprocess.run((sys.executable, "-c", READ), input=made.stdout, capture_output=True, check=True)
     assert (read.stdout, read.stderr) == (b"0\n", b"")

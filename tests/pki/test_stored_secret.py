@@ -1,4 +1,4 @@
-"""Whether an API server can read a Secret, by the key itself."""
+"""Whether an API server can decrypt a stored Secret, checked with the encryption key itself."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kubeboot.pki import stored_secret
 
 
 def encrypted(configuration: bytes, name: str = "key1") -> bytes:
-    """As API servers write it: a nonce, and the box."""
+    """Return an encrypted value as API servers write it: a nonce followed by the secretbox ciphertext."""
     (section,) = render.load(configuration)["resources"]
     (key,) = section["providers"][0]["secretbox"]["keys"]
     box = nacl.secret.SecretBox(base64.b64decode(key["secret"]))
@@ -44,5 +44,5 @@ resources:
     ],
     ids=["ours", "theirs", "no such key", "aescbc", "aescbc, no such key", "kms", "no secretbox"],
 )
-def test_a_value_is_readable_by_its_key(configuration: bytes, value: bytes, readable: bool) -> None:
+def test_a_value_is_readable_only_with_its_key(configuration: bytes, value: bytes, readable: bool) -> None:
     assert stored_secret.can_decrypt(configuration, value) is readable

@@ -1,4 +1,4 @@
-"""Bootstrap tokens, the signature of cluster-info, pins of an authority, sealed files."""
+"""Bootstrap tokens, the cluster-info signature, CA pins and sealed files."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PARTS = st.builds(
 ALMOST = st.text(tokens.ALPHABET + "AZ-", min_size=5, max_size=17)
 
 
-def test_generated_tokens_are_tokens_and_differ() -> None:
+def test_generated_tokens_are_well_formed_and_unique() -> None:
     made = [tokens.generate() for _ in range(50)]
     assert all(re.fullmatch(r"[a-z0-9]{6}\.[a-z0-9]{16}", token.text) for token in made)
     assert len({token.text for token in made}) == 50
@@ -32,12 +32,12 @@ def test_generated_tokens_are_tokens_and_differ() -> None:
 
 
 @given(PARTS, st.sampled_from(["", " ", "\n", "\t \n"]))
-def test_parse_takes_what_is_written(token: BootstrapToken, space: str) -> None:
+def test_parse_accepts_a_token_with_surrounding_whitespace(token: BootstrapToken, space: str) -> None:
     assert tokens.parse(space + token.text + space) == token
 
 
 @given(st.text() | st.tuples(ALMOST, ALMOST).map(".".join))
-def test_parse_refuses_everything_else_without_showing_it(text: str) -> None:
+def test_parse_rejects_malformed_tokens_without_revealing_them(text: str) -> None:
     if re.fullmatch(r"[a-z0-9]{6}\.[a-z0-9]{16}", text.strip()):
         return
     with pytest.raises(errors.UsageProblem) as caught:
@@ -82,13 +82,15 @@ HEADER = "eyJhbGciOiJIUzI1NiIsImtpZCI6Impvc2h1YSJ9"
         (CONTENT, BootstrapToken("joshua", ""), "UfkqvDGiIFxrMnFseDj9LYJOLNrvjW8aHhF71mvvAs8"),
     ],
 )
-def test_signatures_are_the_controller_managers(content: str, token: BootstrapToken, mac: str) -> None:
+def test_signatures_match_those_of_the_controller_manager(
+    content: str, token: BootstrapToken, mac: str
+) -> None:
     assert tokens.sign_cluster_info(content, token) == f"{HEADER}..{mac}"
     assert tokens.verify_cluster_info(f"{HEADER}..{mac}", content, token)
 
 
 @given(PARTS, st.text())
-def test_a_signature_holds_for_its_token_and_content_only(token: BootstrapToken, content: str) -> None:
+def test_a_signature_is_valid_only_for_its_token_and_content(token: BootstrapToken, content: str) -> None:
     signature = tokens.sign_cluster_info(content, token)
     assert tokens.verify_cluster_info(signature, content, token)
     assert not tokens.verify_cluster_info(signature, content + " ", token)
@@ -98,7 +100,7 @@ def test_a_signature_holds_for_its_token_and_content_only(token: BootstrapToken,
 
 
 @given(st.text() | st.from_regex(r"[A-Za-z0-9_-]*\.\.[A-Za-z0-9_-]*", fullmatch=True))
-def test_no_text_is_a_signature_by_chance(text: str) -> None:
+def test_arbitrary_text_is_not_a_valid_signature(text: str) -> None:
     assert not tokens.verify_cluster_info(text, CONTENT, JOSHUA)
 
 
@@ -130,11 +132,11 @@ oVUkbcQjV3l2h8ACIQDS7VUdjmnch85AM9eL2gLxxrRgEree5KVUS2PW7dWOpQ==
 KUBEADM_PIN = "sha256:3d130d7563846954b67e3eb7235f8538c19519d210ce6a73d22c7f6398dc67e8"
 
 
-def test_the_pin_is_kubeadms() -> None:
+def test_the_pin_matches_kubeadm() -> None:
     assert tokens.pin(KUBEADM_CA) == KUBEADM_PIN
 
 
-def test_pins_tell_authorities_apart() -> None:
+def test_pins_distinguish_cas() -> None:
     ours, other = authority().certificate, authority().certificate
     assert tokens.is_pinned(ours, [tokens.pin(other), tokens.pin(ours).upper()])
     assert not tokens.is_pinned(ours, [tokens.pin(other)])
@@ -148,7 +150,7 @@ def test_every_digest_is_a_pin(data: bytes) -> None:
 
 
 @given(st.text() | st.from_regex(r"(md5|sha256):[0-9a-f]{0,70}", fullmatch=True))
-def test_everything_else_is_not(text: str) -> None:
+def test_anything_but_a_sha256_digest_is_rejected_as_a_pin(text: str) -> None:
     if re.fullmatch(r"sha256:[0-9a-f]{64}", text.strip().lower()):
         return
     with pytest.raises(errors.UsageProblem):
@@ -159,14 +161,14 @@ KEYS = st.binary(min_size=32, max_size=32).map(bytes.hex)
 
 
 @given(st.binary(), KEYS)
-def test_sealed_bytes_come_back(data: bytes, key: str) -> None:
+def test_sealed_bytes_round_trip(data: bytes, key: str) -> None:
     box = sealed.seal(data, key)
     assert len(box) == 12 + len(data) + 16
     assert sealed.unseal(box, key.upper()) == data
 
 
 @given(st.binary(), KEYS, st.integers(min_value=0))
-def test_a_changed_bit_or_another_key_is_noticed(data: bytes, key: str, where: int) -> None:
+def test_a_changed_bit_or_a_wrong_key_is_detected(data: bytes, key: str, where: int) -> None:
     box = bytearray(sealed.seal(data, key))
     box[where % len(box)] ^= 1
     other = key[:-1] + ("0" if key[-1] != "0" else "1")
@@ -177,12 +179,12 @@ def test_a_changed_bit_or_another_key_is_noticed(data: bytes, key: str, where: i
 
 
 @pytest.mark.parametrize("size", [0, 5, 12, 27])
-def test_too_short_a_box_is_an_error(size: int) -> None:
+def test_a_truncated_ciphertext_is_an_error(size: int) -> None:
     with pytest.raises(errors.KubebootError, match="cannot be decrypted"):
         sealed.unseal(b"x" * size, sealed.new_key())
 
 
-def test_a_seal_is_never_made_twice_with_the_same_nonce() -> None:
+def test_sealing_never_reuses_a_nonce() -> None:
     key = sealed.new_key()
     assert len({sealed.seal(b"x", key)[:12] for _ in range(100)}) == 100
 
@@ -197,7 +199,7 @@ def test_certificate_keys() -> None:
     assert "confidence" not in caught.value.message
 
 
-def test_the_files_that_travel() -> None:
+def test_the_list_of_sealed_files() -> None:
     assert sealed.FILES["etcd-ca.key"] == "etcd/ca.key"
     assert len(sealed.FILES) == 8
 

@@ -1,4 +1,4 @@
-"""An adoption's stages, and the way back."""
+"""The stages of an adoption, and its rollback."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.fakes.api import FakeApi
 from tests.plans.test_upgrade import SPEC, node, whole
 
 
-def test_a_failure_puts_kubeconfigs_back_with_their_pods() -> None:
+def test_a_failure_restores_kubeconfigs_together_with_their_pods() -> None:
     plan = plans.AdoptedMachine(whole("control_plane"), node("control_plane"), SPEC).replace_pods()
     restored = {step.id for step in plan.steps if step.configures}
     assert restored >= {
@@ -26,12 +26,12 @@ def test_a_failure_puts_kubeconfigs_back_with_their_pods() -> None:
     }
 
 
-def test_a_failure_gives_the_former_kubelet_its_way_to_the_api_back() -> None:
+def test_a_failure_restores_the_previous_kubelet_with_its_kubeconfig() -> None:
     plan = plans.AdoptedMachine(whole("worker"), node("worker"), SPEC).replace_kubelet()
     assert {step.id for step in plan.steps if step.configures} >= {"kubelet/unit", "kubeconfig/kubelet"}
 
 
-def test_kubeadms_manifest_can_be_waited_for_after_that() -> None:
+def test_a_kubeadm_manifest_without_an_inputs_digest_is_accepted() -> None:
     assert restarts.manifest_inputs(b"metadata: {name: kube-scheduler}") is None
 
 
@@ -44,7 +44,7 @@ def test_kubeadms_manifest_can_be_waited_for_after_that() -> None:
         (("runtime/unit", "kubelet/unit"), ["adopt/containerd", "adopt/kubelet"]),
     ],
 )
-def test_the_way_back_restarts_only_what_was_replaced(
+def test_the_rollback_restarts_only_what_was_replaced(
     role: Role, changed: tuple[str, ...], restarted: list[str]
 ) -> None:
     undo_list = tuple((step, RemovePath(f"/etc/{step}")) for step in changed)
@@ -55,7 +55,7 @@ def test_the_way_back_restarts_only_what_was_replaced(
     assert order[-1] == "adopt/journal"
 
 
-def test_the_address_that_joining_machines_read_is_kept_for_the_way_back() -> None:
+def test_the_original_cluster_info_is_saved_for_the_rollback() -> None:
     meta = {"name": "cluster-info", "namespace": "kube-public"}
     data = {"kubeconfig": "server: https://192.0.2.11:6443", "jws-kubeconfig-abcdef": "by a controller"}
     api = FakeApi({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data})

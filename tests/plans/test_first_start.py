@@ -1,4 +1,4 @@
-"""A new cluster comes up in another order, and is the same cluster."""
+"""The first start of a cluster runs its steps in a different order, with the same result."""
 
 from __future__ import annotations
 
@@ -29,27 +29,27 @@ def plan(usual: Plan) -> Plan:
 
 
 @pytest.mark.parametrize("step", ["dns/configmap-coredns", "network/clusterrolebinding-flannel"])
-def test_what_is_only_stored_does_not_wait_until_the_api_server_is_ready(plan: Plan, step: str) -> None:
+def test_objects_that_are_only_stored_do_not_wait_for_api_server_readiness(plan: Plan, step: str) -> None:
     assert above(plan, step) & {first_start.SERVING, control_plane_pods.READY} == {first_start.SERVING}
 
 
 @pytest.mark.parametrize("step", ["dns/service-kube-dns", "proxy/daemonset-kube-proxy", "node/registered"])
-def test_everything_else_does(plan: Plan, step: str) -> None:
+def test_other_steps_wait_for_api_server_readiness(plan: Plan, step: str) -> None:
     assert control_plane_pods.READY in above(plan, step)
 
 
-def test_the_first_workloads_are_there_when_the_controllers_start(plan: Plan) -> None:
+def test_the_first_workloads_exist_when_the_controllers_start(plan: Plan) -> None:
     for step in ("proxy/daemonset-kube-proxy", "dns/deployment-coredns"):
         assert "control-plane/kube-controller-manager" not in above(plan, step)
     assert "network/pod-cidr" in above(plan, "network/daemonset-kube-flannel-ds")
 
 
-def test_their_pods_are_not_waited_for_without_a_controller_manager(plan: Plan) -> None:
+def test_waits_for_workload_pods_require_the_controller_manager(plan: Plan) -> None:
     for wait in ("proxy/ready", "dns/answers"):
         assert "control-plane/kube-controller-manager" in above(plan, wait)
 
 
-def test_units_that_can_wait_start_after_dns_even_if_it_fails(plan: Plan) -> None:
+def test_non_urgent_units_start_after_the_dns_check_even_if_it_fails(plan: Plan) -> None:
     for step in ("approver/service", "snapshots/timer"):
         assert (NODE.name, "dns/answers") in engine_plan.predecessors(plan)[NODE.name, step]
         assert "dns/answers" not in above(plan, step)

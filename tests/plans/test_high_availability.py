@@ -1,4 +1,4 @@
-"""The plans that change who is a control plane: their order, and what they do to the cluster's records."""
+"""The plans that add or remove a control plane: their order, and their effect on the cluster's records."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def joining(endpoint: str = "192.0.2.11:8443") -> Plan:
 
 
 def before(plan: Plan, step: str) -> set[str]:
-    """Everything that must be done before a step, near or far."""
+    """Return the ids of all direct and transitive predecessors of a step."""
     edges, found, ahead = (
         engine_plan.predecessors(plan),
         set(),
@@ -60,7 +60,7 @@ def before(plan: Plan, step: str) -> set[str]:
     return {name for _, name in found}
 
 
-def test_etcd_is_told_when_little_can_go_wrong_and_the_api_server_comes_last() -> None:
+def test_the_etcd_learner_is_added_after_the_preparation_and_before_the_api_server_starts() -> None:
     plan = joining()
     told = before(plan, "etcd/learner")
     assert {
@@ -78,8 +78,8 @@ def test_etcd_is_told_when_little_can_go_wrong_and_the_api_server_comes_last() -
     assert "etcd/serves" not in before(plan, "control-plane/kube-apiserver")
 
 
-def test_the_node_waits_for_its_pods_images_and_etcd_does_not() -> None:
-    """Its kubelet registers it as soon as haproxy is there to lead to the other API servers."""
+def test_the_node_waits_for_its_pod_images_but_etcd_does_not() -> None:
+    """The kubelet registers the Node as soon as haproxy can forward to the other API servers."""
     plan = joining()
     images = {"images/kube-proxy", "images/flannel", "images/coredns"}
     assert images <= before(plan, "load-balancer/manifest")
@@ -87,7 +87,7 @@ def test_the_node_waits_for_its_pods_images_and_etcd_does_not() -> None:
     assert "load-balancer/manifest" not in before(plan, "etcd/promoted")
 
 
-def test_a_further_control_plane_has_no_super_admin_and_makes_no_cluster_objects() -> None:
+def test_an_additional_control_plane_has_no_super_admin_and_creates_no_cluster_objects() -> None:
     steps = {step.id for step in joining().steps}
     assert "kubeconfig/admin" in steps and "kubeconfig/super-admin" not in steps
     made = {s for s in steps if s.split("/")[0] in ("cluster", "network", "proxy", "dns", "token")}
@@ -108,13 +108,13 @@ def test_administrators_do_not_depend_on_another_control_plane(endpoint: str, us
     assert join.control_plane_endpoint(spec, NODE, cluster) == used
 
 
-def test_nor_on_one_that_is_dead() -> None:
+def test_administrators_do_not_depend_on_an_unavailable_control_plane() -> None:
     spec, cluster = facts("192.0.2.19:8443")
     dead = dataclasses.replace(cluster, unavailable=frozenset({"192.0.2.19"}))
     assert join.control_plane_endpoint(spec, NODE, dead) == "192.0.2.12:8443"
 
 
-def test_a_dead_one_is_known_by_its_node() -> None:
+def test_an_unavailable_control_plane_is_identified_from_its_node() -> None:
     peers = [
         kube_cluster.NodeInfo(name, addresses=(f"192.0.2.1{number}",), control_plane=name.startswith("cp"))
         for number, name in enumerate(("cp-1", "cp-2", "worker-1"), 1)
@@ -123,7 +123,7 @@ def test_a_dead_one_is_known_by_its_node() -> None:
     assert kube_cluster.with_unavailable(cluster, peers).unavailable == {"192.0.2.11"}
 
 
-def test_its_haproxy_knows_every_control_plane_and_itself_once() -> None:
+def test_haproxy_lists_every_control_plane_once_including_the_new_one() -> None:
     spec, cluster = facts("192.0.2.11:8443")
     again = ClusterFacts(CA, spec, "", (*OTHERS, ("192.0.2.12", 6443)), "v1.37.3")
     for known in (cluster, again):
@@ -137,13 +137,13 @@ CP_2 = MachineIdentity("cp-2", addresses=("192.0.2.12",))
 LEAVE = leave.leave_steps("leave", leave.LeavingMachine("cp-2", CP_2, "192.0.2.11", CA))
 
 
-def test_nothing_is_taken_back_before_etcd_is_left() -> None:
+def test_reset_undoes_nothing_before_the_machine_has_left_etcd() -> None:
     requires = engine_plan.required_steps(leave.plan_reset("cp-2", reset_scope.ResetScope(UNDO), leave=LEAVE))
     ours = [n for n in requires if n[0] == "cp-2"]
     assert ours and all(("@cluster", "leave/etcd") in requires[n] for n in ours)
 
 
-def test_the_node_is_forgotten_once_the_api_bears_fewer_members() -> None:
+def test_the_node_is_deleted_once_the_api_responds_after_the_etcd_member_is_removed() -> None:
     def nobody() -> Api:
         raise errors.Unreachable("nobody answers")
 
@@ -154,7 +154,7 @@ def test_the_node_is_forgotten_once_the_api_bears_fewer_members() -> None:
     assert settled.unmet_reason(View(FakeHost(), FakeApi()), Values()) is None
 
 
-def test_by_force_it_is_tried_first_and_does_not_matter() -> None:
+def test_a_forced_reset_tries_to_leave_etcd_first_but_does_not_require_success() -> None:
     plan = leave.plan_reset("cp-2", reset_scope.ResetScope(UNDO), leave=LEAVE, force=True)
     requires, order = engine_plan.required_steps(plan), engine_plan.predecessors(plan)
     for n in requires:
@@ -163,7 +163,7 @@ def test_by_force_it_is_tried_first_and_does_not_matter() -> None:
             assert ("@cluster", "leave/etcd") in order[n]
 
 
-def test_a_worker_has_nothing_to_leave() -> None:
+def test_a_worker_reset_has_no_cluster_steps() -> None:
     assert all(step.on == "w-1" for step in leave.plan_reset("w-1", reset_scope.ResetScope(UNDO)).steps)
 
 
@@ -183,7 +183,7 @@ def moving(*gone: str) -> MoveEndpoint:
     )
 
 
-def test_the_endpoint_moves_with_all_its_records_when_its_machine_goes() -> None:
+def test_the_endpoint_is_moved_in_all_configmaps_when_its_machine_is_removed() -> None:
     found = api("192.0.2.11:8443")
     step, do = moving("192.0.2.11"), clusters.on(found)
     assert isinstance(step.check(do.view, Values()), Drift)
@@ -195,11 +195,11 @@ def test_the_endpoint_moves_with_all_its_records_when_its_machine_goes() -> None
 
 
 @pytest.mark.parametrize("endpoint", ["k8s.example.org:8443", "192.0.2.13:8443"])
-def test_an_endpoint_that_stays_is_left_alone(endpoint: str) -> None:
+def test_an_endpoint_that_is_not_the_removed_machine_is_left_alone(endpoint: str) -> None:
     assert moving("192.0.2.11").check(clusters.on(api(endpoint)).view, Values()) == Ok()
 
 
-def test_the_node_is_deleted_once() -> None:
+def test_deleting_the_node_is_idempotent() -> None:
     found = api("k8s.example.org:8443")
     step = DeleteNode(id="x/node", title="", on="@cluster", node="cp-1")
     assert isinstance(step.check(clusters.on(found).view, Values()), Drift)

@@ -1,4 +1,4 @@
-"""Nobody waits for minutes for what cannot come: a wait is after every step that it hangs on."""
+"""Every wait requires the steps that it depends on, so that no run waits minutes after one has failed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ POLICIES = "images/kube-network-policies"
 
 
 def above(plan: Plan, step: str) -> set[str]:
-    """The steps without whose success this one is not come to."""
+    """Return the ids of all steps that must succeed before `step` can run."""
     needs = engine_plan.required_steps(plan)
     found: set[StepKey] = set()
     ahead = [node for node in needs if node[1] == step]
@@ -39,14 +39,14 @@ def above(plan: Plan, step: str) -> set[str]:
         ("dns/answers", {"images/haproxy", "images/httpd", POLICIES}),
     ],
 )
-def test_a_wait_is_after_the_images_that_it_hangs_on(wait: str, without: set[str]) -> None:
+def test_a_wait_requires_the_images_that_it_depends_on(wait: str, without: set[str]) -> None:
     plan = init.plan(ClusterSpec(), NODE, FakeSource(), ())
     images = {step.id for step in plan.steps if step.id.startswith("images/")}
     assert images - above(plan, wait) == without
 
 
-def test_a_connection_lost_in_an_import_is_made_again_at_once() -> None:
-    """The waits are skipped with what they wait for, so that the run ends, and `up` goes on from there."""
+def test_a_connection_lost_during_an_image_import_skips_the_long_waits() -> None:
+    """The waits are skipped along with their prerequisites, so the run finishes and `up` can resume."""
     plan = init.plan(ClusterSpec(), NODE, FakeSource(), ())
     long = [step.id for step in plan.steps if step.settle is not None and step.settle.deadline > 60]
     hang = {"images/etcd", "images/kube-apiserver", "images/pause"}
@@ -54,6 +54,6 @@ def test_a_connection_lost_in_an_import_is_made_again_at_once() -> None:
 
 
 @pytest.mark.parametrize("wait", ["control-plane/rights", "control-plane/ready", "node/registered"])
-def test_the_api_is_used_only_by_whom_it_authorises(wait: str) -> None:
+def test_steps_that_use_the_api_require_the_super_admin_kubeconfig(wait: str) -> None:
     """admin.conf is authorised later, and a client keeps the first kubeconfig that it finds."""
     assert "kubeconfig/super-admin" in above(init.plan(ClusterSpec(), NODE, FakeSource(), ()), wait)

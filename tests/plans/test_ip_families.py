@@ -38,7 +38,7 @@ FAMILIES = {"IPv4": IPV4, "dual stack": DUAL_STACK, "IPv6": IPV6}
 
 
 def machine(spec: ClusterSpec, number: int, role: Role, **facts: Any) -> NodeSettings:
-    """A machine with an address of each family behind a hypervisor's NAT interface."""
+    """Return the settings of a machine with a hypervisor's NAT interface and an address of each family."""
     nics = (
         Nic("eth0", ("10.0.2.15/24",)),
         Nic("eth1", (f"192.168.56.{number}/24", f"fd00:56::{number}/64")),
@@ -105,7 +105,7 @@ def test_certificates_name_both_addresses_and_both_services() -> None:
     assert {"10.96.0.1", "fd00:96::1"} <= set(names["pki/apiserver"])
 
 
-def test_a_workers_addresses_are_on_record_for_its_serving_certificate() -> None:
+def test_a_workers_addresses_are_recorded_as_labels_for_its_serving_certificate() -> None:
     assert kubelet_config.address_labels(machine(DUAL_STACK, 21, "worker")) == (
         ("kubeboot.node-restriction.kubernetes.io/address", "192.168.56.21"),
         (
@@ -139,14 +139,14 @@ def test_firewalls_let_neighbour_discovery_through_where_there_is_ipv6() -> None
     assert {family for family, text in scripts.items() if "icmpv6" in text} == {"dual stack", "IPv6"}
 
 
-def test_the_virtual_ip_is_an_address_alone() -> None:
+def test_an_ipv6_virtual_ip_has_a_128_bit_prefix() -> None:
     balancer = LoadBalancer(virtual_ip=VirtualIp(address="fd00:56::100"))
     spec = IPV6.model_copy(update={"load_balancer": balancer})
     assert all_rules.check(spec) == []
     assert "fd00:56::100/128 dev eth1" in keepalived.config(spec, machine(spec, 11, "control_plane"))
 
 
-def test_router_advertisements_are_read_before_the_machine_forwards_packets() -> None:
+def test_router_advertisements_are_accepted_before_forwarding_is_enabled() -> None:
     node = machine(DUAL_STACK, 11, "control_plane", advertised_links=("eth1",))
     steps = {step.id: step for step in kernel.steps(DUAL_STACK, node)}
     forwarding = steps["kernel/sysctl-net.ipv6.conf.all.forwarding"]

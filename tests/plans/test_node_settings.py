@@ -25,7 +25,7 @@ def facts(**changes: object) -> Facts:
     return Facts(**(base | changes))  # type: ignore[arg-type]
 
 
-def test_the_default_route_s_source_is_the_address() -> None:
+def test_the_default_address_is_the_source_of_the_default_route() -> None:
     assert node_settings.default_address(facts()) == "192.168.56.10"
 
 
@@ -33,31 +33,31 @@ def test_the_machines_cpus_are_known_to_its_steps() -> None:
     assert node_settings.derive(ClusterSpec(), facts(cpus=12), "worker").cpus == 12
 
 
-def test_vagrant_s_nat_nic_is_passed_over_when_there_is_one_other() -> None:
+def test_the_vagrant_nat_nic_is_skipped_if_there_is_one_other_nic() -> None:
     classic = facts(nics=(NAT, LAN), default_nic="eth0", default_source="10.0.2.15")
     assert node_settings.default_address(classic) == "192.168.56.10"
 
 
-def test_a_nat_nic_alone_is_taken() -> None:
+def test_a_nat_nic_is_used_if_it_is_the_only_nic() -> None:
     assert (
         node_settings.default_address(facts(nics=(NAT,), default_nic="eth0", default_source="10.0.2.15"))
         == "10.0.2.15"
     )
 
 
-def test_docker_s_bridge_is_no_candidate() -> None:
+def test_the_docker_bridge_is_not_a_candidate() -> None:
     bridge = Nic("docker0", ("172.17.0.1/16",))
     classic = facts(nics=(NAT, bridge, LAN), default_nic="eth0", default_source="10.0.2.15")
     assert node_settings.default_address(classic) == "192.168.56.10"
 
 
-def test_an_address_of_the_cluster_s_own_ranges_is_no_candidate() -> None:
+def test_an_address_in_the_pod_or_service_range_is_not_a_candidate() -> None:
     leftover = (Nic("m0", ("10.96.3.1/24",)), Nic("m1", ("10.244.1.1/24", "fe80::1/64")))
     classic = facts(nics=(*leftover, NAT, LAN), default_nic="eth0", default_source="10.0.2.15")
     assert node_settings.derive(ClusterSpec(), classic, "control_plane").address == "192.168.56.10"
 
 
-def test_several_candidates_are_asked_about() -> None:
+def test_several_candidates_require_an_explicit_address() -> None:
     third = Nic("eth2", ("10.1.0.5/16",))
     with pytest.raises(errors.PreflightFailed) as caught:
         node_settings.default_address(
@@ -67,7 +67,7 @@ def test_several_candidates_are_asked_about() -> None:
     assert "--apiserver-advertise-address 192.168.56.10" in (caught.value.hint or "")
 
 
-def test_without_a_default_route_the_one_plain_address_is_taken() -> None:
+def test_without_a_default_route_the_only_candidate_address_is_used() -> None:
     assert (
         node_settings.default_address(facts(nics=(NAT, LAN), default_source="", default_nic=""))
         == "192.168.56.10"
@@ -77,7 +77,9 @@ def test_without_a_default_route_the_one_plain_address_is_taken() -> None:
 @pytest.mark.parametrize(
     ("nics", "hint"), [((), "ADDRESS"), ((NAT, LAN, Nic("eth2", ("10.1.0.5/16",))), "192.168.56.10")]
 )
-def test_no_default_route_and_no_one_address_is_a_finding(nics: tuple[Nic, ...], hint: str) -> None:
+def test_preflight_fails_without_a_default_route_and_a_single_candidate(
+    nics: tuple[Nic, ...], hint: str
+) -> None:
     with pytest.raises(errors.PreflightFailed, match="no default route") as caught:
         node_settings.default_address(facts(nics=nics, default_source="", default_nic=""))
     assert (caught.value.hint or "").endswith(hint)
@@ -89,7 +91,7 @@ def test_names_are_lower_cased(wanted: str, name: str) -> None:
 
 
 @pytest.mark.parametrize(("wanted", "better"), [("my_host", "my-host"), ("-x-", "x"), ("ü", "node-1")])
-def test_a_bad_name_is_refused_with_a_better_one(wanted: str, better: str) -> None:
+def test_an_invalid_name_is_rejected_with_a_suggestion(wanted: str, better: str) -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         node_settings.valid_node_name(wanted)
     assert caught.value.hint == f"set a valid name with --node-name {better}"
@@ -134,7 +136,7 @@ def test_the_pods_own_resolver_file_keeps_search_and_options() -> None:
 MIXED = Nic("eth0", ("192.0.2.11/24", "2001:db8::5/64"))
 
 
-def test_a_default_route_for_ipv6_alone_is_none_for_services_with_ipv4() -> None:
+def test_an_ipv6_only_default_route_does_not_count_for_ipv4_services() -> None:
     said = b"""hostname=a
 nic=2: eth0    inet 192.0.2.11/24 scope global eth0
 nic=2: eth0    inet6 2001:db8::5/64 scope global
@@ -152,7 +154,7 @@ end=1
     assert (other.address, other.has_default_route) == ("2001:db8::5", True)
 
 
-def test_a_control_plane_is_tainted_unless_it_is_alone() -> None:
+def test_a_control_plane_is_tainted_except_in_a_single_node_cluster() -> None:
     spec = ClusterSpec()
     assert node_settings.derive(spec, facts(), "control_plane").taints == (node_settings.CONTROL_PLANE_TAINT,)
     assert (
@@ -167,8 +169,8 @@ def test_the_interface_is_the_one_that_has_the_address() -> None:
     assert (found.address, found.interface) == ("10.0.2.15", "eth0")
 
 
-def test_services_are_reached_from_an_address_that_pods_can_answer() -> None:
-    """kube-proxy replaces that of a NAT interface only if it knows the pods' range."""
+def test_services_are_reached_from_an_address_that_pods_can_reply_to() -> None:
+    """kube-proxy masquerades the source address of a NAT interface only if it knows the pod CIDR."""
     facts = Facts(
         "cp-1",
         nics=(Nic("eth0", ("10.0.2.15/24",)), Nic("eth1", ("192.168.56.11/24",))),

@@ -1,4 +1,4 @@
-"""Plans for clusters with another pod network or without kube-proxy: all exist, and none installs either."""
+"""Every plan works with another pod network or without kube-proxy, and installs no disabled component."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SPECS = [
 
 
 @pytest.mark.parametrize("spec", SPECS, ids=lambda s: f"{s.networking.pod_network}-{s.load_balancer.mode}")
-def test_no_command_installs_what_the_cluster_has_from_others(spec: ClusterSpec) -> None:
+def test_no_command_installs_flannel_or_kube_proxy_if_disabled(spec: ClusterSpec) -> None:
     networking, made = spec.networking, plans(spec)
     node = machine(spec, 12, "control_plane")
     made = {**made, "upgrade": upgrade.plan_cluster_objects(made["up: control plane"])}

@@ -1,4 +1,4 @@
-"""Every step of a member belongs to a part, so that a staged run knows when to run it."""
+"""Every step of a cluster member belongs to a part, which determines when a staged run executes it."""
 
 from __future__ import annotations
 

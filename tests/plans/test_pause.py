@@ -1,4 +1,4 @@
-"""What a failed upgrade of a control plane puts back: never an etcd that its data would not let start."""
+"""The rollback of a failed control plane upgrade never restores an etcd that cannot start with its data."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ DATA = gzip.decompress((Path(__file__).parents[1] / "golden" / "etcd-snapshot.db
 
 
 def member(number: int) -> Member:
-    """That of the machine m-NUMBER."""
+    """Return the etcd member of the machine m-NUMBER."""
     return dataclasses.replace(fakes.member(number), name=f"m-{number}")
 
 
 @dataclasses.dataclass(frozen=True)
 class Never:
-    """The scheduler of the new version, with a configuration that it refuses."""
+    """A condition that is never met, like a new kube-scheduler that rejects its configuration."""
 
     deadline: float = 0.0
     sentence: str = "kube-scheduler to be ready"
@@ -56,7 +56,7 @@ class Never:
 
 
 def manifests() -> tuple[Step, Step]:
-    """The upgrade's own step for etcd's manifest, with the old image and with the new one."""
+    """Return the upgrade's step for the etcd manifest twice: with the old image and with the new image."""
     plan = plans.plan_machine(
         whole("control_plane"), node("control_plane"), "v1.37.3", 6443, restarts_pods=True
     )
@@ -68,7 +68,7 @@ def manifests() -> tuple[Step, Step]:
 
 
 def fail_after_etcd(etcd: FakeEtcd, database: bytes) -> tuple[str, str]:
-    """etcd's image when a later wait of the same machine has failed, and the error."""
+    """Make a later wait on the same machine fail. Return the resulting etcd image and the error message."""
     host = FakeHost("m-1")
     host.systemd.units["kubelet.service"] = Unit("kubelet.service", loaded=True, active="active")
     host.dirs["/var/lib/etcd/member"] = Dir()
@@ -95,38 +95,40 @@ def fail_after_etcd(etcd: FakeEtcd, database: bytes) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize("members", [1, 3])
-def test_an_etcd_whose_data_are_newer_stays(members: int) -> None:
-    """The last member has the new minor, so that the cluster's version rises: older ones end at once."""
+def test_etcd_is_not_rolled_back_if_its_data_has_a_newer_version(members: int) -> None:
+    """Upgrading the last member raises the cluster version, after which older versions exit at startup."""
     etcd = FakeEtcd(*map(member, range(1, members + 1)))
-    etcd.storage_version = "3.6.0"  # it follows some seconds later
+    etcd.storage_version = "3.6.0"  # the storage version follows a few seconds later
     image, message = fail_after_etcd(etcd, DATA)
     assert image == NEW
     assert message.endswith("; etcd stays at version 3.7.3, because 3.6.16 can no longer start with its data")
 
 
-def test_an_etcd_returns_while_another_member_is_older() -> None:
+def test_etcd_is_rolled_back_while_another_member_is_older() -> None:
     etcd = FakeEtcd(member(1), member(2), member(3))
     etcd.versions["m-3"] = "3.6.16"
     assert fail_after_etcd(etcd, DATA)[0] == OLD
 
 
 @pytest.mark.parametrize(("version", "image"), [("3.6.0", OLD), ("3.7.0", NEW)])
-def test_the_last_member_returns_if_it_never_counted(version: str, image: str) -> None:
+def test_the_last_member_is_rolled_back_only_if_it_never_raised_the_cluster_version(
+    version: str, image: str
+) -> None:
     etcd = FakeEtcd(member(1), member(2), member(3))
     etcd.down, etcd.storage_version = {"m-1"}, version
     assert fail_after_etcd(etcd, DATA)[0] == image
 
 
 @pytest.mark.parametrize(("version", "image"), [(b"3.6.0", OLD), (b"3.7.0", NEW)])
-def test_the_data_decide_where_no_member_answers(version: bytes, image: str) -> None:
-    """The only member: it never started, or it ran for a moment."""
+def test_the_data_version_decides_the_rollback_if_no_member_responds(version: bytes, image: str) -> None:
+    """The only member either never started or ran only briefly."""
     etcd = FakeEtcd(member(1))
     etcd.down = {"m-1"}
     database = DATA.replace(b"clusterVersion3.7.0", b"clusterVersion" + version)
     assert fail_after_etcd(etcd, database)[0] == image
 
 
-def test_an_etcd_whose_data_cannot_be_read_stays() -> None:
+def test_etcd_is_not_rolled_back_if_its_data_cannot_be_read() -> None:
     etcd = FakeEtcd(member(1))
     etcd.down = {"m-1"}
     image, message = fail_after_etcd(etcd, b"x" * 9000)

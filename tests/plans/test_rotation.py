@@ -1,4 +1,4 @@
-"""The parts of a change of a key: static pods are those of `up`, and restart after the files are there."""
+"""The stages of a key rotation: static pods match those of `up`, and restart after the files are written."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_a_controller_manager_gets_its_tokens_from_the_new_api_server(subject: s
     assert [step for step in order(made) if step in wanted] == wanted
 
 
-def test_the_front_proxys_authority_restarts_nothing() -> None:
+def test_switching_the_front_proxy_ca_restarts_nothing() -> None:
     use = PAIRS["front-proxy-ca"].use(new=True, both=True)
     made = plans.plan_use(whole("control_plane"), node("control_plane"), ClusterSpec(), "front-proxy-ca", use)
     assert order(made) == [plans.INSTALL, "pki/front-proxy-client"]

@@ -1,4 +1,4 @@
-"""The parts of a change of Kubernetes' authority and of etcd's are plans that can run."""
+"""Each stage of a rotation of the Kubernetes CA or the etcd CA is a runnable plan."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SPEC = ClusterSpec()
 
 
 @pytest.mark.parametrize("both", [True, False])
-def test_the_controller_manager_signs_with_one_certificate_after_the_files_are_there(both: bool) -> None:
+def test_the_controller_manager_signs_with_one_certificate_after_the_files_are_written(both: bool) -> None:
     use = PAIRS["ca"].use(new=True, both=both)
     made = rotation_ca.plan_accept(whole("control_plane"), node("control_plane"), SPEC, use, None)
     found = order(made)
@@ -41,7 +41,7 @@ def test_a_machine_gets_new_credentials_before_its_kubelet_starts(role: Role) ->
     assert administrators & {*found} == (administrators if role == "control_plane" else set())
 
 
-def test_the_api_server_is_away_while_etcd_restarts_with_another_authority() -> None:
+def test_the_api_server_is_stopped_while_etcd_restarts_with_another_ca() -> None:
     use = PAIRS["etcd-ca"].use(new=True, both=False)
     made = rotation_etcd.plan_accept(whole("control_plane"), node("control_plane"), SPEC, use)
     wanted = [
@@ -60,7 +60,7 @@ def test_the_api_server_is_away_while_etcd_restarts_with_another_authority() -> 
     assert [step for step in order(made) if step in wanted] == wanted
 
 
-def test_signing_with_another_authority_restarts_nothing() -> None:
+def test_signing_with_another_ca_restarts_nothing() -> None:
     use = PAIRS["etcd-ca"].use(new=True, both=True)
     made = rotation.plan_use(whole("control_plane"), node("control_plane"), SPEC, "etcd-ca", use)
     assert {step.impact.value for step in made.steps} == {"none"}

@@ -1,4 +1,4 @@
-"""The resolver: `null` removes a setting, and what is left out stays."""
+"""The settings resolver: `null` removes a setting, and an omitted setting is kept."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_every_setting_of_the_schema_has_a_value_for_the_generated_tests() -> No
 
 
 @every("name", sorted({*VALUES, *INCLUDED} - {"addons", "apiServer.verifyKubelets"}))
-def test_a_setting_stays_until_it_or_its_section_is_null(name: str) -> None:
+def test_a_setting_is_kept_until_it_or_its_section_is_null(name: str) -> None:
     stored = INCLUDED.get(name, name)
     changed = resolve({stored: VALUES[stored]}, {})
     assert changed.model_dump() != NEW.model_dump()
@@ -66,7 +66,7 @@ def test_null_removes_one_key_of_a_mapping() -> None:
     assert spec.kubelet == {**VALUES["kubelet"], "systemReserved": {"memory": "1Gi"}}
 
 
-def test_a_fixed_field_outlasts_its_section_and_cannot_be_removed() -> None:
+def test_an_immutable_field_survives_the_removal_of_its_section_and_cannot_be_removed() -> None:
     spec = existing_cluster.merge(NEW, read("apiServer: {bindPort: 9443}").spec)
     assert resolve({"apiServer": None}, spec=spec).api_server.bind_port == 9443
     with pytest.raises(errors.ConfigInvalid, match="it is 9443, not 6443"):

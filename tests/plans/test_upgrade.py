@@ -1,4 +1,4 @@
-"""An upgrade's stages: parts of the plans of `up`, which together are the whole."""
+"""The stages of an upgrade are subsets of the plans of `up`, and together cover those plans completely."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def stages(role: Role) -> dict[str, Plan]:
 
 
 @pytest.mark.parametrize("role", ["control_plane", "worker"])
-def test_all_stages_together_are_the_whole_plan(role: Role) -> None:
+def test_all_stages_together_cover_the_whole_plan(role: Role) -> None:
     done = {step.id for stage in stages(role).values() for step in stage.steps}
     assert {step.id for step in whole(role).steps} - done == set()
 
@@ -71,12 +71,12 @@ def test_etcd_is_replaced_last_or_with_a_kubelet_that_restarts_it() -> None:
     assert writes == ["other minor", "etcd"]
 
 
-def test_only_kubelets_wait_for_the_pods_to_move() -> None:
+def test_only_the_machine_stages_replace_the_kubelet_binary() -> None:
     touches = [name for name, stage in stages("control_plane").items() if "kubelet/binary" in ids(stage)]
     assert touches == ["machine", "other minor"]
 
 
-def test_the_api_server_is_away_while_etcd_restarts() -> None:
+def test_the_api_server_is_stopped_while_etcd_restarts() -> None:
     stage = stages("control_plane")["etcd"]
     order = [step_id for _, step_id in topological_order(predecessors(stage))]
     wanted = (
@@ -89,7 +89,7 @@ def test_the_api_server_is_away_while_etcd_restarts() -> None:
     assert sorted(wanted, key=order.index) == list(wanted)
 
 
-def test_another_member_leads_before_a_kubelet_restarts_etcd() -> None:
+def test_etcd_leadership_is_moved_before_a_kubelet_restarts_etcd() -> None:
     stage = stages("control_plane")["other minor"]
     order = [step_id for _, step_id in topological_order(predecessors(stage))]
     wanted = (
@@ -106,7 +106,7 @@ def test_another_member_leads_before_a_kubelet_restarts_etcd() -> None:
     }
 
 
-def test_static_pods_are_replaced_in_the_pause_for_the_kubelet() -> None:
+def test_static_pods_are_replaced_while_the_kubelet_is_stopped() -> None:
     stage = stages("control_plane")["other minor"]
     order = [step_id for _, step_id in topological_order(predecessors(stage))]
     for replaced in (MANIFEST, "control-plane/kube-scheduler"):
@@ -121,12 +121,12 @@ def test_static_pods_are_replaced_in_the_pause_for_the_kubelet() -> None:
         assert sorted(wanted, key=order.index) == list(wanted)
 
 
-def test_nothing_asks_etcd_while_its_only_member_is_away() -> None:
+def test_no_stage_queries_etcd_while_its_only_member_is_down() -> None:
     for name, stage in stages("control_plane").items():
         assert {"etcd/turn", "etcd/learner", "etcd/started", "etcd/serves"} & ids(stage) == set(), name
 
 
-def test_a_kubelet_that_ended_runs_again_whatever_failed() -> None:
+def test_a_stopped_kubelet_is_started_again_after_any_failure() -> None:
     steps = {step.id: step for step in stages("control_plane")["other minor"].steps}
     kubelet, api_server = steps["upgrade/kubelet"], steps["upgrade/api-server-resumed"]
     assert (kubelet.requires, kubelet.after) == (frozenset(), {"kubelet/service"})
@@ -140,13 +140,13 @@ def test_a_client_gets_its_kubeconfig_with_its_pod() -> None:
         assert ("control-plane/kube-scheduler" in stage) is ("kubeconfig/scheduler" in stage)
 
 
-def test_kubelets_find_somebody_who_approves_their_certificates() -> None:
-    """A cluster of an earlier kubeboot gets its approver before the first worker's turn."""
+def test_the_certificate_approver_is_installed_in_the_control_plane_stage() -> None:
+    """A cluster created by an earlier kubeboot gets its approver before the first worker is upgraded."""
     assert "approver/service" in ids(stages("control_plane")["control plane"])
 
 
-def test_a_stage_that_may_restart_haproxy_ends_when_that_is_back() -> None:
-    """admin.conf leads through it: kubectl must work as soon as the command has ended."""
+def test_a_stage_that_may_restart_haproxy_waits_until_haproxy_is_ready() -> None:
+    """admin.conf connects through haproxy, and kubectl must work as soon as the command finishes."""
     for name, stage in stages("control_plane").items():
         assert ("load-balancer/manifest" in ids(stage)) is ("load-balancer/ready" in ids(stage)), name
 

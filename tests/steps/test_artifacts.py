@@ -1,4 +1,4 @@
-"""The generic steps about what a source offers: binaries and images, of the right sum or none."""
+"""The generic steps that install a source's binaries and images, and only with the correct checksum."""
 
 from __future__ import annotations
 
@@ -40,18 +40,18 @@ BINARIES = {
 
 
 @pytest.mark.parametrize("case", BINARIES)
-def test_a_binary_converges_and_what_was_there_is_put_back(case: str) -> None:
+def test_a_binary_converges_and_undo_restores_the_previous_state(case: str) -> None:
     made, words = BINARIES[case]
     assert converges(binary(FakeSource()), made()).summary == words
 
 
-def test_a_binary_with_the_right_sum_is_not_asked_for() -> None:
+def test_a_binary_with_the_correct_checksum_is_not_fetched() -> None:
     source = FakeSource()
     assert check(binary(source), with_binary(b"kubectl 1.0 ")) == Ok()
     assert source.asked == []
 
 
-def test_bytes_with_the_wrong_sum_never_arrive() -> None:
+def test_a_binary_with_the_wrong_checksum_is_never_installed() -> None:
     good, bad = FakeSource(), FakeSource("tampered")
     host = with_binary(b"old")
     with pytest.raises(CommandFailed):
@@ -80,11 +80,11 @@ def with_containerd() -> FakeHost:
     return host
 
 
-def test_images_cannot_be_known_before_containerd_runs() -> None:
+def test_the_image_check_is_deferred_until_containerd_runs() -> None:
     assert check(image(FakeSource()), FakeHost()) == Later("containerd")
 
 
-def test_one_look_is_enough_for_images_that_are_there_and_right() -> None:
+def test_one_image_listing_is_enough_for_images_that_are_already_correct() -> None:
     host, look = with_containerd(), artifacts.ListImages(id="l", title="Look", on="cp-1")
     wanted = image(FakeSource())
     wanted.apply(target(host), Values())
@@ -96,14 +96,16 @@ def test_one_look_is_enough_for_images_that_are_there_and_right() -> None:
     assert isinstance(wanted.check(View(host, NoApi()), vals), Drift)
 
 
-def test_an_image_converges_and_goes_again() -> None:
+def test_an_image_converges_and_undo_removes_it() -> None:
     assert converges(image(FakeSource()), with_containerd()).summary == "import registry.k8s.io/pause:1.0"
 
 
 @pytest.mark.parametrize(
     ("digest", "pinned", "words"), [("sha256:0", True, "replace"), ("", False, "pin"), ("", True, None)]
 )
-def test_an_image_by_that_name_is_looked_at_closely(digest: str, pinned: bool, words: str | None) -> None:
+def test_an_existing_image_is_checked_for_its_digest_and_pin(
+    digest: str, pinned: bool, words: str | None
+) -> None:
     source, host = FakeSource(), with_containerd()
     wanted = source.catalog().image("pause")
     host.image_table[wanted.name] = Image(wanted.name, digest or wanted.digest, pinned)
@@ -113,13 +115,13 @@ def test_an_image_by_that_name_is_looked_at_closely(digest: str, pinned: bool, w
     assert host.image_table[wanted.name] == Image(wanted.name, wanted.digest, True)
 
 
-def test_a_pinned_image_satisfies_who_does_not_ask_for_it() -> None:
+def test_a_pinned_image_satisfies_a_step_that_does_not_require_pinning() -> None:
     source, host = FakeSource(), with_containerd()
     image(source).apply(target(host), Values())
     assert check(image(source, pinned=False), host) == Ok()
 
 
-def test_an_image_that_is_there_is_pinned_without_sending_it_again() -> None:
+def test_an_existing_image_is_pinned_without_being_sent_again() -> None:
     source, host = FakeSource(), with_containerd()
     wanted = source.catalog().image("pause")
     host.image_table[wanted.name] = Image(wanted.name, wanted.digest, pinned=False)
@@ -127,7 +129,7 @@ def test_an_image_that_is_there_is_pinned_without_sending_it_again() -> None:
     assert check(image(source), host) == Ok() and [change.op for change in host.changes] == ["pin_image"]
 
 
-def test_a_damaged_image_is_unpacked_again_and_the_kubelet_does_not_wait_to_try_it() -> None:
+def test_a_damaged_image_is_unpacked_again_and_the_kubelet_is_restarted_to_retry_at_once() -> None:
     host, step = with_containerd(), artifacts.unpack_step("cp-1")
     host.files["/etc/systemd/system/kubelet.service"] = File(b"[Service]\n")
     host.systemd.start("kubelet.service")
@@ -141,7 +143,7 @@ def test_a_damaged_image_is_unpacked_again_and_the_kubelet_does_not_wait_to_try_
     assert check(step, host) == Ok()
 
 
-def test_a_repair_that_ended_before_the_kubelet_s_restart_makes_it_next_time() -> None:
+def test_a_repair_interrupted_before_the_kubelet_restart_restarts_it_in_the_next_run() -> None:
     host, step = with_containerd(), artifacts.unpack_step("cp-1")
     host.files["/etc/systemd/system/kubelet.service"] = File(b"[Service]\n")
     host.systemd.start("kubelet.service")
@@ -163,9 +165,9 @@ def besides_the_mark(host: FakeHost) -> list[tuple[str, str]]:
 @pytest.mark.parametrize(("manifests", "running", "ended"), [
     (("etcd",), ("kube-apiserver",), True),
     (("etcd",), ("kube-apiserver", "etcd"), False),
-    ((), ("kube-apiserver",), False),  # etcd runs on machines of its own
+    ((), ("kube-apiserver",), False),  # etcd runs on dedicated machines
 ])  # fmt: skip
-def test_an_api_server_that_waits_for_etcd_ends_before_the_kubelet_starts(
+def test_an_api_server_that_waits_for_etcd_is_killed_before_the_kubelet_restarts(
     manifests: tuple[str, ...], running: tuple[str, ...], ended: bool
 ) -> None:
     host, step = with_containerd(), artifacts.unpack_step("cp-1")

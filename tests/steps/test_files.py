@@ -1,4 +1,4 @@
-"""The generic steps about files: whatever was there, they converge, show it, and put it back."""
+"""The generic file steps converge from any initial state, show the difference, and can be undone."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ FILES = {
 
 
 @pytest.mark.parametrize("case", FILES)
-def test_a_file_converges_and_is_put_back(case: str) -> None:
+def test_a_file_converges_and_undo_restores_the_previous_state(case: str) -> None:
     made, change, words = FILES[case]
     found = converges(file(), made())
     assert found.change == change
@@ -80,7 +80,7 @@ def test_any_bytes_replace_any_bytes(old: bytes, new: bytes, mode: int) -> None:
     assert host.files["/etc/k/f.yaml"] == File(new, mode)
 
 
-def test_a_file_as_it_should_be_is_left_alone() -> None:
+def test_an_up_to_date_file_is_left_alone() -> None:
     host = with_file()
     assert check(file(), host) == Ok()
     assert host.changes == []
@@ -92,13 +92,13 @@ def test_a_files_diff_is_unified() -> None:
     assert found.diff == ("--- /etc/k/f.yaml\n+++ /etc/k/f.yaml\n@@ -1,2 +1,2 @@\n a: 1\n-b: 3\n+b: 2\n")
 
 
-def test_a_new_file_is_shown_whole() -> None:
+def test_a_new_file_is_shown_in_full() -> None:
     found = check(file(), FakeHost())
     assert isinstance(found, Drift)
     assert found.diff == "--- /dev/null\n+++ /etc/k/f.yaml\n@@ -0,0 +1,2 @@\n+a: 1\n+b: 2\n"
 
 
-def test_bytes_that_are_no_text_have_no_diff() -> None:
+def test_binary_content_has_no_diff() -> None:
     found = check(file(data=b"\xff\xfe"), with_file())
     assert isinstance(found, Drift)
     assert found.diff is None
@@ -111,28 +111,28 @@ def test_a_secret_is_shown_nowhere() -> None:
     assert "hunter" not in f"{step!r} {found!r}"
 
 
-def test_a_directory_in_the_way_blocks() -> None:
+def test_a_directory_at_a_files_path_blocks_the_step() -> None:
     assert isinstance(check(file(path="/etc"), FakeHost()), Blocked)
 
 
-def test_a_file_in_a_directorys_way_blocks() -> None:
+def test_a_file_at_a_directorys_path_blocks_the_step() -> None:
     found = check(directory(path="/etc/hostname"), FakeHost())
     assert isinstance(found, Blocked)
     assert found.hint
 
 
 @pytest.mark.parametrize("tree", [False, True])
-def test_a_directory_is_made_with_what_is_above_it_and_goes_again(tree: bool) -> None:
+def test_a_directory_is_created_with_its_parents_and_undo_removes_them(tree: bool) -> None:
     converges(directory(mode=0o700, owns_content=tree), FakeHost())
 
 
-def test_a_directorys_mode_is_put_back() -> None:
+def test_a_directorys_mode_and_owner_are_corrected_and_undo_restores_them() -> None:
     host = FakeHost()
     host.dirs |= {"/srv": Dir(), "/srv/a": Dir(), "/srv/a/d": Dir(0o755, "1:1")}
     assert converges(directory(mode=0o700), host).summary == "/srv/a/d/: mode 0755 → 0700, owner 1:1 → 0:0"
 
 
-def test_a_directory_that_was_moved_elsewhere_and_linked_is_as_good() -> None:
+def test_a_symlink_to_a_relocated_directory_is_accepted() -> None:
     host = FakeHost()
     host.dirs |= {"/data": Dir(), "/data/etcd": Dir(0o700)}
     host.symlinks["/var/lib/etcd"] = "/data/etcd"
@@ -145,7 +145,7 @@ def test_a_directory_that_was_moved_elsewhere_and_linked_is_as_good() -> None:
     assert host.symlinks["/var/lib/etcd"] == "/data/etcd"
 
 
-def test_a_tree_goes_with_what_came_into_it_later() -> None:
+def test_undo_of_an_owned_directory_removes_content_that_was_added_later() -> None:
     host = FakeHost()
     step = directory(path="/var/lib/d", owns_content=True)
     assert RemoveTree("/var/lib/d") in step.undo(view(host))
@@ -153,7 +153,7 @@ def test_a_tree_goes_with_what_came_into_it_later() -> None:
     assert EmptyTree("/var/lib/d") in step.undo(view(host))
 
 
-def test_a_directory_of_ours_stays_when_somebody_else_uses_it() -> None:
+def test_undo_keeps_a_created_directory_that_contains_foreign_files() -> None:
     host = FakeHost()
     before = host.snapshot()
     changes = file().undo(view(host))
@@ -168,7 +168,7 @@ def test_a_directory_of_ours_stays_when_somebody_else_uses_it() -> None:
 
 
 @pytest.mark.parametrize("after", [False, True])
-def test_killed_while_writing_the_next_run_finishes(after: bool) -> None:
+def test_the_next_run_finishes_an_interrupted_write(after: bool) -> None:
     host = FakeHost()
     target = Target(host, NoApi())
     journal = Journal(host)
@@ -182,12 +182,12 @@ def test_killed_while_writing_the_next_run_finishes(after: bool) -> None:
     assert check(file(), host) == Ok()
 
 
-def test_a_digest_knows_where_one_part_ends() -> None:
+def test_a_digest_depends_on_the_boundaries_between_its_parts() -> None:
     assert files.digest("ab", "c") != files.digest("a", "bc")
     assert files.digest("ab") == files.digest(b"ab") != files.digest("ab", "")
 
 
-def test_what_was_in_memory_before_a_boot_is_not_missed_after_it() -> None:
+def test_a_directory_under_run_that_is_missing_after_a_reboot_is_not_drift() -> None:
     for path, found in (("/run/netns", Ok()), ("/var/lib/cni", Drift("create /var/lib/cni"))):
         host = FakeHost()
         target = Target(host, NoApi())

@@ -1,4 +1,4 @@
-"""The generic steps about a machine's kernel, and about waiting for it."""
+"""The generic steps for kernel modules and sysctls, and the step that waits for a condition."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_module_is_loaded_once() -> None:
     assert host.modules == {"br_netfilter"}
 
 
-def test_a_missing_module_says_what_to_do() -> None:
+def test_a_missing_module_is_reported_with_a_hint() -> None:
     host = boot(FakeHost(), ROCKY)
     host.missing_modules.add("br_netfilter")
     with pytest.raises(CommandFailed) as failed:
@@ -49,7 +49,7 @@ def sysctl(value: str = "10", **more: object) -> kernel.EnsureSysctl:
 
 
 class ReadOnly(FakeHost):
-    """A container: /proc/sys shows the key, and no write bit."""
+    """A host in a container, where the key exists in /proc/sys but is read-only."""
 
     def stat(self, path: str) -> Stat | None:
         if path == "/proc/sys/kernel/a":
@@ -79,7 +79,7 @@ SYSCTLS: tuple[tuple[str | None, dict[str, object], type[FakeHost], type | Check
 
 
 @pytest.mark.parametrize(("present", "fields", "kind", "wanted"), SYSCTLS)
-def test_a_setting_is_judged(
+def test_the_sysctl_check_returns_the_expected_result(
     present: str | None, fields: dict[str, object], kind: type[FakeHost], wanted: type | Check
 ) -> None:
     host = kind()
@@ -91,7 +91,7 @@ def test_a_setting_is_judged(
     assert host.changes == []
 
 
-def test_a_setting_converges_and_is_put_back() -> None:
+def test_a_sysctl_converges_and_undo_restores_it() -> None:
     host = FakeHost()
     host.sysctls["kernel.a"] = "5"
     assert converges(sysctl(), host) == DRIFT
@@ -102,7 +102,7 @@ def test_a_setting_converges_and_is_put_back() -> None:
 
 @dataclasses.dataclass
 class Third:
-    """Holds at the third look; with `error`, raises before that."""
+    """A condition that is met at the third poll. If `error` is set, the first poll raises it."""
 
     error: errors.KubebootError | None = None
     looks: int = 0
@@ -127,14 +127,14 @@ def wait(condition: Third, needs: frozenset[Key[str]] = frozenset()) -> waits.Aw
 
 
 class Nowhere:
-    """A journal that must not hear of anything to undo."""
+    """A journal that asserts that there is nothing to undo."""
 
     def record_undo(self, step: str, changes: tuple[object, ...]) -> None:
         assert changes == ()
 
 
 class NoWaiting:
-    """The stop event of a run, without its pauses."""
+    """A run's stop event whose waits return immediately."""
 
     def wait(self, seconds: float) -> bool:
         return False
@@ -143,7 +143,7 @@ class NoWaiting:
         return False
 
 
-def test_waiting_ends_when_the_condition_holds() -> None:
+def test_a_wait_finishes_when_the_condition_is_met() -> None:
     condition, host = Third(), FakeHost()
     run = RunContext(Values(), lambda event: None, NoWaiting())  # type: ignore[arg-type]
     found = execute_step(wait(condition), target(host), Nowhere(), run)
@@ -154,19 +154,19 @@ def test_waiting_ends_when_the_condition_holds() -> None:
 
 @dataclasses.dataclass
 class OnlyThird(Third):
-    """A busy machine: it holds at the third look, and not at the fourth."""
+    """A condition on a busy machine, which is met at the third poll but not at the fourth."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         return super().unmet_reason(view, values) if self.looks < 3 else "it is busy again"
 
 
-def test_a_condition_that_held_is_not_asked_again_at_once() -> None:
+def test_a_condition_that_was_met_is_not_checked_again_immediately() -> None:
     run = RunContext(Values(), lambda event: None, NoWaiting())  # type: ignore[arg-type]
     found = execute_step(wait(OnlyThird()), target(FakeHost()), Nowhere(), run)
     assert found == Drift("wait for the third look", "create")
 
 
-def test_a_dry_run_does_not_ask_for_what_cannot_be_there_yet() -> None:
+def test_a_dry_run_reports_a_pending_wait_if_the_api_or_an_input_is_not_available_yet() -> None:
     unreachable = wait(Third(ApiUnavailable("no API")))
     assert check(unreachable, FakeHost()) == Drift("wait for the third look", "create")
     unknown = Third()
@@ -174,6 +174,6 @@ def test_a_dry_run_does_not_ask_for_what_cannot_be_there_yet() -> None:
     assert unknown.looks == 0
 
 
-def test_an_error_that_is_no_absence_is_not_hidden() -> None:
+def test_an_error_other_than_unavailability_is_raised() -> None:
     with pytest.raises(CommandFailed):
         check(wait(Third(CommandFailed("ip: bad argument"))), FakeHost())

@@ -1,4 +1,4 @@
-"""EnsureObject: create, change, leave alone; and what it shows of itself."""
+"""EnsureObject: creating, changing or leaving an object alone, and the summary and diff that it shows."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ def on(api: FakeApi) -> Target:
     return Target(FakeHost(), api)
 
 
-def test_it_converges_and_a_second_run_writes_nothing() -> None:
+def test_an_object_converges_and_a_second_run_writes_nothing() -> None:
     api = FakeApi()
     found = converges(objects.ensure_object(config_map(a="1")), FakeHost(), api=api)
     assert (found.summary, found.change) == ("create ConfigMap kube-system/motd", "create")
     assert found.diff is not None and "+  a: '1'" in found.diff
 
 
-def test_its_id_and_place() -> None:
+def test_the_step_has_the_expected_id_target_and_requirements() -> None:
     step = objects.ensure_object(config_map(), "proxy", ("control-plane/ready",))
     assert (step.id, step.on, step.requires) == ("proxy/configmap-motd", CLUSTER, {"control-plane/ready"})
 
 
-def test_a_change_shows_what_and_how() -> None:
+def test_a_change_shows_the_changed_fields_and_a_diff() -> None:
     api = FakeApi(config_map(a="1"))
     found = objects.ensure_object(config_map(a="2")).check(on(api).view, NONE)
     assert isinstance(found, Drift)
@@ -57,14 +57,14 @@ def test_a_change_shows_what_and_how() -> None:
     assert api.changes == []
 
 
-def test_what_others_own_is_left_alone() -> None:
+def test_fields_owned_by_others_are_left_alone() -> None:
     live = config_map(a="1", theirs="2")
     live["metadata"] |= {"labels": {"x": "y"}, "managedFields": [{}], "generation": 3}
     api = FakeApi({**live, "status": {"seen": True}})
     assert objects.ensure_object(config_map(a="1")).check(on(api).view, NONE) == Ok()
 
 
-def test_it_names_what_somebody_has_edited_and_a_change_replaces() -> None:
+def test_manually_edited_fields_that_a_change_overwrites_are_named() -> None:
     live = config_map(a="1", b="1")
     fields = {"f:data": {"f:a": {}}}
     live["metadata"]["managedFields"] = [{"manager": "kubectl-edit", "fieldsV1": fields}]
@@ -74,7 +74,7 @@ def test_it_names_what_somebody_has_edited_and_a_change_replaces() -> None:
     assert found.objects and edited_fields.describe(*found.objects) == "data.a, set by kubectl-edit"
 
 
-def test_a_status_counts_where_it_is_asked_for() -> None:
+def test_status_is_compared_if_the_desired_object_has_one() -> None:
     wanted = {**config_map(), "status": {"phase": "b"}}
     api = FakeApi({**config_map(), "status": {"phase": "a"}})
     assert isinstance(objects.ensure_object(wanted).check(on(api).view, NONE), Drift)
@@ -96,7 +96,7 @@ def test_a_step_may_declare_its_object_secret() -> None:
 
 
 @pytest.mark.parametrize("api", [NoApi(), FakeApi()])
-def test_without_an_api_it_is_for_later(api: Any) -> None:
+def test_the_check_is_deferred_while_the_api_is_unavailable(api: Any) -> None:
     if isinstance(api, FakeApi):
         api.unavailable = "connection refused"
     assert objects.ensure_object(config_map()).check(Target(FakeHost(), api).view, NONE) == Later(
@@ -105,13 +105,13 @@ def test_without_an_api_it_is_for_later(api: Any) -> None:
 
 
 class Refusing(FakeApi):
-    """Answers, but not to these credentials."""
+    """A fake API that responds but denies access."""
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
         raise ApiAccessDenied("not to you", status=403)
 
 
-def test_a_refusal_is_not_taken_for_an_api_that_is_not_there_yet() -> None:
+def test_access_denied_is_not_mistaken_for_an_unavailable_api() -> None:
     with pytest.raises(ApiAccessDenied):
         objects.ensure_object(config_map()).check(on(Refusing()).view, NONE)
 
@@ -140,7 +140,7 @@ def test_differences_are_named_exactly_when_there_are_any(has: dict[str, Any], w
 
 
 @given(FIELDS, FIELDS)
-def test_once_applied_any_object_is_ok_for_ever(before: dict[str, Any], fields: dict[str, Any]) -> None:
+def test_any_object_passes_its_check_once_applied(before: dict[str, Any], fields: dict[str, Any]) -> None:
     obj = {**copy.deepcopy(fields), **{k: v for k, v in config_map().items() if k != "data"}}
     api = FakeApi({**copy.deepcopy(before), **obj})
     step = objects.ensure_object(obj)
@@ -148,9 +148,9 @@ def test_once_applied_any_object_is_ok_for_ever(before: dict[str, Any], fields: 
     assert step.check(on(api).view, NONE) == Ok()
 
 
-def test_what_a_controller_writes_between_two_looks_is_no_drift() -> None:
+def test_a_controllers_write_between_two_reads_is_not_drift() -> None:
     class Racing(FakeApi):
-        """The deployment controller notes a revision just after the object was read, once."""
+        """Simulates the Deployment controller adding a revision annotation just after the first read."""
 
         raced = False
 

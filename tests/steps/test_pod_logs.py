@@ -1,4 +1,4 @@
-"""A static pod that crashes is told from one that ended several times in its life."""
+"""A crash-looping static pod is distinguished from one that has exited several times over its lifetime."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ STARTED = "2026-12-21T18:58:10.157409001Z stderr F I1221 server.go:1] started\n"
 
 @pytest.mark.parametrize(("logs", "crashes"), [
     ({"2.log": REFUSED, "3.log": REFUSED}, True),
-    ({"1.log": REFUSED, "2.log": REFUSED}, False),  # it may be the first time that it has to wait
+    ({"1.log": REFUSED, "2.log": REFUSED}, False),  # this may be its first back-off
     ({"2.log": LOST, "3.log": STARTED}, False),
     ({"8.log": STARTED, "9.log": LOST}, False),
 ])  # fmt: skip
-def test_only_a_component_that_ends_soon_after_its_starts_crashes(
+def test_only_a_component_that_repeatedly_exits_soon_after_starting_is_crash_looping(
     logs: dict[str, str], crashes: bool
 ) -> None:
     host = FakeHost("cp-1")
@@ -35,7 +35,7 @@ def test_only_a_component_that_ends_soon_after_its_starts_crashes(
     assert (error is not None) is crashes
 
 
-def test_a_new_pod_does_not_answer_for_the_one_before() -> None:
+def test_crashes_of_a_previous_pod_do_not_count_against_the_new_pod() -> None:
     host = FakeHost("cp-1")
     for path, text in ((f"{LOGS}/4.log", REFUSED), (f"{LOGS.replace('cp-1_1', 'cp-1_0')}/0.log", STARTED)):
         host.mkdir(path.rpartition("/")[0])

@@ -1,4 +1,4 @@
-"""A Service whose address was left behind by a request that was cut."""
+"""A Service whose IPAddress object was left behind by an interrupted request."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def address(name: str = "kube-dns") -> dict[str, Any]:
 
 
 class Allocating(FakeApi):
-    """Gives an address to one Service."""
+    """A fake API that rejects a Service whose cluster IP is already allocated."""
 
     def apply(self, obj: Object) -> Object:
         if self.get(*objects.IP_ADDRESS, IP) is not None:
@@ -44,12 +44,15 @@ class Allocating(FakeApi):
         return super().apply(obj)
 
 
-def test_it_is_made() -> None:
+def test_a_service_is_created() -> None:
     converges(objects.ensure_service(SERVICE, "dns"), FakeHost(), api=FakeApi())
 
 
-def test_its_own_address_without_it_is_taken_back() -> None:
-    """kill -9 while the API server makes it: the rerun comes before that notices, a minute later."""
+def test_the_services_own_orphaned_ip_address_is_reclaimed() -> None:
+    """A kill -9 interrupts the Service's creation, and the API server notices only a minute later.
+
+    The rerun starts before that.
+    """
     api, step = Allocating(address()), objects.ensure_service(SERVICE, "dns")
     do = Target(FakeHost(), api)
     step.apply(do, Values())
@@ -58,7 +61,7 @@ def test_its_own_address_without_it_is_taken_back() -> None:
 
 
 @pytest.mark.parametrize("there", [(address("another"),), (address(), SERVICE), ()])
-def test_anything_else_that_is_wrong_with_it_is_told(there: tuple[Object, ...]) -> None:
+def test_other_errors_are_raised_and_nothing_is_deleted(there: tuple[Object, ...]) -> None:
     api = Allocating(*there)
     if not there:
         api.fail_at("Service kube-system/kube-dns", ApiError("spec.ports: Required value", status=422))

@@ -1,4 +1,4 @@
-"""The generic steps about units: started once, restarted for other inputs alone, put back."""
+"""The generic systemd unit steps: start once, restart only if the inputs change, and undo."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def with_unit(digest: str | None = "one", running: bool = False) -> FakeHost:
     return host
 
 
-def test_a_first_start_disturbs_nobody() -> None:
+def test_a_first_start_is_reported_as_a_creation_not_a_restart() -> None:
     assert converges(unit(), with_unit()) == Drift("start x.service", "create")
     assert unit().impact is Impact.RESTART
 
@@ -64,8 +64,8 @@ def test_an_enabled_unit_starts_without_another_reload() -> None:
     assert [change.op for change in host.changes] == ["start"]
 
 
-def test_a_unit_that_was_stopped_is_read_again() -> None:
-    """systemd does not call it stale for a new directory of drop-ins."""
+def test_systemd_is_reloaded_before_a_stopped_unit_is_started() -> None:
+    """systemd does not report NeedDaemonReload for a new drop-in directory."""
     host = with_unit()
     unit().apply(target(host), Values())
     host.stop("x.service")
@@ -74,7 +74,7 @@ def test_a_unit_that_was_stopped_is_read_again() -> None:
     assert [change.op for change in host.changes] == ["daemon_reload", "start"]
 
 
-def test_a_unit_whose_files_changed_after_systemd_read_them_is_read_again() -> None:
+def test_a_unit_whose_files_changed_after_systemd_loaded_them_is_reloaded() -> None:
     host = with_unit()
     host.enable("x.service")
     host.files[DROP_IN] = File(f"[Service]\nEnvironment={units.INPUTS_VARIABLE}=two\n".encode())
@@ -82,13 +82,13 @@ def test_a_unit_whose_files_changed_after_systemd_read_them_is_read_again() -> N
     assert host.unit("x.service").environment[units.INPUTS_VARIABLE] == "two"
 
 
-def test_a_unit_that_runs_from_the_same_inputs_is_left_alone() -> None:
+def test_a_running_unit_with_unchanged_inputs_is_left_alone() -> None:
     host = with_unit(running=True)
     assert check(unit(), host) == Ok()
     assert host.changes == []
 
 
-def test_other_inputs_restart_it_once() -> None:
+def test_changed_inputs_restart_the_unit_once() -> None:
     host = with_unit(running=True)
     before = host.unit("x.service").pid
     host.files[DROP_IN] = File(f"[Service]\nEnvironment={units.INPUTS_VARIABLE}=two\n".encode())
@@ -103,7 +103,7 @@ def test_other_inputs_restart_it_once() -> None:
     assert host.unit("x.service").pid == after
 
 
-def test_a_foreign_process_of_that_name_is_restarted() -> None:
+def test_a_unit_that_was_not_started_by_kubeboot_is_restarted() -> None:
     host = with_unit(digest=None, running=True)
     host.files[DROP_IN] = File(f"[Service]\nEnvironment={units.INPUTS_VARIABLE}=one\n".encode())
     assert isinstance(check(unit(), host), Drift)
@@ -121,7 +121,7 @@ def test_enabling_alone_restarts_nothing() -> None:
 
 
 @pytest.mark.parametrize("state", ["activating", "failed", "deactivating"])
-def test_a_unit_that_hangs_between_states_is_restarted(state: str) -> None:
+def test_an_activating_deactivating_or_failed_unit_is_restarted(state: str) -> None:
     host = with_unit(running=True)
     host.systemd.units["x.service"] = dataclasses.replace(host.unit("x.service"), active=state)
     assert check(unit(), host) == Drift("start x.service", "create")
@@ -130,7 +130,7 @@ def test_a_unit_that_hangs_between_states_is_restarted(state: str) -> None:
     assert ("restart", "x.service") in host.changes
 
 
-def test_a_unit_that_cannot_start_shows_its_last_words() -> None:
+def test_a_unit_that_cannot_start_shows_its_last_log_lines() -> None:
     host = with_unit()
     host.systemd.broken["x.service"] = "exit-code"
     host.journals["x.service"] = ["reading config", "bad key on line 3"]
@@ -140,7 +140,7 @@ def test_a_unit_that_cannot_start_shows_its_last_words() -> None:
     assert failed.value.hint
 
 
-def test_a_foreign_unit_runs_again_when_ours_is_gone() -> None:
+def test_undo_restores_and_starts_the_distributions_own_unit() -> None:
     host = FakeHost()
     host.files["/usr/lib/systemd/system/x.service"] = File(b"[Service]\nEnvironment=OWNER=distro\n")
     host.systemd.start("x.service")
@@ -160,5 +160,5 @@ def test_a_foreign_unit_runs_again_when_ours_is_gone() -> None:
     assert UNIT_PATH not in host.files
 
 
-def test_a_unit_file_of_a_unit_that_never_ran_just_goes() -> None:
+def test_undo_removes_the_file_of_a_unit_that_never_ran() -> None:
     converges(unit_file(), FakeHost())

@@ -1,4 +1,4 @@
-"""What is waited for in the API."""
+"""Wait conditions on Kubernetes API objects."""
 
 from __future__ import annotations
 
@@ -54,7 +54,9 @@ def a_pod(node: str, ready: str = "True") -> dict[str, Any]:
         ),
     ],
 )
-def test_conditions_hold_when_they_should(condition: Any, before: Object | None, after: Object) -> None:
+def test_conditions_are_met_only_in_the_expected_state(
+    condition: Any, before: Object | None, after: Object
+) -> None:
     api = FakeApi(*((before,) if before else ()))
     assert condition.unmet_reason(on(api).view, Values())
     assert condition.explain(on(api).view) is not None
@@ -72,7 +74,7 @@ def test_a_terminating_pod_is_named_as_the_reason_for_a_wait() -> None:
     assert "is still terminating" in str(condition.unmet_reason(on(FakeApi(pod)).view, Values()))
 
 
-def test_a_node_that_is_not_ready_says_why() -> None:
+def test_a_node_that_is_not_ready_reports_the_reason() -> None:
     host = FakeHost()
     host.journals["kubelet.service"] = ["cni config uninitialized"]
     see = on(FakeApi(a_node(ready="False")), host).view

@@ -46,7 +46,7 @@ def test_messages_have_the_wire_format() -> None:
     assert encode({1: 150, 2: "testing", 3: {1: 150}}).hex() == "089601120774657374696e671a03089601"
 
 
-def test_generated_messages_are_read_back_and_truncated_ones_are_refused() -> None:
+def test_generated_messages_round_trip_and_truncated_ones_are_rejected() -> None:
     chance = random.Random(1)  # noqa: S311 - test data
     for _ in range(200):
         number, integer = chance.randrange(3, 5000), chance.getrandbits(chance.randrange(1, 65))
@@ -101,7 +101,7 @@ def test_a_password_is_neither_on_a_command_line_nor_in_an_error() -> None:
         ("registry:5000/a:1", "registry:5000/a:1"),
     ],
 )
-def test_images_have_their_full_names(short: str, full: str) -> None:
+def test_short_image_names_are_expanded_to_full_names(short: str, full: str) -> None:
     assert full_image_name(short) == full == full_image_name(full)
 
 

@@ -1,4 +1,4 @@
-"""Many looks in one round trip: the same answers as one by one, from a real sshd."""
+"""Batched reads over a real sshd: one round trip returns the same results as individual reads."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def remote(tmp_path: Path) -> Iterator[BatchView]:
 
 
 def all_of(view: BatchView, looks: list[Look]) -> tuple[list[object], int]:
-    """Every answer, and how many round trips it took."""
+    """Return the results of all reads and the number of round trips that they took."""
     trips = 0
     while True:
         answers: list[object] = []
@@ -58,7 +58,7 @@ def all_of(view: BatchView, looks: list[Look]) -> tuple[list[object], int]:
         trips += 1
 
 
-def test_the_answers_are_those_of_the_machine_itself(remote: BatchView, tmp_path: Path) -> None:
+def test_batched_results_match_local_reads(remote: BatchView, tmp_path: Path) -> None:
     (tmp_path / "bytes").write_bytes(bytes(range(256)) * 300)
     (tmp_path / "empty").write_bytes(b"")
     (tmp_path / "a name").write_text("BYTES\nx")
@@ -74,7 +74,7 @@ def test_the_answers_are_those_of_the_machine_itself(remote: BatchView, tmp_path
     assert trips == 1
 
 
-def test_threads_that_share_a_view_each_get_their_answers(remote: BatchView, tmp_path: Path) -> None:
+def test_threads_that_share_a_view_each_get_their_own_results(remote: BatchView, tmp_path: Path) -> None:
     paths = [tmp_path / str(number) for number in range(24)]
     for path in paths:
         path.write_text(path.name)
@@ -90,7 +90,7 @@ def _of(path: str) -> tuple[Look, ...]:
     return (lambda v: v.stat(path), lambda v: v.read(path), lambda v: v.sha256(path))
 
 
-def test_a_read_that_nobody_would_repeat_runs_at_once(remote: BatchView, tmp_path: Path) -> None:
+def test_a_read_outside_batch_collection_runs_immediately(remote: BatchView, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"content")
     assert remote.read(str(tmp_path / "file")) == b"content"
     assert remote.read(str(tmp_path / "missing")) is None and not remote.pending
@@ -103,7 +103,7 @@ def test_a_batch_may_list_processes(remote: BatchView) -> None:
     assert name == LocalView().sysctl("kernel.hostname")
 
 
-def test_what_preflight_reads_is_the_same_for_each_process_and_needs_no_second_question(
+def test_preflight_checks_that_read_processes_run_only_one_remote_command(
     remote: BatchView, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[tuple[str, ...]] = []
@@ -119,7 +119,7 @@ def test_what_preflight_reads_is_the_same_for_each_process_and_needs_no_second_q
     assert len(asked) == 1
 
 
-def test_a_look_that_depends_on_another_takes_one_more_round(remote: BatchView, tmp_path: Path) -> None:
+def test_a_read_that_depends_on_another_takes_one_more_round_trip(remote: BatchView, tmp_path: Path) -> None:
     (tmp_path / "first").write_text(str(tmp_path / "second"))
     (tmp_path / "second").write_text("found")
 
@@ -129,7 +129,7 @@ def test_a_look_that_depends_on_another_takes_one_more_round(remote: BatchView, 
     assert all_of(remote, [follow]) == ([b"found"], 2)
 
 
-def test_more_than_a_command_line_holds_takes_more_rounds(
+def test_a_batch_too_long_for_one_command_line_takes_several_round_trips(
     remote: BatchView, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch, "MAX_ARGUMENTS", 600)
@@ -138,18 +138,20 @@ def test_more_than_a_command_line_holds_takes_more_rounds(
     assert answers == [None] * 9 and trips > 1
 
 
-def test_a_failure_is_asked_for_again_by_itself_and_keeps_its_words(remote: BatchView) -> None:
+def test_a_read_that_fails_in_a_batch_is_repeated_alone_and_keeps_its_error_message(
+    remote: BatchView,
+) -> None:
     with pytest.raises(CommandFailed, match="nowhere"):
         all_of(remote, [lambda v: v.route_source("fe80::1%nowhere")])
 
 
-def test_a_file_that_changed_meanwhile_is_read_again_by_itself() -> None:
+def test_batch_output_is_rejected_if_a_file_changed_size_during_the_read() -> None:
     with pytest.raises(ValueError, match="changed"):
         scripts.reads(b"5 /a\nBYTES\nfour")
     assert scripts.reads(b" 2 /a\n 3 /b\n 5 total\nBYTES\nxxyyy") == {"/a": b"xx", "/b": b"yyy"}
 
 
-def test_what_was_asked_once_is_not_asked_again() -> None:
+def test_a_failed_read_is_cached_and_not_repeated() -> None:
     asked: list[int] = []
 
     def fail() -> None:
@@ -176,7 +178,7 @@ def test_an_api_read_is_deferred_only_while_reads_are_collected() -> None:
         assert reads.read("slow", lambda: False) is True
 
 
-def test_credentials_that_are_not_there_are_looked_for_once_in_a_look() -> None:
+def test_missing_credentials_are_looked_up_once_per_read_cache() -> None:
     looks: list[int] = []
     with ReadCache() as answers:
         api = CachedApi(LazyApi(lambda: looks.append(1)), answers)

@@ -1,4 +1,4 @@
-"""Ways to become root that an inventory may ask for, on a real sshd."""
+"""Privilege escalation methods that an inventory may request, tested on a real sshd."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from tests.fakes.sshd import Sshd
 pytestmark = pytest.mark.ssh
 
 
-def test_another_way_than_sudo_is_refused_by_name(sshd: Sshd, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its password is not sudo's. root needs no way."""
+def test_a_become_method_other_than_sudo_is_rejected_by_name(
+    sshd: Sshd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The other method's password is not a sudo password. A root login needs no become method."""
     with reached(sshd, become_method="su") as host:
         assert host.read("/etc/hostname")
     monkeypatch.setattr(exec, "ROOT", "nobody-at-all")

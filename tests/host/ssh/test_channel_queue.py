@@ -1,4 +1,4 @@
-"""Who is let through first."""
+"""The order in which waiting threads get an SSH channel."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kubeboot.host.api import PRIORITY
 from kubeboot.host.ssh.sessions import PrioritySemaphore, SessionTracker
 
 
-def test_of_those_who_wait_the_most_urgent_is_next_and_then_who_came_first() -> None:
+def test_waiters_are_served_by_priority_and_then_in_arrival_order() -> None:
     slots, order = PrioritySemaphore(1), []
 
     def use(name: str, urgency: float) -> None:
@@ -30,7 +30,7 @@ def test_of_those_who_wait_the_most_urgent_is_next_and_then_who_came_first() -> 
     assert order == ["b", "c", "d", "a"]
 
 
-def test_no_more_than_there_is_room_for_are_in_at_once() -> None:
+def test_concurrent_holders_never_exceed_the_number_of_slots() -> None:
     slots, inside, most = PrioritySemaphore(3), [], []
 
     def use() -> None:
@@ -49,13 +49,13 @@ def test_no_more_than_there_is_room_for_are_in_at_once() -> None:
 
 
 class Emptied(list[object]):
-    """Another thread takes the last one between a look and a pop."""
+    """Simulates another thread taking the last item between the length check and the pop."""
 
     def __len__(self) -> int:
         return 1
 
 
-def test_a_shell_that_another_thread_has_taken_is_none() -> None:
+def test_take_shell_returns_none_if_another_thread_took_the_last_shell() -> None:
     sessions = SessionTracker(None, None)  # type: ignore[arg-type]
     sessions._idle_shells = Emptied()  # type: ignore[assignment]
     assert sessions.take_shell() is None

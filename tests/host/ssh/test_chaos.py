@@ -1,7 +1,7 @@
-"""Twelve kinds of trouble on the way to a machine, each with real steps over a real sshd.
+"""Twelve kinds of fault between kubeboot and a machine, each with real steps over a real sshd.
 
-Every run either converges or stops with one clear error, in time; whatever it left, the next run finishes.
-`tests/run --chaos` does 25 runs of each, with other sizes and moments.
+Every run either converges or stops with one clear error, within the time limit. The next run finishes any
+remaining work. `tests/run --chaos` runs each fault 25 times, with different sizes and timing.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ from tests.fakes.sshd import Sshd
 
 RUNS = 25
 LIMIT = 120.0
-"""Seconds for a run, however it ends: the sum of all deadlines that it can meet one after the other."""
+"""Time limit in seconds for a run with any outcome: the sum of all deadlines that it can hit in sequence."""
 pytestmark = [pytest.mark.skipif(os.getuid() != 0, reason="the steps give files to root"), pytest.mark.slow]
 
 
 @dataclasses.dataclass(frozen=True)
 class Ending:
-    """A source whose machine ends for good when it is used."""
+    """A binary source that permanently stops the machine's sshd when it is read."""
 
     sshd: Sshd
 
@@ -53,7 +53,7 @@ class Ending:
 
 
 def breaking(scene: Scene, what: str) -> None:
-    """Some connections break, each at a byte of its own; one that comes after them does not."""
+    """Break one or two connections, each at a random byte offset. Later connections work."""
     sshd = scene.sshd()
     faults = [Fault(what, scene.chance.randint(200, 40_000)) for _ in range(scene.chance.randint(1, 2))]  # type: ignore[arg-type]
     proxy = scene.proxy(sshd, *faults)
@@ -77,7 +77,7 @@ def stall(scene: Scene) -> None:
 
 
 def banner_delay(scene: Scene) -> None:
-    """Two servers that need their time, one of them more than it is given."""
+    """Delay the SSH banner of two connections, the first one beyond the deadline."""
     sshd = scene.sshd()
     proxy = scene.proxy(sshd, delays=[DEADLINES.banner + 0.5, scene.chance.uniform(0.1, 1.0)])
     scene.converges(scene.host(sshd, proxy))
@@ -121,7 +121,7 @@ def sudo_prompt(scene: Scene) -> None:
 
 
 def _as_user(host: SshHost) -> SshHost:
-    """The tests' user is root, and the machine's sudo is a stand-in."""
+    """Force the use of sudo, although the tests run as root. The machine's sudo is a stub."""
     host.connection._starter._sudo = True
     return host
 
@@ -154,9 +154,10 @@ def slow(scene: Scene) -> None:
 
 
 def truncated_upload(scene: Scene) -> None:
-    """It goes on where it was cut: little more than its bytes has passed in the end.
+    """Cut an upload twice. The upload resumes, so the bytes transferred are not much more than its size.
 
-    Nothing stalls here, and who waits for long takes no busy machine for one that does.
+    Nothing stalls in this case, and the long deadlines prevent a busy machine from being mistaken for a
+    stalled one.
     """
     scene.size = 5 << 20
     patient = dataclasses.replace(DEADLINES, idle=20.0, answer=20.0)
@@ -169,7 +170,7 @@ def truncated_upload(scene: Scene) -> None:
 
 
 def reboot(scene: Scene) -> None:
-    """Everything on the machine ends in the middle of it, and nobody listens for a while."""
+    """Drop all sessions in the middle of a run, and refuse connections for a while."""
     scene.size = 2 << 20
     sshd = scene.sshd()
     proxy = scene.proxy(sshd)
@@ -226,7 +227,7 @@ def _cases() -> Iterator[object]:
 
 
 @pytest.mark.parametrize(("kind", "number"), tuple(_cases()))
-def test_trouble(
+def test_a_run_with_an_injected_fault_finishes_in_time_and_leaks_no_threads(
     kind: str,
     number: int,
     tmp_path: Path,
@@ -246,7 +247,7 @@ def test_trouble(
 def test_a_machine_that_does_not_return_is_waited_for_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By its connection, which the run then believes: both waited for two minutes, one after the other."""
+    """Only the connection waits. Regression: it and the task runner each waited two minutes, in turn."""
     scene = Scene(tmp_path, random.Random("gone"), monkeypatch)  # noqa: S311 - no secret
     absence = 4.0
     with scene.stack:
@@ -265,7 +266,7 @@ def test_a_machine_that_does_not_return_is_waited_for_once(
 
 
 def _left(before: set[threading.Thread]) -> list[threading.Thread]:
-    """Threads of ours that have not ended; the stand-ins' are daemons named by number."""
+    """Return kubeboot's threads that are still running. The test servers' daemon threads are `Thread-N`."""
     return [t for t in threading.enumerate() if t not in before and not t.name.startswith("Thread-")]
 
 

@@ -1,4 +1,4 @@
-"""What a user's ssh_config means for a machine: as `ssh` itself has it, for kubeboot's logins too."""
+"""kubeboot's logins interpret the user's ssh_config in the same way as `ssh`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.ssh
 
 @pytest.fixture(params=["ssh", "paramiko"])
 def parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """With ssh's client, and on a machine that has none."""
+    """Run the test with the ssh client, and again as on a machine that has no ssh client."""
     monkeypatch.setattr(client_config, "_has_ssh", lambda: request.param == "ssh")
     client_config._lookup.cache_clear()
     yield request.param
@@ -36,7 +36,7 @@ def settings(text: str, name: str = "n1", address: str | None = "10.0.0.11") -> 
     return resolve(Source(text=text), name, address)
 
 
-def test_blocks_for_the_address_count_and_those_for_the_name_besides(parser: str) -> None:
+def test_host_blocks_for_the_address_take_precedence_over_those_for_the_name(parser: str) -> None:
     found = settings(
         "Host 10.0.0.*\n User ops\n Port 2222\nHost n1\n User other\n IdentityFile /k\nHost *\n Port 1\n"
     )
@@ -57,17 +57,17 @@ def test_blocks_for_the_address_count_and_those_for_the_name_besides(parser: str
         "# Kommentar für alle".encode("latin-1").decode("utf-8", "surrogateescape"),
     ],
 )
-def test_settings_that_do_not_matter_do_no_harm(parser: str, line: str) -> None:
+def test_irrelevant_settings_are_ignored(parser: str, line: str) -> None:
     assert settings(f"{line}\nUser ops\n").user == "ops"
 
 
-def test_a_configuration_that_ssh_refuses_is_named(parser: str) -> None:
+def test_an_invalid_ssh_config_is_reported(parser: str) -> None:
     with pytest.raises(errors.ConfigInvalid) as raised:
         settings("Match nonsense\n  User ops\n" if parser == "ssh" else "Match\n")
     assert raised.value.reason == "KB_SSH_CONFIG" and "ssh -G" in str(raised.value.hint)
 
 
-def test_files_are_included_where_they_are_named(tmp_path: Path) -> None:
+def test_include_directives_are_expanded_in_place(tmp_path: Path) -> None:
     (tmp_path / "more").write_text("Host 10.0.0.11\n  User ops\n")
     (tmp_path / "config").write_text(f"Include {tmp_path}/mo*\nHost 10.*\n  Include {tmp_path}/port\n")
     (tmp_path / "port").write_text("Port 2222\n")
@@ -75,14 +75,14 @@ def test_files_are_included_where_they_are_named(tmp_path: Path) -> None:
     assert (found.user, found.port) == ("ops", 2222)
 
 
-def test_what_depends_on_more_than_a_name_is_asked_for_each_machine() -> None:
+def test_match_blocks_are_evaluated_for_each_machine() -> None:
     text = 'Match host 10.0.0.11 exec "test %h = 10.0.0.11"\n  User ops\nMatch user admin\n  Port 2222\n'
     assert settings(text).user == "ops"
     assert settings(text, "n2", "10.0.0.12").user != "ops"
     assert resolve(Source((("User", "admin"),), text=text), "n2", "10.0.0.12").port == 2222
 
 
-def test_ssh_is_asked_once_for_machines_of_which_nothing_special_is_said(
+def test_ssh_runs_once_for_all_machines_without_host_specific_settings(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     asked, run = list[str](), subprocess.run
@@ -100,7 +100,7 @@ def test_ssh_is_asked_once_for_machines_of_which_nothing_special_is_said(
     assert len(asked) == 2
 
 
-def test_names_of_files_are_written_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_variables_tokens_and_quotes_in_file_names_are_expanded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KEYS", "/my keys")
     found = settings(
         'HostName 10.0.0.1 # first\nIdentityFile ${KEYS}/k-%r\nUser ops\nUserKnownHostsFile "/a b/kh" /c/%k\n'
@@ -110,7 +110,7 @@ def test_names_of_files_are_written_out(monkeypatch: pytest.MonkeyPatch) -> None
     assert found.get_files("userknownhostsfile") == (Path("/a b/kh"), Path("/c/10.0.0.11"))
 
 
-def test_a_jump_host_by_its_ipv6_address() -> None:
+def test_a_jump_host_can_be_an_ipv6_address() -> None:
     way = Login("n1", "Host n1\n  ProxyJump root@[::1]:2222,ops@gate,[fe80::1]\n").connection()
     assert [(hop.user, hop.host, hop.port) for hop in hops(way)][:0:-1] == [
         ("root", "::1", 2222),
@@ -119,13 +119,13 @@ def test_a_jump_host_by_its_ipv6_address() -> None:
     ]
 
 
-def test_a_jump_host_for_all_is_none_for_itself() -> None:
+def test_a_wildcard_proxyjump_does_not_apply_to_the_jump_host_itself() -> None:
     text = "Host *\n  ProxyJump gw\nHost gw\n  HostName 192.0.2.1\n"
     assert [hop.host for hop in hops(Login("n1", text).connection())] == ["n1", "192.0.2.1"]
     assert [hop.host for hop in hops(Login("gw", text).connection())] == ["192.0.2.1"]
 
 
-def test_jump_hosts_that_lead_to_each_other_are_refused() -> None:
+def test_a_proxyjump_loop_is_rejected() -> None:
     with pytest.raises(errors.ConfigInvalid, match="has a loop") as raised:
         Login("n1", "Host n1 b\n  ProxyJump a\nHost a\n  ProxyJump b\n").connection()
     assert raised.value.reason == "KB_SSH_CONFIG"
@@ -148,7 +148,7 @@ def test_a_proxy_command_is_run_by_the_users_shell(sshd: Sshd, tmp_path: Path) -
     assert words[:3] == ["127.0.0.1", str(sshd.port), "machine"] and words[3].endswith("%")
 
 
-def test_what_a_proxy_command_complains_of_is_told(sshd: Sshd) -> None:
+def test_the_stderr_of_a_failed_proxy_command_is_reported(sshd: Sshd) -> None:
     config = f"{sshd.ssh_config}  ProxyCommand echo no such gateway >&2; false\n"
     quick = Login(sshd.name, config, deadlines=PATIENT.scaled(0.1))
     host = SshHost(Connection(quick))
@@ -156,7 +156,7 @@ def test_what_a_proxy_command_complains_of_is_told(sshd: Sshd) -> None:
     host.close()
 
 
-def test_ansible_is_led_the_same_way(tmp_path: Path) -> None:
+def test_the_ssh_config_generated_for_ansible_has_the_same_user_and_jump_host(tmp_path: Path) -> None:
     (tmp_path / "config").write_text("Host 10.0.0.*\n  User ops\n  ProxyJump gw\nHost gw\n  Port 2222\n")
     access = Access(host="10.0.0.11", key_file=None, config=str(tmp_path / "config"))
     text = login.ssh_config(Machine("n1", frozenset({"worker"}), access))

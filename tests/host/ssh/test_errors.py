@@ -1,4 +1,4 @@
-"""What goes wrong on the way to a machine: each its own clear error, in time, and nothing half done."""
+"""SSH failures: each produces its own clear error within a time limit and leaves nothing half done."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.ssh
 HASTY = Deadlines(banner=0.5, handshake=0.6)
 
 
-def test_nobody_listens(sshd: Sshd) -> None:
+def test_a_refused_connection_is_reported_as_unreachable(sshd: Sshd) -> None:
     sshd.stop()
     with reached(sshd) as host:
         error = failing(host)
@@ -37,19 +37,19 @@ def test_nobody_listens(sshd: Sshd) -> None:
     assert str(error).endswith(f":{sshd.port}: connection refused")
 
 
-def test_a_name_that_does_not_resolve() -> None:
+def test_a_name_that_does_not_resolve_is_reported() -> None:
     host = SshHost(Connection(Login("machine", "", host="no-such-machine.invalid", deadlines=PATIENT)))
     assert "cannot be resolved" in str(failing(host))
 
 
-def test_a_refused_login(sshd: Sshd) -> None:
+def test_a_rejected_login_is_an_authentication_error(sshd: Sshd) -> None:
     (sshd.folder / "authorized_keys").write_text("")
     with reached(sshd) as host:
         error = failing(host)
     assert error.reason == "KB_AUTH"
 
 
-def test_an_encrypted_key_wants_its_passphrase(sshd: Sshd) -> None:
+def test_an_encrypted_key_requires_its_passphrase(sshd: Sshd) -> None:
     (sshd.folder / "client_key").unlink()
     sshd.make_key("client_key", "geheim")
     (sshd.folder / "authorized_keys").write_text((sshd.folder / "client_key.pub").read_text())
@@ -65,7 +65,7 @@ def test_an_encrypted_key_wants_its_passphrase(sshd: Sshd) -> None:
 
 @contextlib.contextmanager
 def listening(answer: Callable[[socket.socket], None]) -> Iterator[Login]:
-    """A TCP server that is no SSH server."""
+    """Run a TCP server that is not an SSH server, and yield a login for it."""
     with socket.create_server(("127.0.0.1", 0)) as server, contextlib.ExitStack() as open_sockets:
 
         def serve() -> None:
@@ -90,7 +90,7 @@ def listening(answer: Callable[[socket.socket], None]) -> Iterator[Login]:
     ],
     ids=["silence", "hangs up", "speaks http"],
 )
-def test_something_else_listens(answer: Callable[[socket.socket], None]) -> None:
+def test_a_login_to_a_non_ssh_server_fails_quickly(answer: Callable[[socket.socket], None]) -> None:
     with listening(answer) as login:
         began = time.monotonic()
         failing(SshHost(Connection(login)))
@@ -105,7 +105,7 @@ def test_a_read_survives_a_lost_connection(sshd: Sshd) -> None:
 
 
 def _started(host: SshHost, folder: Path) -> Callable[[], object]:
-    """A long command that has begun; answers a function that waits for its end."""
+    """Start a long-running command, and return a function that waits for it to finish."""
     marker = folder / "started"
     argv = ("sh", "-c", ': >"$1"; exec sleep 100', "sh", str(marker))
     ended = in_thread(lambda: host.connection.run(argv, (), 100.0))
@@ -113,7 +113,7 @@ def _started(host: SshHost, folder: Path) -> Callable[[], object]:
     return ended
 
 
-def test_a_connection_that_breaks_in_a_command_is_lost(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_disconnect_during_a_command_raises_connection_lost(sshd: Sshd, tmp_path: Path) -> None:
     with reached(sshd) as host:
         ended = _started(host, tmp_path)
         sshd.drop()
@@ -122,7 +122,7 @@ def test_a_connection_that_breaks_in_a_command_is_lost(sshd: Sshd, tmp_path: Pat
         assert host.read("/etc/hostname")
 
 
-def test_a_stalled_machine_is_given_up_in_time(sshd: Sshd) -> None:
+def test_a_stalled_machine_times_out(sshd: Sshd) -> None:
     with reached(sshd, QUICK) as host:
         assert host.read("/etc/hostname")
         sshd.freeze()
@@ -132,7 +132,7 @@ def test_a_stalled_machine_is_given_up_in_time(sshd: Sshd) -> None:
         assert time.monotonic() - began < 50
 
 
-def test_a_stall_in_the_middle_of_a_command_is_noticed_too(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_stall_during_a_command_is_detected(sshd: Sshd, tmp_path: Path) -> None:
     with reached(sshd, QUICK) as host:
         ended = _started(host, tmp_path)
         sshd.freeze()
@@ -140,14 +140,14 @@ def test_a_stall_in_the_middle_of_a_command_is_noticed_too(sshd: Sshd, tmp_path:
             ended()
 
 
-def test_silence_of_a_machine_that_lives_is_no_fault(sshd: Sshd) -> None:
+def test_a_silent_command_on_a_responsive_machine_is_not_an_error(sshd: Sshd) -> None:
     with reached(sshd, QUICK) as host:
         assert host.connection.run(("sh", "-c", "sleep 1.2; echo done"), (), 60.0) == Result(
             0, b"done\n", b""
         )
 
 
-def test_a_command_has_a_deadline_which_is_stretched_as_all_are(sshd: Sshd) -> None:
+def test_a_command_has_a_deadline_that_is_scaled_like_all_others(sshd: Sshd) -> None:
     with reached(sshd, dataclasses.replace(PATIENT, scale=3.0)) as host:
         began = time.monotonic()
         with pytest.raises(errors.TimedOut, match=r"did not finish within 0\.3 s"):
@@ -156,19 +156,19 @@ def test_a_command_has_a_deadline_which_is_stretched_as_all_are(sshd: Sshd) -> N
         assert host.read("/etc/hostname")
 
 
-def test_a_command_that_ends_before_its_input_does(sshd: Sshd) -> None:
+def test_a_command_may_exit_before_consuming_its_input(sshd: Sshd) -> None:
     endless = iter(lambda: b"x" * (1 << 16), b"")
     with reached(sshd) as host:
         assert host.connection.run(("false",), endless, 60.0).status == 1
 
 
-def test_a_command_that_is_not_there(sshd: Sshd) -> None:
+def test_a_missing_command_has_status_127(sshd: Sshd) -> None:
     with reached(sshd) as host:
         assert host.connection.run(("no-such-command",), (), 10.0).status == 127
 
 
-def test_a_status_that_comes_late_is_waited_for(sshd: Sshd, tmp_path: Path) -> None:
-    """The output ends long before the command does: its status comes after several times the idle limit."""
+def test_a_late_exit_status_is_waited_for(sshd: Sshd, tmp_path: Path) -> None:
+    """The command closes its output early, and its status arrives after several times the idle limit."""
     slow = "exec >&- 2>&-; sleep 1.5; exit 7"
     with reached(sshd, QUICK) as host:
         assert host.connection.run(("sh", "-c", slow), (), 60.0).status == 7
@@ -182,7 +182,7 @@ def test_a_command_that_is_killed_has_no_status(sshd: Sshd) -> None:
 
 
 def test_one_session_is_enough(tmp_path: Path) -> None:
-    """A lock keeps it: there is a second connection for everything else, and threads take turns."""
+    """A lock occupies the only session, so other commands take turns on a second connection."""
     with servers.running(tmp_path / "sshd", more="MaxSessions 1") as sshd, reached(sshd) as host:
         with host.lock(str(tmp_path / "lock"), "us"):
             ended = [in_thread(lambda: host.read("/etc/hostname")) for _ in range(8)]
@@ -192,14 +192,14 @@ def test_one_session_is_enough(tmp_path: Path) -> None:
     assert log.count("Accepted publickey") == 2
 
 
-def test_no_session_at_all(tmp_path: Path) -> None:
+def test_a_server_that_allows_no_sessions_gets_a_hint_about_maxsessions(tmp_path: Path) -> None:
     patient = dataclasses.replace(PATIENT, answer=1.5)
     with servers.running(tmp_path / "sshd", more="MaxSessions 0") as sshd, reached(sshd, patient) as host:
         assert "MaxSessions" in str(failing(host).hint)
 
 
 def test_many_threads_share_one_connection(sshd: Sshd) -> None:
-    """Commands that end before their input does, and more sessions than sshd allows, end no connection."""
+    """The connection survives commands that exit with unread input and more sessions than sshd allows."""
     with reached(sshd) as host:
         ended = [in_thread(lambda: [host.read("/etc/hostname") for _ in range(10)]) for _ in range(20)]
         assert {text for call in ended for text in call()} == {Path("/etc/hostname").read_bytes()}
@@ -211,7 +211,10 @@ def test_many_threads_share_one_connection(sshd: Sshd) -> None:
 def test_an_address_is_reached_through_the_machine(
     tmp_path: Path, more: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """By forwarding, and where sshd forbids that by a process on the machine: data, ends, refusals."""
+    """Check data transfer, closing and refused connections.
+
+    The connection uses TCP forwarding, or a relay process on the machine if sshd forbids forwarding.
+    """
     with servers.running(tmp_path / "sshd", more=more) as sshd, reached(sshd) as host:
         with socket.create_server(("127.0.0.1", 0)) as server:
             port = server.getsockname()[1]
@@ -242,13 +245,13 @@ def _all_of(end: socket.socket, size: int) -> bytes:
     return data
 
 
-def test_keys_are_not_made_anew_within_any_bundle(sshd: Sshd) -> None:
-    """paramiko's new keys after 512 MiB end a connection whose channels close meanwhile."""
+def test_the_rekey_limit_is_larger_than_any_bundle(sshd: Sshd) -> None:
+    """paramiko's default rekeying after 512 MiB breaks a connection whose channels close meanwhile."""
     with reached(sshd) as host:
         assert host.connection._transport.open().packetizer.REKEY_BYTES >= 1 << 35  # type: ignore[attr-defined]
 
 
-def test_a_persons_command_passes_input_output_and_status_through(sshd: Sshd) -> None:
+def test_a_user_command_passes_input_output_and_status_through(sshd: Sshd) -> None:
     out, err = io.BytesIO(), io.BytesIO()
     with reached(sshd) as host, (sshd.folder / "sshd_config").open("rb") as config:
         status = host.run(("sh", "-c", 'cat; echo "$1" >&2; exit 7', "sh", "it's; $HOME"), config, out, err)
@@ -256,7 +259,7 @@ def test_a_persons_command_passes_input_output_and_status_through(sshd: Sshd) ->
     assert out.getvalue() == (sshd.folder / "sshd_config").read_bytes()
 
 
-def test_a_reader_that_goes_away_is_not_the_connections_fault(sshd: Sshd) -> None:
+def test_a_broken_output_pipe_is_not_a_connection_error(sshd: Sshd) -> None:
     class Closed(io.BytesIO):
         def write(self, data: object) -> int:
             raise BrokenPipeError(32, "Broken pipe")

@@ -1,4 +1,4 @@
-"""A command on a channel of a server that ends as sshd's do not often do."""
+"""Remote commands on a server that ends its channels in ways that are rare with sshd."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ KEY = paramiko.ECDSAKey.generate()
 
 
 class Server(paramiko.ServerInterface):
-    """Lets everybody in, and ends a command as `end` says."""
+    """Accepts every login, and calls `end` to finish each command."""
 
     def __init__(self, transport: paramiko.Transport, end: Callable[[paramiko.Channel], None]) -> None:
         self._transport, self._end = transport, end
@@ -37,7 +37,7 @@ class Server(paramiko.ServerInterface):
         return True
 
     def _answer(self, channel: paramiko.Channel) -> None:
-        """When the client knows that its command has begun."""
+        """Send the response once the client knows that its command has started."""
         assert self.begun.wait(60.0)
         channel.send(b"half of it")
         channel.send_exit_status(0)
@@ -46,12 +46,12 @@ class Server(paramiko.ServerInterface):
 
 
 def cut(channel: paramiko.Channel) -> None:
-    """The connection goes before the rest of the output comes."""
+    """Close the connection before the rest of the output is sent."""
     channel.get_transport().close()
 
 
 def silent(channel: paramiko.Channel) -> None:
-    """Nothing more is said."""
+    """Send nothing more."""
 
 
 def whole(channel: paramiko.Channel) -> None:
@@ -64,7 +64,7 @@ def channel(request: pytest.FixtureRequest) -> Iterator[paramiko.Channel]:
     server, client = paramiko.Transport(far), paramiko.Transport(near)
     server.add_server_key(KEY)
     serving = Server(server, request.param)
-    server.start_server(threading.Event(), serving)  # without an event it waits
+    server.start_server(threading.Event(), serving)  # blocks unless it is given an event
     client.start_client()
     client.auth_none("root")
     made = client.open_session()
@@ -85,19 +85,19 @@ def said(channel: paramiko.Channel) -> tuple[int, bytes]:
 
 
 @pytest.mark.parametrize("channel", [cut], indirect=True)
-def test_half_an_output_is_no_answer_though_its_status_is_good(channel: paramiko.Channel) -> None:
+def test_truncated_output_is_an_error_even_with_exit_status_0(channel: paramiko.Channel) -> None:
     with pytest.raises(EOFError, match="before the command's output was complete"):
         said(channel)
 
 
 @pytest.mark.parametrize("channel", [whole], indirect=True)
-def test_an_output_that_has_ended_is_one(channel: paramiko.Channel) -> None:
+def test_complete_output_is_returned(channel: paramiko.Channel) -> None:
     assert said(channel) == (0, b"half of it")
 
 
 @pytest.mark.parametrize("channel", [silent], indirect=True)
-def test_a_connection_ends_while_another_thread_makes_a_channel(channel: paramiko.Channel) -> None:
-    assert channel.status_event.wait(60.0)  # the server has said all that it will say
+def test_a_connection_can_be_closed_while_another_thread_creates_a_channel(channel: paramiko.Channel) -> None:
+    assert channel.status_event.wait(60.0)  # the server has sent all its data
     transport = channel.get_transport()
     half_made = paramiko.Channel(7)
     transport._channels.put(7, half_made)  # type: ignore[attr-defined]
@@ -107,10 +107,10 @@ def test_a_connection_ends_while_another_thread_makes_a_channel(channel: paramik
 
 
 @pytest.mark.parametrize("channel", [whole], indirect=True)
-def test_an_output_that_had_ended_before_it_was_looked_at_is_whole(
+def test_output_of_an_already_closed_channel_is_returned_without_waiting(
     channel: paramiko.Channel,
 ) -> None:
-    """Nothing wakes who waits for more: that took the whole of the idle limit."""
+    """Regression: no event wakes a reader of a closed channel, so it waited for the whole idle limit."""
     assert channel.status_event.wait(60.0)
     while not channel.closed:
         time.sleep(0.001)

@@ -1,4 +1,4 @@
-"""Machines behind jump hosts and by their IPv6 address."""
+"""Connections through jump hosts and to IPv6 addresses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.fakes.sshd import Sshd
 pytestmark = pytest.mark.ssh
 
 
-def test_a_jump_host_is_passed_and_its_key_verified(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_jump_host_is_used_and_its_key_is_verified(sshd: Sshd, tmp_path: Path) -> None:
     with servers.running(tmp_path / "gate", "gate") as gate:
         config = f"{sshd.ssh_config}  ProxyJump gate\n{gate.ssh_config}"
         host = SshHost(Connection(Login(sshd.name, config, deadlines=PATIENT)))
@@ -31,8 +31,8 @@ def test_a_jump_host_is_passed_and_its_key_verified(sshd: Sshd, tmp_path: Path) 
         stranger.close()
 
 
-def test_jump_hosts_are_passed_in_their_order(sshd: Sshd, tmp_path: Path) -> None:
-    """Each of them forwards to the next one only."""
+def test_jump_hosts_are_used_in_order(sshd: Sshd, tmp_path: Path) -> None:
+    """Each jump host permits forwarding only to the next hop."""
     with servers.running(tmp_path / "inner", "inner", f"PermitOpen 127.0.0.1:{sshd.port}") as inner:
         only = f"PermitOpen 127.0.0.1:{inner.port}"
         with servers.running(tmp_path / "outer", "outer", only) as outer:
@@ -47,13 +47,13 @@ def test_a_machines_password_is_not_offered_to_its_jump_hosts() -> None:
     assert [hop.identities.password for hop in hops(found)] == ["hunter2", None, None]
 
 
-def test_no_jump_host_for_one_machine_of_a_pattern(sshd: Sshd) -> None:
+def test_proxyjump_none_overrides_a_wildcard_jump_host(sshd: Sshd) -> None:
     config = f"{sshd.ssh_config}  ProxyJump none\nHost *\n  ProxyJump nowhere.invalid\n"
     with contextlib.closing(SshHost(Connection(Login(sshd.name, config, deadlines=PATIENT)))) as host:
         assert host.read("/etc/hostname")
 
 
-def test_a_machine_by_its_ipv6_address(tmp_path: Path) -> None:
+def test_a_machine_is_reached_at_its_ipv6_address(tmp_path: Path) -> None:
     with servers.running(tmp_path / "sshd", more="ListenAddress ::1") as sshd:
         key = " ".join((sshd.folder / "host_key.pub").read_text().split()[:2])
         (sshd.folder / "known_hosts").write_text(f"[::1]:{sshd.port} {key}\n")

@@ -1,4 +1,4 @@
-"""Whose key a machine shows, and whether it is believed: known hosts, pins, revoked keys, other names."""
+"""Host key verification: known_hosts files, pinned keys, revoked keys and aliases."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_an_unknown_host_key_is_refused_with_its_fingerprint(sshd: Sshd) -> None
     assert "ssh-ed25519 SHA256:" in str(error)
 
 
-def test_what_an_unknown_key_is_told_with_makes_it_known(sshd: Sshd, tmp_path: Path) -> None:
+def test_the_line_in_an_unknown_key_error_makes_the_host_known(sshd: Sshd, tmp_path: Path) -> None:
     (sshd.folder / "known_hosts").write_text("")
     file = tmp_path / "state" / "known_hosts"
     with reached(sshd) as host:
@@ -46,7 +46,7 @@ def test_what_an_unknown_key_is_told_with_makes_it_known(sshd: Sshd, tmp_path: P
     assert error.fingerprint.split()[1] in shown.stdout
 
 
-def test_a_changed_host_key_is_refused_even_by_who_trusts_anybody(sshd: Sshd) -> None:
+def test_a_changed_host_key_is_refused_even_with_accept_any(sshd: Sshd) -> None:
     (sshd.folder / "known_hosts").write_text(f"[127.0.0.1]:{sshd.port} {other_key(sshd)}\n")
     with reached(sshd, host_keys=HostKeys((sshd.folder / "known_hosts",), accept_any=True)) as host:
         error = failing(host)
@@ -54,7 +54,7 @@ def test_a_changed_host_key_is_refused_even_by_who_trusts_anybody(sshd: Sshd) ->
     assert str(error).count("SHA256:") == 2
 
 
-def test_a_changed_host_key_is_told_with_the_command_that_removes_the_old_one(sshd: Sshd) -> None:
+def test_a_changed_host_key_is_reported_with_the_command_that_removes_the_old_one(sshd: Sshd) -> None:
     file = sshd.folder / "known_hosts"
     file.write_text(f"[127.0.0.1]:{sshd.port} {other_key(sshd)}\n")
     with reached(sshd, host_keys=HostKeys((sshd.folder / "none", file))) as host:
@@ -65,7 +65,7 @@ def test_a_changed_host_key_is_told_with_the_command_that_removes_the_old_one(ss
         assert isinstance(failing(host), UnknownHostKey)
 
 
-def test_a_key_that_changes_while_we_work_is_refused_by_who_trusts_anybody(sshd: Sshd) -> None:
+def test_a_key_that_changes_during_a_run_is_refused_even_with_accept_any(sshd: Sshd) -> None:
     with reached(sshd, host_keys=HostKeys(accept_any=True)) as host:
         assert host.read("/etc/hostname")
         sshd.stop()
@@ -76,7 +76,9 @@ def test_a_key_that_changes_while_we_work_is_refused_by_who_trusts_anybody(sshd:
 
 @pytest.mark.parametrize("listed", ["", "[127.0.0.1]:{port} {key}\n"])
 @pytest.mark.parametrize("names", ["[127.0.0.1]:{port}", "*", "other,[127.*]:?*"])
-def test_a_revoked_key_is_refused_wherever_else_it_stands(sshd: Sshd, names: str, listed: str) -> None:
+def test_a_revoked_key_is_refused_even_if_it_is_also_known_or_pinned(
+    sshd: Sshd, names: str, listed: str
+) -> None:
     values = {"port": sshd.port, "key": (sshd.folder / "host_key.pub").read_text().rpartition(" ")[0]}
     known = f"@revoked {names} {{key}}\n{listed}".format(**values)
     (sshd.folder / "known_hosts").write_text(known)
@@ -92,13 +94,13 @@ def test_a_revoked_key_is_refused_wherever_else_it_stands(sshd: Sshd, names: str
 
 
 def other_key(sshd: Sshd) -> str:
-    """A public key that is not the server's."""
+    """Return a public key that is not the server's."""
     sshd.make_key("other_key")
     return " ".join((sshd.folder / "other_key.pub").read_text().split()[:2])
 
 
 @pytest.mark.parametrize("how", ["key", "fingerprint"])
-def test_a_pin_is_the_only_key_that_counts(sshd: Sshd, how: str) -> None:
+def test_a_pinned_key_is_the_only_accepted_key(sshd: Sshd, how: str) -> None:
     mine = (sshd.folder / "host_key.pub").read_text()
     (sshd.folder / "known_hosts").write_text("")
     with reached(sshd, pins=(_pin(mine, how),)) as host:
@@ -111,12 +113,12 @@ def test_a_pin_is_the_only_key_that_counts(sshd: Sshd, how: str) -> None:
     assert "update its pinned key" in str(error.hint)
 
 
-def test_a_pin_counts_where_the_configuration_wants_no_check(sshd: Sshd) -> None:
+def test_a_pinned_key_is_enforced_even_if_host_key_checking_is_off(sshd: Sshd) -> None:
     with reached(sshd, host_keys=HostKeys(accept_any=True), pins=(other_key(sshd),)) as host:
         assert failing(host).reason == "KB_HOST_KEY"
 
 
-def test_a_key_that_was_told_counts_for_whom_no_file_knows(sshd: Sshd) -> None:
+def test_keys_stored_in_the_cluster_apply_only_to_hosts_missing_from_known_hosts(sshd: Sshd) -> None:
     name, mine, other = f"[127.0.0.1]:{sshd.port}", host_key(sshd), other_key(sshd)
     with reached(sshd, cluster_keys={name: (other,)}) as host:
         assert host.read("/etc/hostname")
@@ -131,7 +133,7 @@ def test_a_key_that_was_told_counts_for_whom_no_file_knows(sshd: Sshd) -> None:
         assert isinstance(failing(host), UnknownHostKey)
 
 
-def test_a_key_that_nobody_compared_is_none_to_tell_others_of(sshd: Sshd) -> None:
+def test_a_key_accepted_without_a_check_is_not_listed_as_verified(sshd: Sshd) -> None:
     with reached(sshd, host_keys=HostKeys(accept_any=True)) as host:
         assert host.connection.verified_keys == ()
         assert host.connection.host_keys() and host.connection.verified_keys == ()
@@ -142,7 +144,7 @@ def _pin(text: str, how: str) -> str:
     return parse_host_key(text if how == "key" else host_keys.fingerprint(key))
 
 
-def test_a_machine_known_by_another_name(sshd: Sshd) -> None:
+def test_a_host_key_is_looked_up_by_its_hostkeyalias(sshd: Sshd) -> None:
     key = " ".join((sshd.folder / "host_key.pub").read_text().split()[:2])
     (sshd.folder / "known_hosts").write_text(f"vm-17 {key}\n")
     config = f"{sshd.ssh_config}  HostKeyAlias vm-17\n"
@@ -150,7 +152,7 @@ def test_a_machine_known_by_another_name(sshd: Sshd) -> None:
         assert host.read("/etc/hostname")
 
 
-def test_first_use_of_a_machine_known_by_another_name(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_new_host_key_is_remembered_under_its_hostkeyalias(sshd: Sshd, tmp_path: Path) -> None:
     (sshd.folder / "known_hosts").write_text("")
     config, file = f"{sshd.ssh_config}  HostKeyAlias vm-17\n", tmp_path / "known_hosts"
     login = Login(sshd.name, config, deadlines=PATIENT, known_hosts=(file,))
@@ -162,7 +164,7 @@ def test_first_use_of_a_machine_known_by_another_name(sshd: Sshd, tmp_path: Path
 
 
 def known(sshd: Sshd, text: str, *options: str) -> SshHost:
-    """The machine by its name `localhost`, with these known hosts."""
+    """Return a host that connects to the name `localhost`, with `text` as its known_hosts file."""
     (sshd.folder / "known_hosts").write_text(text.format(port=sshd.port, key=host_key(sshd)))
     config = sshd.ssh_config.replace("HostName 127.0.0.1", "HostName LocalHost\n  AddressFamily inet")
     more = "".join(f"  {option.format(folder=sshd.folder)}\n" for option in options)
@@ -179,20 +181,20 @@ def known(sshd: Sshd, text: str, *options: str) -> SshHost:
         "[localhost]:{port} {key}\n[localhost]:{port} {other}\n",
     ],
 )
-def test_a_machine_is_known_as_ssh_knows_it(sshd: Sshd, text: str) -> None:
+def test_known_hosts_entries_match_as_they_do_in_ssh(sshd: Sshd, text: str) -> None:
     with contextlib.closing(known(sshd, text.replace("{other}", other_key(sshd)))) as host:
         assert host.read("/etc/hostname")
 
 
 @pytest.mark.parametrize("text", ["!localhost,[*]:* {key}\n", "![local*,[*]:* {key}\n", "local {key}\n"])
-def test_names_that_do_not_fit_make_nobody_known(sshd: Sshd, text: str) -> None:
+def test_a_host_is_unknown_unless_a_known_hosts_pattern_matches_it(sshd: Sshd, text: str) -> None:
     with contextlib.closing(known(sshd, text)) as host:
         fits = text.startswith("!localhost")
         assert host.read("/etc/hostname") if fits else isinstance(failing(host), UnknownHostKey)
 
 
-def test_the_kind_of_key_that_is_known_is_asked_for_first(sshd: Sshd) -> None:
-    """The server has two, and the known one is not what is usually preferred."""
+def test_the_known_key_type_is_requested_first(sshd: Sshd) -> None:
+    """The server has two keys, and the known key is not of the type that is preferred by default."""
     keys = {}
     for kind in ("ecdsa", "rsa"):
         make = ["ssh-keygen", "-q", "-t", kind, "-N", "", "-f", sshd.folder / kind]
@@ -210,7 +212,9 @@ def test_the_kind_of_key_that_is_known_is_asked_for_first(sshd: Sshd) -> None:
 @pytest.mark.parametrize(
     ("principal", "valid"), [("localhost", "+1d"), ("other", "+1d"), ("localhost", "expired")]
 )
-def test_an_authority_vouches_for_its_hosts(sshd: Sshd, principal: str, valid: str) -> None:
+def test_a_host_certificate_from_a_trusted_ca_needs_the_right_principal_and_dates(
+    sshd: Sshd, principal: str, valid: str
+) -> None:
     sshd.make_key("authority")
     folder = sshd.folder
     when = "20200101:20200102" if valid == "expired" else valid
@@ -229,7 +233,7 @@ def test_an_authority_vouches_for_its_hosts(sshd: Sshd, principal: str, valid: s
 
 
 @pytest.mark.parametrize("kind", ["list", "krl"])
-def test_a_key_that_ssh_revokes_is_refused(sshd: Sshd, kind: str) -> None:
+def test_a_key_in_revokedhostkeys_is_refused(sshd: Sshd, kind: str) -> None:
     revoked = sshd.folder / "revoked"
     if kind == "krl":
         subprocess.run(["ssh-keygen", "-q", "-k", "-f", revoked, sshd.folder / "host_key.pub"], check=True)
@@ -241,7 +245,7 @@ def test_a_key_that_ssh_revokes_is_refused(sshd: Sshd, kind: str) -> None:
         assert "revoked" in str(failing(host))
 
 
-def test_other_files_and_a_command_make_a_machine_known(sshd: Sshd) -> None:
+def test_globalknownhostsfile_and_knownhostscommand_are_used(sshd: Sshd) -> None:
     (sshd.folder / "all hosts").write_text(f"[localhost]:{sshd.port} {host_key(sshd)}\n")
     for option in (
         'GlobalKnownHostsFile "{folder}/all hosts"',
@@ -251,7 +255,7 @@ def test_other_files_and_a_command_make_a_machine_known(sshd: Sshd) -> None:
             assert host.read("/etc/hostname")
 
 
-def test_a_new_key_is_kept_where_the_users_ssh_does_so(sshd: Sshd) -> None:
+def test_a_new_key_is_saved_if_ssh_config_has_accept_new(sshd: Sshd) -> None:
     with contextlib.closing(known(sshd, "")) as host:
         assert isinstance(failing(host), UnknownHostKey)
     (sshd.folder / "known_hosts").write_text("")

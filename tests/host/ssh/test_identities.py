@@ -1,4 +1,4 @@
-"""Which keys a login offers: files, an agent's, certificates; and what is said where none is taken."""
+"""The keys that a login offers (files, agent keys, certificates), and the errors if none is accepted."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ pytestmark = pytest.mark.ssh
 
 @pytest.fixture
 def agent(sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """An agent's socket; it has the client's key, and nobody else is told of it."""
+    """Yield the socket of an ssh-agent that holds the client key. SSH_AUTH_SOCK stays unset."""
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
     path = str(tmp_path / "agent.sock")
     environment = {**os.environ, "SSH_AUTH_SOCK": path}
     with subprocess.Popen(["ssh-agent", "-D", "-a", path], stdout=subprocess.PIPE) as process:
         try:
-            # Its socket exists before it listens; it names the socket after that.
+            # The socket exists before the agent listens. The agent prints its path once it listens.
             assert process.stdout is not None
             assert path.encode() in process.stdout.readline()
             subprocess.run(["ssh-add", "-q", sshd.folder / "client_key"], env=environment, check=True)
@@ -42,20 +42,20 @@ def agent(sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
 
 @contextlib.contextmanager
 def by(sshd: Sshd, *lines: str) -> Iterator[SshHost]:
-    """Logged in with these settings about keys, and no others."""
+    """Yield a host whose login uses only the given identity settings."""
     own = [line for line in sshd.ssh_config.splitlines() if "Identit" not in line]
     text = "\n".join((*own, *(f"  {line.format(folder=sshd.folder)}" for line in lines))) + "\n"
     with contextlib.closing(SshHost(Connection(Login(sshd.name, text, deadlines=PATIENT)))) as host:
         yield host
 
 
-def test_a_missing_key_file_is_passed_over(sshd: Sshd) -> None:
+def test_a_missing_key_file_is_skipped(sshd: Sshd) -> None:
     with by(sshd, "IdentityFile {folder}/missing", "IdentityFile {folder}/client_key") as host:
         assert host.read("/etc/hostname")
 
 
-def test_a_key_file_that_one_may_not_read_is_passed_over(sshd: Sshd, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Tests run as root, to whom no file is closed."""
+def test_an_unreadable_key_file_is_skipped(sshd: Sshd, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The permission error is simulated, because the tests run as root, which can read every file."""
     sshd.make_key("closed")
 
     def closed(whole: Callable[[Path], object]) -> Callable[[Path], object]:
@@ -74,10 +74,10 @@ def test_a_key_file_that_one_may_not_read_is_passed_over(sshd: Sshd, monkeypatch
 
 @pytest.mark.parametrize("only", ["yes", "no"])
 @pytest.mark.parametrize("listed", ["none", "client_key", "client_key.pub"])
-def test_an_agent_is_asked_for_the_keys_that_are_wanted(
+def test_agent_keys_are_offered_according_to_identityfile_and_identitiesonly(
     sshd: Sshd, agent: str, only: str, listed: str
 ) -> None:
-    """The private half is in the agent alone, or locked in its file."""
+    """The private key is available only from the agent, or its file is encrypted."""
     sshd.make_key("other")
     if listed == "client_key":
         change = ["ssh-keygen", "-q", "-p", "-N", "geheim", "-f", sshd.folder / "client_key"]
@@ -90,7 +90,7 @@ def test_an_agent_is_asked_for_the_keys_that_are_wanted(
             assert host.read("/etc/hostname")
 
 
-def test_no_agent_is_asked_where_none_is_wanted(
+def test_identityagent_none_disables_the_agent(
     sshd: Sshd, agent: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSH_AUTH_SOCK", agent)
@@ -100,7 +100,9 @@ def test_no_agent_is_asked_where_none_is_wanted(
         assert failing(host).reason == "KB_AUTH"
 
 
-def test_the_usual_keys_are_tried_where_none_is_named(sshd: Sshd, agent: str, tmp_path: Path) -> None:
+def test_the_default_key_files_are_tried_if_none_is_configured(
+    sshd: Sshd, agent: str, tmp_path: Path
+) -> None:
     (tmp_path / ".ssh").mkdir()
     shutil.copy(sshd.folder / "client_key", tmp_path / ".ssh/id_ed25519")
     with by(sshd, "IdentityAgent none", "IdentitiesOnly yes") as host:
@@ -108,7 +110,7 @@ def test_the_usual_keys_are_tried_where_none_is_named(sshd: Sshd, agent: str, tm
 
 
 @pytest.mark.parametrize("where", ["file", "agent"])
-def test_a_certificate_of_another_name_is_shown(sshd: Sshd, agent: str, where: str) -> None:
+def test_a_certificate_file_with_a_non_default_name_is_offered(sshd: Sshd, agent: str, where: str) -> None:
     folder = sshd.folder
     sshd.make_key("authority")
     sign = [
@@ -130,7 +132,7 @@ def test_a_certificate_of_another_name_is_shown(sshd: Sshd, agent: str, where: s
         assert host.read("/etc/hostname")
 
 
-def test_a_locked_key_is_a_question_after_all_others(sshd: Sshd, agent: str) -> None:
+def test_a_passphrase_is_required_only_after_all_other_keys_have_failed(sshd: Sshd, agent: str) -> None:
     sshd.make_key("locked", "geheim")
     lines = ("IdentityAgent none", "IdentitiesOnly yes", "IdentityFile {folder}/locked")
     with by(sshd, *lines) as host:
@@ -140,7 +142,7 @@ def test_a_locked_key_is_a_question_after_all_others(sshd: Sshd, agent: str) -> 
         assert host.read("/etc/hostname")
 
 
-def test_what_only_an_agent_can_use_is_named(sshd: Sshd, agent: str) -> None:
+def test_a_pkcs11_provider_is_named_in_the_error_with_a_hint_to_use_an_agent(sshd: Sshd, agent: str) -> None:
     with by(sshd, "IdentityAgent none", "IdentityFile none", "PKCS11Provider /lib/token.so") as host:
         error = failing(host)
     assert "/lib/token.so" in str(error) and "ssh-add -s" in str(error.hint)

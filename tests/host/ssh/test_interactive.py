@@ -52,7 +52,7 @@ def configure(server: sshd.Sshd, key: str = "") -> tuple[str, str]:
     return "--config", str(path)
 
 
-def test_the_terminal_has_type_size_and_keys_of_the_local_one(server: sshd.Sshd) -> None:
+def test_the_remote_terminal_gets_the_local_terminal_type_size_and_keystrokes(server: sshd.Sshd) -> None:
     script = (
         'trap "stty size" WINCH; trap "exit 7" INT; echo "$TERM é $(stty size)"; while :; do sleep 0.05; done'
     )
@@ -137,7 +137,7 @@ def test_a_tree_is_copied(server: sshd.Sshd, tmp_path: Path, here: str, there: s
         ("cp-1:{0}/sudo none/", 1, "the directory none/ does not exist"),
     ],
 )
-def test_a_copy_that_cannot_work_writes_nothing(
+def test_an_invalid_copy_request_writes_nothing(
     server: sshd.Sshd,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -150,7 +150,7 @@ def test_a_copy_that_cannot_work_writes_nothing(
     assert done.code == code and message in done.err and not list(tmp_path.iterdir()), done.err
 
 
-def test_another_host_key_is_refused(server: sshd.Sshd) -> None:
+def test_a_wrong_host_key_is_refused(server: sshd.Sshd) -> None:
     other = (server.folder / "client_key.pub").read_text().strip()
     done = support.run("ssh", *configure(server, other), "cp-1", "--", "true")
     assert done.code == 5 and "KB_HOST_KEY" in done.err

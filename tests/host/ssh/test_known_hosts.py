@@ -1,4 +1,4 @@
-"""ssh's known-hosts files: plain, several names, ports, hashed, broken lines, and a file that changes."""
+"""known_hosts files: plain entries, multiple names, ports, hashed names, malformed lines and reloading."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def found(file: Path, name: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["a.example", "10.0.0.1"])
-def test_each_name_of_a_line_counts(file: Path, name: str) -> None:
+def test_every_name_on_a_line_matches(file: Path, name: str) -> None:
     assert found(file, name) == [KEYS[0]]
 
 
@@ -44,11 +44,11 @@ def test_ports_and_hashed_names_are_understood(file: Path, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["b.example", "broken.example", "short.example", "r.example", "other"])
-def test_what_is_no_key_for_a_host_is_left_out(file: Path, name: str) -> None:
+def test_malformed_revoked_and_non_matching_entries_yield_no_key(file: Path, name: str) -> None:
     assert found(file, name) == []
 
 
-def test_a_file_that_changes_is_read_again_and_none_is_no_error(file: Path) -> None:
+def test_a_changed_file_is_read_again_and_a_missing_file_is_not_an_error(file: Path) -> None:
     assert found(file, "new.example") == []
     with file.open("a") as lines:
         lines.write(f"new.example {KEYS[0]}\n")

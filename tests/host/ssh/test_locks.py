@@ -1,4 +1,4 @@
-"""A lock over SSH: as long as its run lives, and its own after a lost connection."""
+"""A lock over SSH is held while its run is alive, and is reacquired after a lost connection."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.fakes.sshd import Sshd
 pytestmark = pytest.mark.ssh
 
 
-def test_a_lost_lock_is_taken_again_before_the_next_write(sshd: Sshd, tmp_path: Path) -> None:
+def test_a_lost_lock_is_reacquired_before_the_next_write(sshd: Sshd, tmp_path: Path) -> None:
     lock, path = str(tmp_path / "lock"), str(tmp_path / "file")
     owner = "{0.st_uid}:{0.st_gid}".format(tmp_path.stat())
     with reached(sshd) as host, host.lock(lock, "us"):
@@ -41,7 +41,7 @@ def test_a_lost_lock_is_taken_again_before_the_next_write(sshd: Sshd, tmp_path: 
     assert Path(path).read_bytes() == b"1"
 
 
-def test_a_connection_that_is_lost_just_after_the_locks_were_checked_writes_nothing_unlocked(
+def test_a_disconnect_right_after_the_lock_check_causes_no_unlocked_write(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lock, path = str(tmp_path / "lock"), tmp_path / "file"
@@ -62,7 +62,7 @@ def test_a_connection_that_is_lost_just_after_the_locks_were_checked_writes_noth
 
 
 @pytest.mark.parametrize("lost", [EOFError(), OSError("Socket is closed"), paramiko.SSHException("no keys")])
-def test_a_connection_that_goes_while_a_step_is_told_is_the_next_writes_affair(
+def test_a_disconnect_while_describing_the_lock_holder_is_left_to_the_next_write(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: Exception
 ) -> None:
     lock, path = str(tmp_path / "lock"), tmp_path / "file"
@@ -79,8 +79,8 @@ def test_a_connection_that_goes_while_a_step_is_told_is_the_next_writes_affair(
     assert path.read_bytes() == b"1"
 
 
-def test_a_run_takes_its_lock_from_its_own_lost_session(sshd: Sshd, tmp_path: Path) -> None:
-    """The machine does not learn that the connection is lost: the old session stays, and holds the lock."""
+def test_a_run_takes_over_the_lock_from_its_own_stale_session(sshd: Sshd, tmp_path: Path) -> None:
+    """The machine does not notice the lost connection, so the old session remains and holds the lock."""
     lock, path = str(tmp_path / "lock"), tmp_path / "file"
     owner = "{0.st_uid}:{0.st_gid}".format(tmp_path.stat())
     quick = dataclasses.replace(PATIENT, idle=1.0, answer=2.0)
@@ -92,7 +92,7 @@ def test_a_run_takes_its_lock_from_its_own_lost_session(sshd: Sshd, tmp_path: Pa
     assert path.read_bytes() == b"1"
 
 
-def test_a_machine_that_is_slow_to_lock_is_not_lost(sshd: Sshd) -> None:
+def test_slow_lock_acquisition_is_not_treated_as_a_lost_connection(sshd: Sshd) -> None:
     slow = ("sh", "-c", "sleep 1; echo held; cat")
     with (
         reached(sshd, dataclasses.replace(PATIENT, idle=0.2)) as host,
@@ -101,8 +101,8 @@ def test_a_machine_that_is_slow_to_lock_is_not_lost(sshd: Sshd) -> None:
         assert line == b"held\n"
 
 
-def test_who_is_frozen_ends_with_the_server_that_no_longer_has_him(sshd: Sshd, tmp_path: Path) -> None:
-    """As after a test that fails half-way: a stopped process is nobody's child, and would stay for ever."""
+def test_stopping_the_test_sshd_kills_orphaned_frozen_processes(sshd: Sshd, tmp_path: Path) -> None:
+    """After a test fails midway, an orphaned stopped process would otherwise remain forever."""
     with (
         reached(sshd) as host,
         host.lock(str(tmp_path / "lock"), "us"),
@@ -122,8 +122,8 @@ def _stopped(pid: int) -> bool:
     return False
 
 
-def test_a_lock_is_waited_for_whose_new_holder_has_not_said_yet_who_it_is(tmp_path: Path) -> None:
-    """Of two connections of a run that were lost, the second one has ended the first."""
+def test_a_lock_is_waited_for_if_its_new_holder_has_not_identified_itself_yet(tmp_path: Path) -> None:
+    """A run lost two connections, and the session of the second has terminated that of the first."""
     lock = tmp_path / "lock"
     lock.write_text("us\nmark 999999999\n")
     with subprocess.Popen(
@@ -137,8 +137,8 @@ def test_a_lock_is_waited_for_whose_new_holder_has_not_said_yet_who_it_is(tmp_pa
         assert subprocess.run(argv, input=b"", stdout=subprocess.PIPE).stdout == b"held\n"
 
 
-def test_a_lock_is_taken_whatever_another_run_calls_itself(tmp_path: Path) -> None:
-    """Two marks are two runs."""
+def test_a_lock_excludes_another_run_with_the_same_holder_name(tmp_path: Path) -> None:
+    """Different marks identify different runs."""
     first, second = (scripts.lock(str(tmp_path / "lock"), "us", mark, 60.0) for mark in ("one", "two"))
     with subprocess.Popen(first, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as run:
         assert run.stdout and run.stdout.readline() == b"held\n"
@@ -146,8 +146,8 @@ def test_a_lock_is_taken_whatever_another_run_calls_itself(tmp_path: Path) -> No
         assert (taken.returncode, taken.stdout.splitlines()[0]) == (scripts.LOCK_TAKEN, b"us")
 
 
-def test_a_lock_whose_run_falls_silent_ends(tmp_path: Path) -> None:
-    """The run is not closed, it says nothing."""
+def test_a_lock_is_released_when_its_heartbeats_stop(tmp_path: Path) -> None:
+    """The run keeps its connection open but sends nothing."""
     argv = scripts.lock(str(tmp_path / "lock"), "us", "one", 0.2)
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as run:
         assert run.stdout and run.stdout.readline() == b"held\n"
@@ -155,10 +155,10 @@ def test_a_lock_whose_run_falls_silent_ends(tmp_path: Path) -> None:
         assert free(str(tmp_path / "lock"))
 
 
-def test_a_lock_is_held_as_long_as_its_holder_lives(
+def test_a_lock_is_held_as_long_as_its_holder_sends_heartbeats(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A sign of life comes many times as often as the machine wants one."""
+    """The heartbeat interval is much shorter than the lock timeout on the machine."""
     assert ssh_host.HEARTBEAT <= ssh_host.LOCK_TIMEOUT / 2
     monkeypatch.setattr(ssh_host, "LOCK_TIMEOUT", 2.5)
     monkeypatch.setattr(ssh_host, "HEARTBEAT", 0.1)

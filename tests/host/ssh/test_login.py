@@ -1,4 +1,4 @@
-"""What an inventory says of becoming root and of jump hosts' keys, on its way into ssh and sudo."""
+"""How an inventory's settings for privilege escalation and jump host keys are passed to sudo and ssh."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from kubeboot.host.ssh.login import Login
 from kubeboot.inventory.model import Access, Machine
 
 
-def test_another_program_is_called_for_sudo() -> None:
+def test_a_custom_sudo_program_is_used() -> None:
     assert exec.sudo_command(("true",), asking=False, program="sudo.ws") == (
         *("env", "LC_ALL=C", "sudo.ws", "-n", "--"),
         "true",
     )
 
 
-def test_the_jump_host_takes_the_machines_key(tmp_path: Path) -> None:
-    """Also in the file for Ansible's ssh, where a path may have blanks."""
+def test_the_jump_host_can_use_the_machines_key(tmp_path: Path) -> None:
+    """The same applies to the ssh_config generated for Ansible, where a path may contain spaces."""
     key = tmp_path / "my key"
     key.touch()
     options = (("ProxyJump", "ops@192.0.2.1:2222"),)

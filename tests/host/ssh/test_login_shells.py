@@ -1,4 +1,4 @@
-"""Login shells of any kind, and what their files say before the first answer."""
+"""Different login shells, and the text that their startup files print before a command's output."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ GREETING = "echo Welcome; printf 'no line end'; echo 'stty: standard input: not 
 
 
 def behind(shell: str, before: str = ":") -> str:
-    """sshd's configuration for a user with this login shell; `before` is what its files do."""
+    """Return the sshd configuration that simulates a login shell. `before` simulates its startup files."""
     return f'ForceCommand {before}; exec {shell} -c "$SSH_ORIGINAL_COMMAND"'
 
 
 @pytest.mark.parametrize("shell", ["bash", "dash", "tcsh", "fish"])
-def test_any_login_shell_hands_commands_on_unchanged(tmp_path: Path, shell: str) -> None:
+def test_every_login_shell_passes_commands_through_unchanged(tmp_path: Path, shell: str) -> None:
     assert shutil.which(shell), f"{shell} is not installed; tests/run does that"
     with servers.running(tmp_path / "sshd", more=behind(shell)) as server, reached(server) as host:
         said, out = ("printf", "%s", ODD), io.BytesIO()
@@ -36,7 +36,7 @@ def test_any_login_shell_hands_commands_on_unchanged(tmp_path: Path, shell: str)
         assert file.read_bytes() == host.read(str(file)) == ODD.encode()
 
 
-def test_greetings_are_no_part_of_an_answer(tmp_path: Path) -> None:
+def test_login_greetings_are_not_part_of_a_commands_output(tmp_path: Path) -> None:
     with servers.running(tmp_path / "sshd", more=behind("bash", GREETING)) as server, reached(server) as host:
         assert host.read("/etc/hostname") == Path("/etc/hostname").read_bytes()
         lock = str(tmp_path / "lock")
@@ -49,7 +49,7 @@ def test_greetings_are_no_part_of_an_answer(tmp_path: Path) -> None:
         assert (result.out, result.err) == (b"input", b"")
 
 
-def test_a_connection_is_relayed_behind_a_greeting(tmp_path: Path) -> None:
+def test_a_connection_is_relayed_despite_a_login_greeting(tmp_path: Path) -> None:
     more = f"AllowTcpForwarding no\n{behind('bash', GREETING)}"
     with (
         servers.running(tmp_path / "sshd", more=more) as server,
@@ -59,7 +59,7 @@ def test_a_connection_is_relayed_behind_a_greeting(tmp_path: Path) -> None:
         assert there.recv(4) == b"SSH-"
 
 
-def test_an_account_that_runs_no_commands_says_so_itself(tmp_path: Path) -> None:
+def test_the_message_of_an_account_that_cannot_run_commands_is_reported(tmp_path: Path) -> None:
     words = 'Please login as the user "ubuntu" rather than the user "root".'
     more = f"ForceCommand echo '{words}'; exit 142"
     with servers.running(tmp_path / "sshd", more=more) as server, reached(server) as host:

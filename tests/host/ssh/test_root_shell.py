@@ -1,4 +1,4 @@
-"""A root shell that stays on its channel: what goes in, what comes out, and what becomes of it."""
+"""The persistent root shell on an SSH channel: its input, its output and its lifecycle."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ SHELLS = [name for name in ("dash", "bash", "busybox") if shutil.which(name)]
 
 
 class Channel:
-    """One that is there, as far as a shell asks."""
+    """A stub of an open channel, with only the attributes that the shell reads."""
 
     closed = eof_received = False
     active = True
 
 
 def told(*commands: tuple[tuple[str, ...], bytes]) -> bytes:
-    """What a shell is sent for these, one after another."""
+    """Return the bytes that are sent to a shell to run these commands in sequence."""
     shell, sent = RootShell(Channel(), MARK), b""  # type: ignore[arg-type]
     for argv, stdin in commands:
         line = exec.shell_line(argv, (stdin,))
@@ -54,14 +54,14 @@ def shell(name: str, given: bytes) -> subprocess.CompletedProcess[bytes]:
 
 
 @pytest.mark.parametrize("name", SHELLS)
-def test_every_byte_of_words_and_input_arrives(name: str) -> None:
+def test_every_byte_of_arguments_and_input_arrives(name: str) -> None:
     done = shell(name, told((("printf", "%s", WORDS), b""), (("cat",), BYTES), (("no-such",), b"")))
     assert done.stdout == os.fsencode(WORDS) + MARK + b"0\n" + BYTES + MARK + b"0\n" + MARK + b"127\n"
     assert done.stderr.count(MARK + b"\n") == 3 and b"not found" in done.stderr
 
 
 @pytest.mark.parametrize("name", SHELLS)
-def test_a_command_that_was_cut_is_not_begun(name: str, tmp_path: Path) -> None:
+def test_a_truncated_command_is_not_run(name: str, tmp_path: Path) -> None:
     path = tmp_path / "there"
     whole = told((("touch", str(path)), b""))
     for size in range(0, len(whole), 3):
@@ -72,21 +72,21 @@ def test_a_command_that_was_cut_is_not_begun(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", SHELLS)
-def test_a_command_changes_nothing_for_the_next_one(name: str) -> None:
-    """Neither by its own shell nor by what it leaves of its input."""
+def test_a_command_does_not_affect_the_next_one(name: str) -> None:
+    """Neither the command's shell state nor its unread input carries over."""
     first = ("sh", "-c", "mark=x; cd /; umask 0; exit 3")
     done = shell(name, told((first, BYTES * 40), (("sh", "-c", "umask; pwd"), b"")))
     mask = subprocess.run(("sh", "-c", "umask; pwd"), capture_output=True).stdout
     assert done.stdout == MARK + b"3\n" + mask + MARK + b"0\n"
 
 
-def test_a_long_command_or_input_is_not_sent_to_the_standing_shell() -> None:
+def test_a_long_command_or_input_is_not_sent_to_the_persistent_shell() -> None:
     assert exec.shell_line(("cat",), (b"x" * 30_000,))
     assert exec.shell_line(("cat",), (b"x" * 60_000,)) is None
     assert exec.shell_line(("echo", "x" * 60_000), ()) is None
 
 
-def test_an_answer_is_whole_when_both_streams_have_come_to_the_mark() -> None:
+def test_a_reply_is_complete_when_both_streams_have_reached_the_marker() -> None:
     reply = Reply(MARK)
     for stream, data in (
         (reply.out, b"out" + MARK[:20]),
@@ -114,11 +114,11 @@ def reached(server: Sshd) -> Iterator[SshHost]:
 
 
 def sessions(server: Sshd) -> int:
-    """How many sshd has begun."""
+    """Return the number of sessions that sshd has started."""
     return (server.folder / "log").read_text().count("Starting session: command")
 
 
-def test_many_commands_take_one_session(sshd: Sshd, tmp_path: Path) -> None:
+def test_many_commands_use_one_session(sshd: Sshd, tmp_path: Path) -> None:
     owner = f"{os.getuid()}:{os.getgid()}"
     with reached(sshd) as host:
         for number in range(5):
@@ -130,7 +130,7 @@ def test_many_commands_take_one_session(sshd: Sshd, tmp_path: Path) -> None:
     assert sessions(sshd) == 1
 
 
-def test_a_shell_that_has_ended_is_no_answer_and_the_next_command_has_another(sshd: Sshd) -> None:
+def test_a_killed_shell_raises_connection_lost_and_the_next_command_gets_a_new_shell(sshd: Sshd) -> None:
     with reached(sshd) as host:
         assert host.read("/etc/hostname")
         with pytest.raises(ConnectionLost, match="while a command was running"):
@@ -139,8 +139,8 @@ def test_a_shell_that_has_ended_is_no_answer_and_the_next_command_has_another(ss
     assert sessions(sshd) == 2
 
 
-def test_a_shell_that_waits_for_work_makes_room(tmp_path: Path) -> None:
-    """For a lock, and for what is too long for it."""
+def test_an_idle_shell_gives_up_its_session(tmp_path: Path) -> None:
+    """The session is needed for a lock, and for input that is too long for the shell."""
     with servers.running(tmp_path / "sshd", more="MaxSessions 1") as sshd, reached(sshd) as host:
         assert host.read("/etc/hostname")
         assert host.connection.run(("wc", "-c"), (b"x" * 100_000,), 9.0).out == b"100000\n"

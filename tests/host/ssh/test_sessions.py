@@ -1,4 +1,4 @@
-"""A bounded number of open connections: who is idle makes room, who is busy is left alone."""
+"""The connection pool is bounded: idle connections are closed to free a slot, and busy ones stay open."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.ssh
 
 @dataclasses.dataclass(eq=False)
 class Door:
-    """Counts how many are open at once."""
+    """A fake connection that records how many connections are open at once."""
 
     open: set[Door]
     most: list[int]
@@ -36,7 +36,7 @@ class Door:
         self.open.discard(self)
 
 
-def test_never_more_are_open_than_there_is_room_for_and_everybody_has_a_turn() -> None:
+def test_open_connections_never_exceed_the_pool_size_and_every_caller_is_served() -> None:
     pool, most, there = Pool(4), list[int](), set[Door]()
     doors = [Door(there, most) for _ in range(20)]
 
@@ -49,7 +49,7 @@ def test_never_more_are_open_than_there_is_room_for_and_everybody_has_a_turn() -
     assert len(most) == 200 and max(most) <= 4
 
 
-def test_the_latest_idle_is_closed_and_the_busy_and_the_kept_are_not() -> None:
+def test_the_most_recently_idle_connection_is_closed_but_not_busy_or_kept_ones() -> None:
     pool, there = Pool(4), set[Door]()
     kept, busy, oldest, old, new = (Door(there, []) for _ in range(5))
     pool.keep(kept)
@@ -62,7 +62,7 @@ def test_the_latest_idle_is_closed_and_the_busy_and_the_kept_are_not() -> None:
         assert there == {kept, busy, oldest, new}
 
 
-def test_without_room_one_waits_until_somebody_is_done() -> None:
+def test_a_caller_waits_for_a_free_slot_when_the_pool_is_full() -> None:
     pool, there = Pool(1), set[Door]()
     first, second = Door(there, []), Door(there, [])
     inside = threading.Event()
@@ -80,7 +80,7 @@ def test_without_room_one_waits_until_somebody_is_done() -> None:
 
 @dataclasses.dataclass(eq=False)
 class Slow(Door):
-    """Takes its time to close."""
+    """A fake connection that is slow to close."""
 
     closing: threading.Event = dataclasses.field(default_factory=threading.Event)
     may: threading.Event = dataclasses.field(default_factory=threading.Event)
@@ -91,8 +91,8 @@ class Slow(Door):
         super().close()
 
 
-def test_who_is_being_closed_is_not_used_before_that_is_over() -> None:
-    """It was cut off in its first command."""
+def test_a_connection_is_not_reused_until_it_has_finished_closing() -> None:
+    """Regression: such a connection was closed during its first command."""
     pool, there, inside = Pool(2), set[Door](), threading.Event()
     slow, busy, third = Slow(there, []), Door(there, []), Door(there, [])
 
@@ -116,7 +116,7 @@ def test_who_is_being_closed_is_not_used_before_that_is_over() -> None:
     assert not early and slow in there
 
 
-def test_room_that_nobody_makes_is_not_waited_for_without_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_for_a_free_slot_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sessions, "ROOM_TIMEOUT", 0.01)
     pool, there = Pool(1), set[Door]()
     with (
@@ -133,7 +133,7 @@ def server(tmp_path: Path) -> Iterator[servers.Sshd]:
         yield made
 
 
-def test_a_connection_that_had_to_go_opens_again(server: servers.Sshd) -> None:
+def test_an_evicted_connection_reconnects(server: servers.Sshd) -> None:
     pool = Pool(1)
     first, second = (Connection(Login(server.name, server.ssh_config)) for _ in range(2))
     for connection in (first, second):

@@ -1,4 +1,4 @@
-"""Who is not root becomes root, whatever sudo and login shells say; no lost connection is a refusal."""
+"""A non-root user becomes root whatever sudo and login shells print. A disconnect is not a sudo refusal."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from tests.fakes.sshd import Sshd
 pytestmark = pytest.mark.ssh
 
 RUN = 'while [ "$1" != -- ]; do shift; done; shift; exec "$@"'
-"""A sudo that lets the command begin."""
+"""The script of a fake sudo that runs the command."""
 UNRESOLVED = "echo 'sudo: unable to resolve host node1: Name or service not known' >&2"
 
 
 @pytest.fixture
 def sudo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Sshd]]:
-    """A server on whose PATH there is a sudo that does as the test wants, for a user who is not root."""
+    """Yield a factory for a server with a scripted fake sudo on its PATH and a simulated non-root user."""
     monkeypatch.setattr(exec, "ROOT", "nobody-at-all")
     with contextlib.ExitStack() as stack:
 
@@ -38,7 +38,9 @@ def sudo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[.
         yield make
 
 
-def test_sudo_without_a_password_is_given_none(sudo: Callable[..., Sshd], tmp_path: Path) -> None:
+def test_sudo_runs_non_interactively_if_no_password_is_given(
+    sudo: Callable[..., Sshd], tmp_path: Path
+) -> None:
     with reached(sudo(f'echo "$LC_ALL $*" >{tmp_path}/asked; {RUN}')) as host:
         assert host.read("/etc/hostname") == Path("/etc/hostname").read_bytes()
     assert (tmp_path / "asked").read_text().startswith("C -n -- ")
@@ -54,7 +56,7 @@ def test_sudo_without_a_password_is_given_none(sudo: Callable[..., Sshd], tmp_pa
         "sudo: unable to resolve host node1: Name or service not known\nsudo: a password is required\n",
     ],
 )
-def test_a_password_that_is_wanted_is_a_question(sudo: Callable[..., Sshd], said: str) -> None:
+def test_a_required_password_raises_sudo_password_needed(sudo: Callable[..., Sshd], said: str) -> None:
     with reached(sudo(f'cat >&2 <<"END"\n{said}\nEND\nexit 1')) as host:
         error = failing(host)
     assert isinstance(error, SudoPasswordNeeded) and not error.refused
@@ -70,7 +72,7 @@ def test_a_password_that_is_wanted_is_a_question(sudo: Callable[..., Sshd], said
         ("echo \"env: 'sudo': No such file or directory\" >&2; exit 127", "install sudo"),
     ],
 )
-def test_what_sudo_refuses_for_is_told_with_what_helps(
+def test_a_sudo_refusal_is_reported_with_a_matching_hint(
     sudo: Callable[..., Sshd], script: str, hint: str
 ) -> None:
     with reached(sudo(script)) as host:
@@ -80,7 +82,7 @@ def test_what_sudo_refuses_for_is_told_with_what_helps(
 
 
 @pytest.mark.parametrize("status", [1, 127])
-def test_a_command_that_fails_behind_a_warning_of_sudo_is_no_refusal(
+def test_a_command_that_fails_after_a_sudo_warning_is_not_a_sudo_refusal(
     sudo: Callable[..., Sshd], status: int
 ) -> None:
     with reached(sudo(f"{UNRESOLVED}; {RUN}")) as host:
@@ -96,7 +98,7 @@ PROMPTS = {
 
 @pytest.mark.parametrize("kind", PROMPTS)
 @pytest.mark.parametrize("password", ["geheim es", "falsch"])
-def test_the_password_is_given_to_any_sudo_once(
+def test_the_password_is_sent_once_to_every_sudo_implementation(
     sudo: Callable[..., Sshd], tmp_path: Path, kind: str, password: str
 ) -> None:
     ask, sorry = PROMPTS[kind]
@@ -122,16 +124,14 @@ def test_the_password_is_given_to_any_sudo_once(
     assert (tmp_path / "words").read_text() == f"{password}\n"
 
 
-def test_a_connection_that_goes_while_one_becomes_root_is_no_refusal(
-    sudo: Callable[..., Sshd], tmp_path: Path
-) -> None:
-    """The first sudo takes its session with it; the read is done on a new connection."""
+def test_a_disconnect_during_sudo_is_not_a_sudo_refusal(sudo: Callable[..., Sshd], tmp_path: Path) -> None:
+    """The first sudo kills its own session, and the read is repeated on a new connection."""
     gone = f"[ -e {tmp_path}/gone ] || {{ : >{tmp_path}/gone; kill -9 $PPID; exit 1; }}; {RUN}"
     with reached(sudo(gone), sudo_password="geheim") as host:
         assert host.read("/etc/hostname")
 
 
-def test_sudo_that_never_comes_to_an_end_is_given_up_in_time(
+def test_a_sudo_that_never_starts_the_command_times_out(
     sudo: Callable[..., Sshd], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(exec, "START_TIMEOUT", 0.2)

@@ -1,4 +1,4 @@
-"""What is sent to a machine arrives whole or not at all, and goes on where it was cut."""
+"""An upload arrives completely or not at all, and resumes where it was interrupted."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_truncated_upload_leaves_nothing_and_can_be_repeated(sshd: Sshd, tmp_p
 
 
 @pytest.mark.parametrize("left", [b"x" * 1000, b"other bytes" * 1000])
-def test_an_upload_goes_on_where_it_was_cut_unless_that_is_something_else(
+def test_an_interrupted_upload_resumes_unless_the_partial_file_has_other_content(
     sshd: Sshd, tmp_path: Path, left: bytes
 ) -> None:
     data = b"x" * 200_000
@@ -58,8 +58,8 @@ def test_an_upload_goes_on_where_it_was_cut_unless_that_is_something_else(
     assert list(tmp_path.glob(".tool*")) == []
 
 
-def test_bytes_that_come_late_by_an_earlier_connection_spoil_no_upload(tmp_path: Path) -> None:
-    """They come after it was measured how much is there, and before the upload goes on."""
+def test_late_bytes_from_an_earlier_connection_do_not_corrupt_an_upload(tmp_path: Path) -> None:
+    """The bytes arrive after the partial file's size was measured and before the upload resumes."""
     data = b"0123456789" * 1000
     there = tmp_path / "part"
     there.write_bytes(data[:1500])
@@ -69,7 +69,7 @@ def test_bytes_that_come_late_by_an_earlier_connection_spoil_no_upload(tmp_path:
 
 
 class Images:
-    """A containerd on the machine, which takes one image; and a workstation that sends it."""
+    """A fake containerd on the machine that accepts one image, and the workstation that sends the image."""
 
     data = b"".join(hashlib.sha256(bytes([n])).digest() * (1 << 15) for n in range(4))
     names = ("registry.example/etcd:1",)
@@ -99,7 +99,7 @@ def test_an_image_is_streamed(sshd: Sshd, tmp_path: Path, monkeypatch: pytest.Mo
     assert made.imported.read_bytes() == made.data and not made.parts.exists()
 
 
-def test_an_image_that_was_cut_goes_on_by_way_of_a_file_in_this_run_and_the_next(
+def test_an_interrupted_image_upload_resumes_through_a_file_in_this_run_and_the_next(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made, cuts = Images(tmp_path, monkeypatch), [Fault("cut", 1 << 20), Fault("cut", 3 << 20)]
@@ -119,7 +119,7 @@ def test_an_image_that_was_cut_goes_on_by_way_of_a_file_in_this_run_and_the_next
     assert made.imported.read_bytes() == made.data and made.left() == []
 
 
-def test_what_is_left_of_another_image_is_not_gone_on_with(
+def test_a_partial_upload_of_another_image_is_discarded(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = Images(tmp_path, monkeypatch)
@@ -133,10 +133,10 @@ def test_what_is_left_of_another_image_is_not_gone_on_with(
     assert made.imported.read_bytes() == made.data and made.left() == []
 
 
-def test_what_came_of_a_source_that_failed_is_not_gone_on_with(
+def test_a_partial_upload_from_a_failed_source_is_discarded(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its end has a byte too many, so that nobody takes it for the whole."""
+    """The partial upload ends with an extra byte, so that it cannot be mistaken for the complete image."""
     made = Images(tmp_path, monkeypatch)
     made.parts.mkdir()
     Path(ssh_host.upload_paths(made.names)[1]).write_bytes(made.data[:1000])

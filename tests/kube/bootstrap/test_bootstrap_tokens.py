@@ -1,4 +1,4 @@
-"""The token of init, and those of `kubeboot token`."""
+"""The bootstrap tokens that `kubeboot init` and `kubeboot token` create."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def held(api: FakeApi, step: Step) -> bootstrap_tokens.StoredToken:
     return found.reveal()
 
 
-def test_a_second_init_keeps_the_first_ones_token() -> None:
+def test_a_second_init_keeps_the_existing_token() -> None:
     api = FakeApi()
     step = token_step()
     assert isinstance(step.check(on(api).view, Values()), Drift)
@@ -47,7 +47,7 @@ def test_a_second_init_keeps_the_first_ones_token() -> None:
     assert held(api, later) == first
 
 
-def test_after_it_has_expired_there_is_a_new_one() -> None:
+def test_init_creates_a_new_token_after_its_token_has_expired() -> None:
     api = FakeApi()
     token_step().apply(on(api), Values())
     tomorrow = token_step(at=NOON + datetime.timedelta(hours=24))
@@ -56,12 +56,12 @@ def test_after_it_has_expired_there_is_a_new_one() -> None:
     assert len(bootstrap_tokens.list_all(api)) == 2
 
 
-def test_a_token_that_somebody_else_made_is_not_inits() -> None:
+def test_init_does_not_reuse_a_token_that_it_did_not_create() -> None:
     api = FakeApi(bootstrap_tokens.to_secret(bootstrap_tokens.StoredToken(GIVEN, description="mine")))
     assert isinstance(token_step().check(on(api).view, Values()), Drift)
 
 
-def test_a_given_token_is_that_token_and_lives_on_when_it_had_expired() -> None:
+def test_a_given_token_is_used_and_is_renewed_if_it_has_expired() -> None:
     api = FakeApi(
         bootstrap_tokens.to_secret(bootstrap_tokens.StoredToken(GIVEN, NOON - datetime.timedelta(hours=1)))
     )
@@ -71,7 +71,7 @@ def test_a_given_token_is_that_token_and_lives_on_when_it_had_expired() -> None:
     assert (held(api, step).token, held(api, step).expires) == (GIVEN, NOON + datetime.timedelta(hours=2))
 
 
-def test_a_token_may_last_for_ever() -> None:
+def test_a_token_with_a_ttl_of_zero_never_expires() -> None:
     api = FakeApi()
     step = token_step(GIVEN, ttl=datetime.timedelta(0))
     step.apply(on(api), Values())
@@ -87,7 +87,7 @@ def test_another_secret_under_the_same_id_is_not_overwritten() -> None:
     assert other.secret not in str(caught.value) and GIVEN.secret not in str(caught.value)
 
 
-def test_it_is_settled_when_the_present_cluster_info_is_signed() -> None:
+def test_the_token_step_settles_when_the_current_cluster_info_is_signed() -> None:
     api = FakeApi()
     step = token_step(GIVEN)
     assert step.settle is not None
@@ -111,7 +111,7 @@ def test_it_is_settled_when_the_present_cluster_info_is_signed() -> None:
     assert "gone" in str(step.settle.unmet_reason(on(api).view, Values()))
 
 
-def test_no_step_shows_a_token() -> None:
+def test_the_token_secret_appears_in_no_repr() -> None:
     api = FakeApi()
     step = token_step(GIVEN)
     found = step.check(on(api).view, Values())
@@ -144,7 +144,7 @@ def test_create_and_delete() -> None:
 
 
 @pytest.mark.parametrize("done", [True, False])
-def test_a_token_whose_answer_was_lost_is_looked_for(done: bool) -> None:
+def test_create_checks_whether_the_token_exists_if_the_response_is_lost(done: bool) -> None:
     class Cut(FakeApi):
         def create(self, obj: Object) -> Object:
             if done:
@@ -157,7 +157,7 @@ def test_a_token_whose_answer_was_lost_is_looked_for(done: bool) -> None:
     assert (bootstrap_tokens.find(api, "abcdef") is not None) is done
 
 
-def test_create_returns_when_machines_can_join() -> None:
+def test_wait_until_signed_returns_once_cluster_info_is_signed_or_times_out() -> None:
     api = FakeApi()
     run(made(), api)
     pauses: list[float] = []

@@ -1,4 +1,4 @@
-"""Finding a cluster: what a joining machine believes, what it refuses, and in which words."""
+"""Cluster discovery: what a joining machine trusts, what it rejects, and the error messages."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ PIN = tokens.pin(tls.authority().certificate)
 
 @dataclasses.dataclass
 class Cluster:
-    """An API server with a cluster-info, signed for some tokens; it knows others."""
+    """A fake API server that signs cluster-info for the `signed` tokens and accepts the `known` tokens."""
 
     signed: list[tokens.BootstrapToken]
     known: list[tokens.BootstrapToken]
@@ -71,7 +71,7 @@ def search(address: str, clock: Clock, token: tokens.BootstrapToken = TOKEN, pin
 
 
 def refused(address: str, reason: str, within: float = 9.0, **more: str) -> errors.KubebootError:
-    """The error of a search that ends with it, in time."""
+    """Assert that discovery fails with `reason` within the time limit, and return the error."""
     clock = Clock()
     with pytest.raises(errors.KubebootError) as caught:
         discover(search(address, clock, **more))  # type: ignore[arg-type]
@@ -83,7 +83,7 @@ def refused(address: str, reason: str, within: float = 9.0, **more: str) -> erro
     return caught.value
 
 
-def test_a_cluster_that_proves_itself_is_believed() -> None:
+def test_a_cluster_with_a_valid_signature_and_the_pinned_ca_is_trusted() -> None:
     cluster = Cluster([TOKEN], [TOKEN])
     with serving(cluster) as server:
         api, authority = discover(search(server.address, Clock()))
@@ -94,21 +94,24 @@ def test_a_cluster_that_proves_itself_is_believed() -> None:
 
 
 def test_no_token_is_sent_over_a_connection_that_is_not_verified() -> None:
-    """Cluster.__call__ refuses a token with cluster-info; here the server is not the pinned authority's."""
+    """The server's certificate is not from the pinned CA.
+
+    In all tests, Cluster.__call__ also rejects a token in a request for cluster-info.
+    """
     with serving(Cluster([TOKEN], [TOKEN]), signer=tls.authority("somebody")) as server:
         error = refused(server.address, "KB_DISCOVERY_UNTRUSTED")
     assert error.exit_code == 5
     assert all("Authorization" not in request.headers for request in server.requests)
 
 
-def test_dates_that_do_not_fit_this_machine_s_clock_are_no_intruder() -> None:
+def test_certificate_dates_that_do_not_match_the_local_clock_are_reported_as_such() -> None:
     at = build.utc_now() + datetime.timedelta(hours=1)
     with serving(Cluster([TOKEN], [TOKEN]), at=at) as server:
         error = refused(server.address, "KB_CERTIFICATE_DATES")
     assert error.exit_code == 5 and "this machine's clock" in error.message
 
 
-def test_another_authority_than_the_pinned_one_is_named_with_both_pins() -> None:
+def test_a_ca_pin_mismatch_reports_both_pins() -> None:
     wrong = "sha256:" + "0" * 64
     with serving(Cluster([TOKEN], [TOKEN])) as server:
         error = refused(server.address, "KB_CA_PIN_MISMATCH", pin=wrong)
@@ -116,14 +119,14 @@ def test_another_authority_than_the_pinned_one_is_named_with_both_pins() -> None
     assert wrong in error.message and PIN in error.message
 
 
-def test_of_a_bundle_only_what_is_pinned_vouches_for_the_server() -> None:
-    """Whoever knows the token could sign a bundle with an authority of their own in it."""
+def test_only_the_pinned_ca_of_a_bundle_is_used_to_verify_the_server() -> None:
+    """Anyone who knows the token could sign a bundle that contains their own CA."""
     both = tls.authority("intruder").certificate + tls.authority().certificate
     with serving(Cluster([TOKEN], [TOKEN], both), signer=tls.authority("intruder")) as server:
         refused(server.address, "KB_DISCOVERY_UNTRUSTED")
 
 
-def test_a_bundle_with_a_new_authority_is_installed_whole() -> None:
+def test_a_bundle_with_an_additional_new_ca_is_returned_in_full() -> None:
     both = tls.authority("next").certificate + tls.authority().certificate
     with serving(Cluster([TOKEN], [TOKEN], both)) as server:
         api, authority = discover(search(server.address, Clock()))
@@ -131,24 +134,24 @@ def test_a_bundle_with_a_new_authority_is_installed_whole() -> None:
     assert authority == both
 
 
-def test_a_token_with_a_wrong_secret() -> None:
+def test_a_token_with_a_wrong_secret_is_rejected() -> None:
     with serving(Cluster([TOKEN], [TOKEN])) as server:
         error = refused(server.address, "KB_TOKEN_INVALID", token=OTHER)  # type: ignore[arg-type]
     assert "abcdef" in error.message
 
 
-def test_a_token_that_is_unknown_or_expired_is_told_at_once() -> None:
+def test_an_unknown_or_expired_token_is_reported_immediately() -> None:
     with serving(Cluster([], [])) as server:
         error = refused(server.address, "KB_TOKEN_UNKNOWN", within=0.1)
     assert "expired" in error.message
 
 
-def test_a_token_that_expired_after_it_was_signed_for() -> None:
+def test_an_expired_token_is_rejected_even_if_its_signature_is_still_present() -> None:
     with serving(Cluster([TOKEN], [])) as server:
         refused(server.address, "KB_TOKEN_UNKNOWN", within=0.1)
 
 
-def test_a_token_that_is_good_but_not_signed_for_yet_is_waited_for() -> None:
+def test_discovery_waits_for_the_signature_of_a_valid_token() -> None:
     def sign(cluster: Cluster, asked: int) -> None:
         cluster.signed = [TOKEN] if asked > 5 else []
 
@@ -158,20 +161,20 @@ def test_a_token_that_is_good_but_not_signed_for_yet_is_waited_for() -> None:
     assert len(versions) == 2
 
 
-def test_a_cluster_that_never_signs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_discovery_times_out_if_the_cluster_never_signs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(discovery, "SIGNED_WITHIN", 3.0)
     with serving(Cluster([], [TOKEN])) as server:
         error = refused(server.address, "KB_TOKEN_UNSIGNED", within=5)
     assert isinstance(error, errors.TimedOut)
 
 
-def test_the_time_that_a_slow_cluster_was_given_to_sign_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_signature_timeout_error_reports_the_scaled_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(discovery, "SIGNED_WITHIN", 3.0)
     with serving(Cluster([], [TOKEN])) as server, pytest.raises(errors.TimedOut, match="waited 6s"):
         discover(dataclasses.replace(search(server.address, Clock()), timeout_scale=2.0))
 
 
-def test_a_signature_that_is_no_text_is_none() -> None:
+def test_a_signature_that_is_not_a_string_is_ignored() -> None:
     class Odd(Cluster):
         def info(self) -> dict[str, object]:
             made = configmaps.cluster_info(self.bundle, self.where)
@@ -181,7 +184,7 @@ def test_a_signature_that_is_no_text_is_none() -> None:
         refused(server.address, "KB_TOKEN_UNKNOWN", within=0.1)
 
 
-def test_a_cluster_info_that_was_just_changed_is_signed_again_soon() -> None:
+def test_discovery_retries_until_a_changed_cluster_info_is_signed_again() -> None:
     def move(cluster: Cluster, asked: int) -> None:
         cluster.signed = [OTHER] if asked < 3 else [TOKEN]
 
@@ -189,7 +192,7 @@ def test_a_cluster_info_that_was_just_changed_is_signed_again_soon() -> None:
         discover(search(server.address, Clock()))[0].close()
 
 
-def test_a_cluster_info_that_differs_over_the_verified_connection() -> None:
+def test_a_cluster_info_that_differs_over_the_verified_connection_is_rejected() -> None:
     def lie(cluster: Cluster, asked: int) -> None:
         cluster.where = "10.0.0.66:8443" if asked == 1 else "10.0.0.11:8443"
 
@@ -197,7 +200,7 @@ def test_a_cluster_info_that_differs_over_the_verified_connection() -> None:
         refused(server.address, "KB_DISCOVERY_CHANGED")
 
 
-def test_nobody_listens() -> None:
+def test_a_refused_connection_is_reported_as_unreachable() -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{sock.getsockname()[1]}"
@@ -206,19 +209,19 @@ def test_nobody_listens() -> None:
     assert address in error.message and "connection refused" in error.message
 
 
-def test_somebody_listens_and_never_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_server_that_never_responds_is_reported_as_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "CONNECT", 0.02)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         error = refused(f"127.0.0.1:{listener.getsockname()[1]}", "KB_DISCOVERY_UNREACHABLE")
     assert "timed out" in error.message
 
 
-def test_even_the_slowest_refusal_comes_within_ten_seconds() -> None:
-    """The last try begins a second after it was last worth insisting, and each phase of it has its limit."""
+def test_even_the_slowest_failure_is_reported_within_ten_seconds() -> None:
+    """The last attempt starts one second after the retry period, and each of its phases has a timeout."""
     assert discovery.RETRY_SECONDS + 1.0 + 2 * http.CONNECT + discovery.ANSWER_TIMEOUT < 10
 
 
-def test_something_without_tls() -> None:
+def test_a_server_without_tls_is_reported_as_not_kubernetes() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         thread = threading.Thread(target=_greet, args=(listener,))
         thread.start()
@@ -252,32 +255,32 @@ def _greet(listener: socket.socket) -> None:
     ],
     ids=range(14),
 )
-def test_each_kind_of_wrong_server_has_its_own_words(answer: Reply, reason: str) -> None:
+def test_each_kind_of_wrong_server_has_its_own_error_reason(answer: Reply, reason: str) -> None:
     with serving(lambda _: answer) as server:
         error = refused(server.address, reason)
     assert server.address in error.message
 
 
-def test_a_load_balancer_that_refuses_for_a_moment() -> None:
+def test_brief_load_balancer_failures_are_retried() -> None:
     cluster = Cluster([TOKEN], [TOKEN])
     left = [Reply(hang_up=True), Reply(hang_up=True), Reply(503)]
     with serving(lambda request: left.pop(0) if left else cluster(request)) as server:
         discover(search(server.address, Clock()))[0].close()
 
 
-def test_an_authority_that_cannot_be_read_is_a_mismatch() -> None:
+def test_an_unreadable_ca_is_a_pin_mismatch() -> None:
     broken = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
     with serving(Cluster([TOKEN], [TOKEN], broken)) as server:
         assert "unreadable" in refused(server.address, "KB_CA_PIN_MISMATCH").message
 
 
-def test_a_pin_in_capitals_is_the_same_pin() -> None:
+def test_pins_are_case_insensitive() -> None:
     with serving(Cluster([TOKEN], [TOKEN])) as server:
         discover(search(server.address, Clock(), pin=PIN.upper().replace("SHA256", "sha256")))[0].close()
 
 
-def test_an_intermediary_signed_by_the_authority_but_with_another_name() -> None:
-    """The kubelet of any node has a certificate of the same authority."""
+def test_a_server_certificate_from_the_cluster_ca_with_another_name_is_rejected() -> None:
+    """The kubelet of every node has a certificate from the same CA."""
     node: build.KeyPair = tls.authority()
     with tls.serving(Cluster([TOKEN], [TOKEN]), "worker-1", "127.0.0.1", signer=node) as server:
         refused(server.address, "KB_DISCOVERY_UNTRUSTED")

@@ -1,4 +1,4 @@
-"""What the API client asks, and what it makes of the answers, against a real TLS server."""
+"""The requests that the API client sends and how it handles the responses, against a real TLS server."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_not_ready_names_what_failed() -> None:
     assert last is not None and last.endswith("responds with status 500: etcd, poststarthook/rbac")
 
 
-def test_get_asks_by_path_and_gives_the_object() -> None:
+def test_get_requests_the_objects_path_and_returns_the_object() -> None:
     with talking(by_path({"/api/v1/namespaces/here/configmaps/x": reply(MAP)})) as (api, _):
         assert api.get("v1", "ConfigMap", "x", "here") == MAP
 
@@ -48,20 +48,20 @@ def test_a_missing_object_is_none() -> None:
         assert api.get("v1", "ConfigMap", "x", "here") is None
 
 
-def test_a_list_has_the_kinds_that_the_api_leaves_out() -> None:
+def test_list_fills_in_the_kind_and_api_version_that_the_api_omits() -> None:
     bare = {"metadata": {"name": "x"}}
     path = "/api/v1/namespaces/here/secrets?labelSelector=a%3Db&limit=500"
     with talking(by_path({path: reply({"items": [bare]})})) as (api, _):
         assert api.list("v1", "Secret", "here", "a=b") == [{"apiVersion": "v1", "kind": "Secret", **bare}]
 
 
-def test_a_list_of_every_namespace() -> None:
+def test_a_list_across_all_namespaces() -> None:
     with talking(by_path({"/api/v1/pods?limit=500": reply({"items": None})})) as (api, _):
         assert api.list("v1", "Pod") == []
 
 
 def page(*names: str, token: str = "") -> Reply:
-    """Pods, and the token for those after them."""
+    """Return one page of a pod list, with the continue token for the next page."""
     items = [{"metadata": {"name": name, "managedFields": [{}]}, "spec": {"big": 1}} for name in names]
     return reply({"items": items, "metadata": {"continue": token}})
 
@@ -70,14 +70,14 @@ def name_of(obj: Object) -> str:
     return str(obj["metadata"]["name"])
 
 
-def test_a_long_list_is_read_in_pages_of_which_the_caller_keeps_what_it_uses() -> None:
+def test_a_long_list_is_paginated_and_keeps_only_what_the_caller_extracts() -> None:
     with talking(in_turn(page("a", "b", token="t&1"), page(token="t2"), page("c"))) as (api, server):
         assert api.list("v1", "Pod", fields="spec.nodeName=x", keep=name_of) == ["a", "b", "c"]
     first = "/api/v1/pods?fieldSelector=spec.nodeName%3Dx&limit=500"
     assert [r.path for r in server.requests] == [first, f"{first}&continue=t%261", f"{first}&continue=t2"]
 
 
-def test_listed_objects_do_not_say_who_manages_their_fields() -> None:
+def test_listed_objects_have_no_managed_fields() -> None:
     with talking(always(page("a"))) as (api, _):
         assert api.list("v1", "Pod") == [
             {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"big": 1}}
@@ -85,7 +85,7 @@ def test_listed_objects_do_not_say_who_manages_their_fields() -> None:
 
 
 class LargeObjects(http.Session):
-    """A server of objects so large that ten of them are more than an answer may have."""
+    """A fake server whose objects are so large that more than ten exceed the response size limit."""
 
     asked: list[int]
 
@@ -100,7 +100,7 @@ class LargeObjects(http.Session):
         return http.Response(200, json.dumps({"items": items, "metadata": {"continue": token}}).encode())
 
 
-def test_fewer_objects_are_asked_for_at_a_time_where_they_are_large() -> None:
+def test_the_page_size_is_reduced_for_large_objects() -> None:
     session = LargeObjects(Endpoint("https://127.0.0.1:1"))
     session.asked = []
     assert client.Client(session).list("v1", "Secret", keep=name_of) == [str(n) for n in range(20)]
@@ -110,14 +110,14 @@ def test_fewer_objects_are_asked_for_at_a_time_where_they_are_large() -> None:
 EXPIRED = {"kind": "Status", "message": "The provided continue parameter is too old", "reason": "Expired"}
 
 
-def test_a_list_that_the_server_has_forgotten_goes_on_with_the_token_for_its_rest() -> None:
+def test_an_expired_list_resumes_with_the_new_continue_token() -> None:
     gone = reply({**EXPIRED, "metadata": {"continue": "new"}}, 410)
     with talking(in_turn(page("a", token="old"), gone, page("b"))) as (api, server):
         assert api.list("v1", "Pod", keep=name_of) == ["a", "b"]
     assert [r.path.partition("continue=")[2] for r in server.requests] == ["", "old", "new"]
 
 
-def test_a_list_that_the_server_has_forgotten_begins_again_once() -> None:
+def test_an_expired_list_without_a_new_token_is_restarted_once() -> None:
     gone = reply({**EXPIRED, "metadata": {}}, 410)
     with talking(in_turn(page("a", token="old"), gone, page("a", token="old"), page("b"))) as (api, _):
         assert api.list("v1", "Pod", keep=name_of) == ["a", "b"]
@@ -135,14 +135,14 @@ def test_apply_is_server_side_and_forced() -> None:
     assert json.loads(request.body) == MAP
 
 
-def test_a_dry_run_says_so() -> None:
+def test_a_dry_run_sets_the_dry_run_parameter() -> None:
     with talking(always(reply(MAP))) as (api, server):
         api.dry_run(MAP)
     assert server.requests[0].path.endswith("&dryRun=All")
 
 
 class SlowWebhook(http.Session):
-    """A server that answers a write when its webhook has had its 30 seconds."""
+    """A fake server that responds to a write only after its webhook's 30-second timeout."""
 
     def request(self, method: str, path: str, *given: object, **more: object) -> http.Response:
         _, _, timeout = given
@@ -152,7 +152,7 @@ class SlowWebhook(http.Session):
         return http.Response(500, b'{"message": "failed calling webhook \\"images\\": deadline exceeded"}')
 
 
-def test_a_dry_run_waits_until_the_server_says_which_webhook_does_not_answer() -> None:
+def test_a_dry_run_waits_until_the_server_reports_which_webhook_timed_out() -> None:
     with pytest.raises(ApiError, match='failed calling webhook "images"'):
         client.Client(SlowWebhook(Endpoint("https://127.0.0.1:1"))).dry_run(MAP)
 
@@ -175,18 +175,18 @@ def test_a_merge_patch() -> None:
     assert json.loads(request.body) == {"spec": {"taints": None}}
 
 
-def test_delete_tells_whether_it_was_there() -> None:
+def test_delete_returns_whether_the_object_existed() -> None:
     with talking(in_turn(reply({"kind": "Status"}), failure(404, "gone"))) as (api, _):
         assert api.delete("v1", "Secret", "x", "here")
         assert not api.delete("v1", "Secret", "x", "here")
 
 
-def test_what_was_deleted_although_the_answer_was_lost_was_there() -> None:
+def test_delete_returns_true_if_the_object_was_deleted_but_the_response_was_lost() -> None:
     with talking(in_turn(failure(504, "timeout"), failure(404, "gone"))) as (api, _):
         assert api.delete("v1", "Secret", "x", "here")
 
 
-def test_a_pod_is_not_deleted_for_another_of_its_name() -> None:
+def test_delete_with_a_uid_does_not_delete_another_pod_of_the_same_name() -> None:
     with talking(always(failure(409, "the UID in the precondition does not match"))) as (api, server):
         assert not api.delete("v1", "Pod", "db-0", "here", now=True, uid="u-1")
     options = json.loads(server.requests[0].body)
@@ -203,7 +203,7 @@ def test_other_kinds_are_discovered_once() -> None:
         assert [request.path for request in server.requests].count("/apis/a.example/v1") == 1
 
 
-def test_a_kind_that_the_api_does_not_know() -> None:
+def test_an_unknown_kind_reads_as_absent_and_cannot_be_applied() -> None:
     thing = {"apiVersion": "a.example/v1", "kind": "Thing", "metadata": {"name": "t"}}
     with talking(by_path({})) as (api, _):
         assert api.get("a.example/v1", "Thing", "t") is None
@@ -217,7 +217,7 @@ def test_a_kind_that_the_api_does_not_know() -> None:
     ("status", "error"),
     [(401, ApiAccessDenied), (403, ApiAccessDenied), (409, ApiError), (422, ApiError), (503, ApiUnavailable)],
 )
-def test_refusals_have_the_apis_words_and_never_the_token(
+def test_errors_contain_the_apis_message_and_never_the_token(
     status: int, error: type[errors.KubebootError]
 ) -> None:
     with (
@@ -232,7 +232,7 @@ def test_refusals_have_the_apis_words_and_never_the_token(
     assert server.requests[0].headers["Authorization"] == f"Bearer {TOKEN}"
 
 
-def test_an_answer_that_is_no_object() -> None:
+def test_a_response_that_is_not_an_object_is_an_error() -> None:
     with (
         talking(always(Reply(200, b"<html>"))) as (api, _),
         pytest.raises(ApiUnavailable, match="is not a Kubernetes API server"),
@@ -240,14 +240,14 @@ def test_an_answer_that_is_no_object() -> None:
         api.get("v1", "Node", "x")
 
 
-def test_a_busy_server_is_asked_again() -> None:
+def test_a_request_to_a_busy_server_is_retried() -> None:
     busy = failure(429, "slow down")
     with talking(in_turn(busy, busy, reply(MAP))) as (api, server):
         assert api.apply(MAP) == MAP
     assert len(server.requests) == 3
 
 
-def test_a_busy_server_says_how_long() -> None:
+def test_the_retry_after_header_is_honoured() -> None:
     waits: list[float] = []
     with (
         tls.serving(in_turn(Reply(503, headers={"Retry_After": "30"}), reply(MAP))) as server,
@@ -259,7 +259,7 @@ def test_a_busy_server_says_how_long() -> None:
     assert waits == [30.0]
 
 
-def test_an_eviction_that_a_budget_forbids_says_which() -> None:
+def test_an_eviction_blocked_by_a_disruption_budget_names_the_budget() -> None:
     causes = [{"reason": "DisruptionBudget", "message": "The disruption budget web needs 2 healthy pods"}]
     refusal = {"kind": "Status", "message": "Cannot evict pod.", "details": {"causes": causes}}
     with talking(always(reply(refusal, 429))) as (api, server):
@@ -269,14 +269,14 @@ def test_an_eviction_that_a_budget_forbids_says_which() -> None:
         ]
 
 
-def test_an_eviction_does_not_touch_who_has_the_name_by_now() -> None:
-    """A StatefulSet's next pod has it, on another machine."""
+def test_an_eviction_does_not_affect_a_newer_pod_of_the_same_name() -> None:
+    """A StatefulSet's replacement pod has the same name, on another machine."""
     with talking(always(failure(409, "the UID in the precondition does not match"))) as (api, server):
         assert api.evict("db-0", "here", "u-1") == "the UID in the precondition does not match"
     assert json.loads(server.requests[0].body)["deleteOptions"] == {"preconditions": {"uid": "u-1"}}
 
 
-def test_an_eviction_from_a_namespace_that_ends_is_tried_again_by_who_drains() -> None:
+def test_an_eviction_from_a_terminating_namespace_returns_a_reason_so_that_the_drain_retries() -> None:
     causes = [{"reason": "NamespaceTerminating", "message": "namespace here is being terminated"}]
     refusal = {"kind": "Status", "message": "pods x is forbidden.", "details": {"causes": causes}}
     with talking(always(reply(refusal, 403))) as (api, _):
@@ -291,7 +291,7 @@ def test_an_eviction_from_a_namespace_that_ends_is_tried_again_by_who_drains() -
         failure(500, "etcdserver: leader changed"),
     ],
 )
-def test_an_eviction_is_repeated_like_every_request(busy: Reply) -> None:
+def test_an_eviction_is_retried_like_any_other_request(busy: Reply) -> None:
     with talking(in_turn(busy, reply({"kind": "Status"}, 201))) as (api, server):
         assert api.evict("x", "here") is None
     assert len(server.requests) == 2
@@ -305,13 +305,13 @@ def test_an_eviction_is_repeated_like_every_request(busy: Reply) -> None:
         ('admission webhook "policy.example.org" denied the request: no', "an admission rule"),
     ],
 )
-def test_who_may_not_and_what_nobody_may_have_different_ways_out(said: str, hint: str) -> None:
+def test_rbac_and_admission_denials_have_different_hints(said: str, hint: str) -> None:
     with talking(always(failure(403, said))) as (api, _), pytest.raises(ApiAccessDenied) as caught:
         api.apply(MAP)
     assert hint in str(caught.value.hint)
 
 
-def test_a_full_etcd_is_named_with_the_way_out() -> None:
+def test_a_full_etcd_is_reported_with_a_hint() -> None:
     full = failure(500, "etcdserver: mvcc: database space exceeded")
     with talking(always(full)) as (api, server), pytest.raises(ApiError) as caught:
         api.apply(MAP)

@@ -1,4 +1,4 @@
-"""An API server that is away for a moment, and one that never was there."""
+"""Retries for an API server that is briefly unavailable, and for one that has never responded."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CUT = ApiConnectionError("cut")
 
 
 def sends(*turns: Response | Exception) -> Callable[[], Response]:
-    """What becomes of each try; the last of them for ever."""
+    """Return a send function that produces these outcomes in order, and then repeats the last one."""
     left = list(turns)
 
     def send() -> Response:
@@ -41,7 +41,9 @@ def patient(waits: list[float], *, known: bool = True) -> RetryPolicy:
 
 
 @pytest.mark.parametrize("away", [CUT, CUT, Response(503, b""), Response(429, b""), Response(504, b"")])
-def test_a_known_api_is_waited_for_ten_seconds(away: Response | ApiConnectionError) -> None:
+def test_an_api_that_has_responded_before_is_retried_for_ten_seconds(
+    away: Response | ApiConnectionError,
+) -> None:
     waits: list[float] = []
     assert patient(waits).call(sends(*[away] * 20, OK)) is OK
     assert 9.0 < sum(waits) < 11.0
@@ -70,14 +72,14 @@ def test_a_slow_machine_is_given_more_time() -> None:
     assert 25.0 < sum(waits) < 31.0
 
 
-def test_an_api_that_never_answered_is_not_waited_for() -> None:
+def test_an_api_that_has_never_responded_is_not_retried() -> None:
     waits: list[float] = []
     with pytest.raises(ApiConnectionError):
         patient(waits, known=False).call(sends(CUT))
     assert waits == []
 
 
-def test_who_has_answered_is_known_and_who_stays_away_is_not() -> None:
+def test_retries_start_after_a_first_response_and_stop_after_a_lasting_outage() -> None:
     waits: list[float] = []
     who = patient(waits, known=False)
     assert who.call(sends(Response(403, b""))).status == 403
@@ -101,7 +103,7 @@ def test_who_has_answered_is_known_and_who_stays_away_is_not() -> None:
     ],
 )
 @pytest.mark.parametrize("known", [True, False])
-def test_what_passes_is_waited_for_as_long_as_the_server_asks(
+def test_transient_errors_are_retried_with_the_delay_that_the_server_requests(
     answer: Response, waited: list[float], known: bool
 ) -> None:
     waits: list[float] = []
@@ -118,14 +120,14 @@ def test_what_passes_is_waited_for_as_long_as_the_server_asks(
         Response(429, b'{"details": {"causes": [{"reason": "DisruptionBudget"}]}}', retry_after=10.0),
     ],
 )
-def test_what_does_not_pass_is_told_at_once(answer: Response) -> None:
+def test_permanent_errors_are_returned_immediately(answer: Response) -> None:
     waits: list[float] = []
     assert patient(waits).call(sends(answer, OK)) is answer
     assert waits == []
 
 
 @pytest.mark.parametrize(("seconds", "times"), [(1.0, 10), (30.0, 3), (3600.0, 0)])
-def test_a_server_is_followed_ten_times_and_not_for_ever(seconds: float, times: int) -> None:
+def test_retry_after_is_honoured_at_most_ten_times_and_for_a_limited_time(seconds: float, times: int) -> None:
     waits: list[float] = []
     who, busy = patient(waits), Response(429, b"", retry_after=seconds)
     assert who.call(sends(busy)) is busy
@@ -134,7 +136,7 @@ def test_a_server_is_followed_ten_times_and_not_for_ever(seconds: float, times: 
     assert waits == [seconds] * times, "one outage is waited for once"
 
 
-def test_what_cannot_become_better_is_told_at_once() -> None:
+def test_an_untrusted_certificate_is_not_retried() -> None:
     waits: list[float] = []
     with pytest.raises(ApiUnavailable):
         patient(waits).call(sends(ApiUnavailable("another authority", reason=http.UNTRUSTED_CERTIFICATE)))
@@ -143,7 +145,7 @@ def test_what_cannot_become_better_is_told_at_once() -> None:
 
 @contextlib.contextmanager
 def away(target: Callable[[socket.socket], None]) -> Iterator[str]:
-    """A port behind which there is no API server: what becomes of each connection."""
+    """Yield the URL of a port that has no API server. `target` handles each connection."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         ended = threading.Event()
 
@@ -162,25 +164,25 @@ def away(target: Callable[[socket.socket], None]) -> Iterator[str]:
 
 
 def reset(connection: socket.socket) -> None:
-    """As haproxy rejects while it knows no server."""
+    """Reset the connection, as haproxy does while it has no available backend."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
     connection.close()
 
 
 def closed(connection: socket.socket) -> None:
-    """The handshake's first message is read, and nobody answers it."""
+    """Read the first message of the TLS handshake, and close the connection without a response."""
     connection.recv(4096)
     connection.close()
 
 
 @pytest.mark.parametrize("how", [reset, closed])
-def test_a_balancer_without_servers_is_an_api_that_is_away(how: Callable[[socket.socket], None]) -> None:
+def test_a_load_balancer_without_backends_is_a_connection_error(how: Callable[[socket.socket], None]) -> None:
     with away(how) as url, pytest.raises(ApiConnectionError) as caught:
         client.connect(Endpoint(url, tls.authority().certificate)).create(MAP)
     assert caught.value.reason == ApiUnavailable.reason
 
 
-def test_a_port_where_nobody_listens_is_an_api_that_is_away() -> None:
+def test_a_port_without_a_listener_is_a_connection_error() -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         url = f"https://127.0.0.1:{sock.getsockname()[1]}"
@@ -188,7 +190,7 @@ def test_a_port_where_nobody_listens_is_an_api_that_is_away() -> None:
         client.connect(Endpoint(url, tls.authority().certificate)).create(MAP)
 
 
-def test_a_command_goes_on_when_the_api_server_is_back() -> None:
+def test_a_request_succeeds_once_the_api_server_recovers() -> None:
     waits: list[float] = []
     left = [Reply(hang_up=True), Reply(hang_up=True), Reply(hang_up=True), failure(503, "etcd"), reply(MAP)]
     with tls.serving(lambda _: left.pop(0)) as server:
@@ -198,8 +200,8 @@ def test_a_command_goes_on_when_the_api_server_is_back() -> None:
     assert len(server.requests) == 5 and waits
 
 
-def test_what_was_made_although_the_answer_was_lost_is_found_and_not_refused() -> None:
-    """The first request did it, the second finds that; an object of someone else's is a conflict."""
+def test_a_retried_create_accepts_the_object_that_its_first_attempt_created() -> None:
+    """The first request creates the object and the retry finds it. A different object is a conflict."""
     for there, error in ((MAP | {"more": 1}, None), (MAP | {"kind": "Other"}, ApiError)):
         left = [Reply(hang_up=True), failure(409, "already exists"), reply(there)]
         with tls.serving(lambda _, left=left: left.pop(0)) as server:  # type: ignore[misc]
@@ -210,7 +212,7 @@ def test_what_was_made_although_the_answer_was_lost_is_found_and_not_refused() -
         assert [r.method for r in server.requests] == ["POST", "POST", "GET"]
 
 
-def test_what_was_there_before_is_a_conflict_at_once() -> None:
+def test_creating_an_existing_object_is_an_immediate_conflict() -> None:
     with tls.serving(lambda _: failure(409, "already exists")) as server:
         session = http.Session(Endpoint(server.url, tls.authority().certificate))
         with contextlib.closing(client.Client(session, patient([]))) as api, pytest.raises(ApiError):

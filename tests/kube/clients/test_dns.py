@@ -1,4 +1,4 @@
-"""One question and its answer on the wire."""
+"""The wire format of one DNS query and its response."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kubeboot.kube.clients import dns
 from tests.fakes.dns import NAME, answer
 
 
-def test_the_question_is_rfc_1035s() -> None:
+def test_the_query_is_encoded_according_to_rfc_1035() -> None:
     assert dns.encode_question("a.bc", 7) == b"\0\7\1\0\0\1\0\0\0\0\0\0\1a\2bc\0\0\1\0\1"
 
 
@@ -26,7 +26,7 @@ def test_every_a_record_is_found(addresses: list[str], number: int, pointer: boo
     )
 
 
-def test_other_records_are_passed_over() -> None:
+def test_other_record_types_are_skipped() -> None:
     message = bytearray(answer("10.96.0.1"))
     cname = b"\xc0\x0c" + struct.pack("!2HIH", 5, 1, 30, 2) + b"\xc0\x0c"
     message[6:8] = struct.pack("!H", 2)
@@ -46,19 +46,19 @@ def test_other_records_are_passed_over() -> None:
         (b"", "incomplete"),
     ],
 )
-def test_no_is_said_in_words(message: bytes, words: str) -> None:
+def test_error_responses_have_readable_messages(message: bytes, words: str) -> None:
     with pytest.raises(dns.BadAnswer, match=words):
         dns.decode_addresses(message, 1)
 
 
 @given(st.binary(max_size=80))
-def test_noise_is_a_bad_answer_and_never_a_crash(noise: bytes) -> None:
+def test_random_bytes_raise_only_bad_answer(noise: bytes) -> None:
     message = struct.pack("!6H", 1, 0x8000, 1, 3, 0, 0) + noise
     with contextlib.suppress(dns.BadAnswer):
         assert len(dns.decode_addresses(message, 1)) <= 3
 
 
-def test_an_answer_may_come_in_pieces() -> None:
+def test_a_response_may_arrive_in_fragments() -> None:
     ours, theirs = socket.socketpair()
     message = answer("10.96.0.1")
     packed = struct.pack("!H", len(message)) + message
@@ -77,7 +77,7 @@ def test_an_answer_may_come_in_pieces() -> None:
     server.join()
 
 
-def test_a_connection_that_ends_is_a_bad_answer() -> None:
+def test_a_connection_that_closes_early_raises_bad_answer() -> None:
     ours, theirs = socket.socketpair()
     with ours:
         theirs.sendall(b"\0")

@@ -1,4 +1,4 @@
-"""The API client's connections: kept, shared, limited in time, and only to who proves to be the server."""
+"""The API client's connections: reuse, sharing, timeouts and verification of the server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.fakes.tls import Reply, reply
 from tests.kube.support import MAP, TOKEN, always, endpoint, in_turn, scaled_session, talking
 
 
-def test_readiness_is_asked_on_a_connection_that_is_closed_then() -> None:
+def test_the_readiness_check_closes_its_connection() -> None:
     def serve(server: socket.socket) -> bytes:
         caller, _ = server.accept()
         with caller:
@@ -39,7 +39,7 @@ def test_readiness_is_asked_on_a_connection_that_is_closed_then() -> None:
         assert asked.result() == b"GET /readyz HTTP/1.1"
 
 
-def test_a_server_that_has_not_read_its_clients_rights_yet_is_said_to_start() -> None:
+def test_a_server_that_has_not_loaded_rbac_yet_is_reported_as_starting() -> None:
     forbidden = b'{"kind":"Status","message":"forbidden: User \\"kubernetes-admin\\" cannot get path"}'
     assert answers.readyz_failure("https://a/readyz", 403, forbidden) == (
         "https://a/readyz responds with status 403: it is starting: RBAC is not loaded yet"
@@ -49,7 +49,7 @@ def test_a_server_that_has_not_read_its_clients_rights_yet_is_said_to_start() ->
     ) == ("https://a/readyz responds with status 500: etcd")
 
 
-def test_ready_never_raises_when_nobody_listens() -> None:
+def test_the_readiness_check_does_not_raise_if_the_connection_is_refused() -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         url = f"https://127.0.0.1:{sock.getsockname()[1]}"
@@ -57,7 +57,7 @@ def test_ready_never_raises_when_nobody_listens() -> None:
     assert api.readiness_problem() == f"{url} does not answer: connection refused"
 
 
-def test_a_connection_that_died_unnoticed_is_made_anew() -> None:
+def test_a_stale_connection_is_reopened() -> None:
     with talking(in_turn(reply(MAP), Reply(hang_up=True), reply(MAP))) as (api, server):
         api.get("v1", "Node", "x")
         assert api.get("v1", "Node", "x") == MAP
@@ -80,7 +80,7 @@ def test_many_threads_share_a_few_connections() -> None:
     assert len({request.connection for request in server.requests}) <= http.CONNECTIONS
 
 
-def test_a_certificate_of_another_authority() -> None:
+def test_a_certificate_from_another_ca_is_rejected() -> None:
     with tls.serving(always(reply({})), signer=tls.authority("other")) as server:
         api = client.connect(endpoint(server))
         with pytest.raises(ApiUnavailable) as caught:
@@ -91,7 +91,7 @@ def test_a_certificate_of_another_authority() -> None:
 
 
 @pytest.mark.parametrize(("hours", "told"), [(-48, "expired"), (1, "not yet valid")])
-def test_a_certificate_of_another_time_may_be_a_clock_that_is_wrong(hours: int, told: str) -> None:
+def test_an_expired_or_not_yet_valid_certificate_gets_a_hint_about_the_clock(hours: int, told: str) -> None:
     at = build.utc_now() + datetime.timedelta(hours=hours)
     with tls.serving(always(reply({})), at=at) as server:
         api = client.connect(endpoint(server))
@@ -101,7 +101,7 @@ def test_a_certificate_of_another_time_may_be_a_clock_that_is_wrong(hours: int, 
     assert "timedatectl" in (caught.value.hint or "")
 
 
-def test_every_limit_of_a_request_is_scaled(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_timeout_of_a_request_is_scaled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "CONNECT", 60.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         server = f"https://127.0.0.1:{silent.getsockname()[1]}"
@@ -112,7 +112,7 @@ def test_every_limit_of_a_request_is_scaled(monkeypatch: pytest.MonkeyPatch) -> 
     assert time.monotonic() - began < 30.0
 
 
-def test_a_certificate_for_another_name_and_the_name_that_it_has() -> None:
+def test_a_certificate_for_another_name_is_accepted_only_with_tls_server_name() -> None:
     with tls.serving(always(reply(MAP)), "kubernetes") as server:
         with pytest.raises(ApiUnavailable, match="not valid for"):
             client.connect(endpoint(server)).get("v1", "Node", "x")
@@ -120,7 +120,7 @@ def test_a_certificate_for_another_name_and_the_name_that_it_has() -> None:
             assert api.get("v1", "Node", "x") == MAP
 
 
-def test_a_server_that_speaks_something_else() -> None:
+def test_a_server_that_does_not_use_tls_is_a_tls_failure() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         thread = threading.Thread(target=_greet, args=(listener,))
         thread.start()
@@ -137,8 +137,8 @@ def test_a_server_that_speaks_something_else() -> None:
     ("sent", "problem"),
     [(b"0" * (1 << 17), "sent more than 64 KiB in one response"), (b"0", "too slow, only")],
 )
-def test_an_answer_without_end(sent: bytes, problem: str) -> None:
-    """`/readyz` of something that is no API server."""
+def test_an_endless_response_is_aborted(sent: bytes, problem: str) -> None:
+    """The `/readyz` response comes from a server that is not an API server."""
 
     def send(server: socket.socket) -> None:
         caller, _ = server.accept()
@@ -155,7 +155,7 @@ def test_an_answer_without_end(sent: bytes, problem: str) -> None:
             assert problem in str(api.readiness_problem())
 
 
-def test_a_wait_for_a_connection_of_ones_own_is_no_failure_of_the_server(
+def test_waiting_for_a_free_connection_does_not_count_towards_the_request_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(http, "CONNECTIONS", 1)
@@ -178,10 +178,10 @@ def test_a_wait_for_a_connection_of_ones_own_is_no_failure_of_the_server(
         assert slow.result().status == 200
 
 
-def test_streams_take_no_connection_from_each_other_nor_from_requests(
+def test_streams_do_not_use_up_the_connections_of_other_streams_or_requests(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A dashboard's page has more WebSockets than a session has connections for requests."""
+    """A dashboard page opens more WebSockets than a session has connections for requests."""
     monkeypatch.setattr(http, "CONNECTIONS", 2)
     upgraded = Reply(101, headers={"Connection": "upgrade", "Upgrade": "websocket"})
     with (
@@ -197,8 +197,8 @@ def test_streams_take_no_connection_from_each_other_nor_from_requests(
             assert b"".join(answer.chunks) == b"{}"
 
 
-def test_a_query_of_somebody_else_may_take_longer_than_a_request(monkeypatch: pytest.MonkeyPatch) -> None:
-    """VictoriaMetrics and VictoriaLogs allow 30 s. The seconds here are twentieths."""
+def test_a_forwarded_query_may_take_longer_than_a_normal_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    """VictoriaMetrics and VictoriaLogs allow 30 s. This test scales all timeouts to one twentieth."""
     monkeypatch.setattr(http, "CONNECT", 600.0)
 
     def answer(request: tls.Request) -> Reply:
@@ -220,7 +220,7 @@ def _greet(listener: socket.socket) -> None:
         connection.sendall(b"SSH-2.0-OpenSSH_9.2\r\n" * 3)
 
 
-def test_a_server_that_never_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_server_that_never_responds_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "CONNECT", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         api = client.connect(
@@ -244,7 +244,7 @@ def test_a_server_that_has_responded_gets_more_time_for_a_new_connection() -> No
     assert timeouts[1] == pytest.approx(100 * timeouts[0])
 
 
-def test_an_intermediate_authority_is_trusted_without_its_issuer() -> None:
+def test_an_intermediate_ca_is_trusted_without_its_issuer() -> None:
     company = tls.intermediate("Example etcd", tls.authority("Example Root"))
     with tls.serving(always(reply(MAP)), signer=company) as server:
         named = Endpoint(server.url, company.certificate, tls_server_name="kubernetes")
@@ -252,7 +252,7 @@ def test_an_intermediate_authority_is_trusted_without_its_issuer() -> None:
             assert api.get("v1", "Node", "x") == MAP
 
 
-def test_a_client_certificate_that_is_only_in_memory() -> None:
+def test_an_in_memory_client_certificate_is_used() -> None:
     me = tls.issued(tls.authority("clients"), "me")
     with tls.serving(always(reply(MAP)), clients=tls.authority("clients").certificate) as server:
         named = endpoint(server, certificate=me.certificate, key=me.key)
@@ -262,13 +262,13 @@ def test_a_client_certificate_that_is_only_in_memory() -> None:
             client.connect(endpoint(server)).get("v1", "Node", "x")
 
 
-def test_an_authority_that_is_no_certificate() -> None:
+def test_a_ca_that_is_not_a_certificate_is_a_configuration_error() -> None:
     with pytest.raises(errors.ConfigInvalid, match="cannot be read"):
         client.connect(Endpoint("https://127.0.0.1:1", b"nonsense")).get("v1", "Node", "x")
 
 
-def test_connections_are_made_by_the_given_dialler() -> None:
-    """The address of the URL is only told to whoever dials."""
+def test_connections_are_opened_by_the_given_dial_function() -> None:
+    """The URL's address is only passed to the dial function."""
     asked: list[tuple[str, int]] = []
     with tls.serving(always(reply(MAP))) as server:
 
@@ -282,7 +282,7 @@ def test_connections_are_made_by_the_given_dialler() -> None:
     assert asked == [("10.9.8.7", 6443)]
 
 
-def test_the_diallers_own_error_is_told() -> None:
+def test_an_error_from_the_dial_function_is_reported() -> None:
     def dial(host: str, port: int, timeout: float) -> socket.socket:
         raise errors.Unreachable("cp-1 is gone")
 
@@ -295,14 +295,14 @@ def config(server: str, **more: object) -> bytes:
     return kubeconfig.encode(made)
 
 
-def test_from_a_kubeconfig() -> None:
+def test_a_client_is_created_from_a_kubeconfig() -> None:
     with tls.serving(always(reply(MAP)), "kubernetes") as server:
         data = config(server.url, token=TOKEN, tls_server_name="kubernetes")
         with contextlib.closing(client.from_kubeconfig(data)) as api:
             assert api.get("v1", "Node", "x") == MAP
 
 
-def test_from_a_kubelets_kubeconfig_for_another_server() -> None:
+def test_a_kubelet_kubeconfig_can_be_used_with_another_server() -> None:
     me = tls.issued(tls.authority("clients"), "me")
     data = config("https://192.0.2.1:6443", certificate_file="/pki/me.pem", key_file="/pki/me.pem")
     files = {"/pki/me.pem": me.certificate + me.key}
@@ -313,7 +313,7 @@ def test_from_a_kubelets_kubeconfig_for_another_server() -> None:
         assert api.get("v1", "Node", "x") == MAP
 
 
-def test_a_file_that_is_no_kubeconfig() -> None:
+def test_a_file_that_is_not_a_kubeconfig_is_rejected() -> None:
     with pytest.raises(errors.ConfigInvalid, match="not a kubeconfig"):
         client.from_kubeconfig(b"hello: world")
 
@@ -331,7 +331,7 @@ def test_an_endpoint_does_not_print_its_secrets() -> None:
         ("WRONG_VERSION_NUMBER", "it does not use TLS"),
     ],
 )
-def test_who_joins_at_etcds_port_is_told_what_listens_there(reason: str, why: str) -> None:
+def test_joining_at_an_etcd_or_non_tls_port_reports_what_listens_there(reason: str, why: str) -> None:
     error = ssl.SSLError(1, reason)
     error.reason = reason
     told = http.request_error("https://10.0.0.11:2379", error)

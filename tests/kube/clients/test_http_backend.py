@@ -1,4 +1,4 @@
-"""A connection's reads, and who they are for."""
+"""Reads from a connection whose response is forwarded to another reader."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kubeboot.answer_limits import AnswerLimits
 from kubeboot.http_backend import Stream
 
 
-def test_an_answer_that_is_passed_on_has_no_end_until_its_reader_leaves() -> None:
+def test_a_forwarded_response_has_no_limits_until_its_reader_disconnects() -> None:
     limits = AnswerLimits(5, 2)
     with contextlib.ExitStack() as stack:
         server, ours, browser, reader = (

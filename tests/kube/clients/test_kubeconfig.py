@@ -1,4 +1,4 @@
-"""Kubeconfigs of one's own, as client-go reads them: whom they name, in which files, by which way."""
+"""User-supplied kubeconfigs are read as client-go reads them: credentials, referenced files and proxies."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def server() -> Iterator[Server]:
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A kubeconfig's own directory, which is not the one that a command runs in."""
+    """Return the kubeconfig's directory, which differs from the working directory."""
     made = tmp_path / "kube"
     made.mkdir()
     monkeypatch.chdir(tmp_path)
@@ -51,7 +51,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def asked(folder: Path, server: Server, user: dict[str, Any], **cluster: Any) -> list[tuple[str, str]]:
-    """The headers of a request by the kubeconfig in a directory."""
+    """Send a request with a kubeconfig that is written to `folder`, and return the request's headers."""
     path = folder / "config"
     path.write_bytes(written({"server": server.url, "certificate-authority": "ca.crt", **cluster}, user))
     with contextlib.closing(cluster_access.connect_with_kubeconfig(str(path))) as api:  # type: ignore[type-var]
@@ -59,20 +59,22 @@ def asked(folder: Path, server: Server, user: dict[str, Any], **cluster: Any) ->
     return list(server.requests[-1].headers.items())
 
 
-def test_files_are_beside_the_kubeconfig(folder: Path, server: Server) -> None:
+def test_relative_paths_are_resolved_against_the_kubeconfigs_directory(folder: Path, server: Server) -> None:
     (folder / "token").write_text("from.file\n")
     assert ("Authorization", "Bearer from.file") in asked(folder, server, {"tokenFile": "token"})
 
 
 @pytest.mark.parametrize(("there", "used"), [(True, "from.file"), (False, TOKEN)])
-def test_the_token_in_a_file_is_the_newer_one(folder: Path, server: Server, there: bool, used: str) -> None:
+def test_a_token_file_takes_precedence_over_an_inline_token(
+    folder: Path, server: Server, there: bool, used: str
+) -> None:
     if there:
         (folder / "token").write_text("from.file")
     found = asked(folder, server, {**ME, "tokenFile": "token"})
     assert ("Authorization", f"Bearer {used}") in found
 
 
-def test_who_acts_as_somebody_else_has_no_more_rights_than_that_one(folder: Path, server: Server) -> None:
+def test_impersonation_settings_are_sent_as_headers(folder: Path, server: Server) -> None:
     extra = {"example.org/scope": ["read"]}
     user = {**ME, "as": "viewer", "as-uid": "7", "as-groups": ["readers"], "as-user-extra": extra}
     found = [(name, value) for name, value in asked(folder, server, user) if name.startswith("Impersonate")]
@@ -84,7 +86,7 @@ def test_who_acts_as_somebody_else_has_no_more_rights_than_that_one(folder: Path
     ]
 
 
-def test_a_server_that_is_not_to_be_verified(server: Server) -> None:
+def test_insecure_skip_tls_verify_is_honoured(server: Server) -> None:
     data = written({"server": server.url, "insecure-skip-tls-verify": True}, ME)
     with contextlib.closing(client.from_kubeconfig(data)) as api:
         assert api.get("v1", "Node", "x") == MAP
@@ -92,7 +94,7 @@ def test_a_server_that_is_not_to_be_verified(server: Server) -> None:
 
 @contextlib.contextmanager
 def proxy(target: int, status: bytes = b"200 Connection established") -> Iterator[tuple[int, list[bytes]]]:
-    """One connection through an HTTP proxy; what it was asked."""
+    """Run an HTTP proxy for one connection. Yield its port and the requests that it receives."""
     heads: list[bytes] = []
 
     def serve() -> None:
@@ -122,7 +124,7 @@ def pump(source: socket.socket, sink: socket.socket) -> None:
         sink.shutdown(socket.SHUT_WR)
 
 
-def test_the_way_through_a_proxy(folder: Path, server: Server) -> None:
+def test_the_proxy_url_is_used_with_its_credentials(folder: Path, server: Server) -> None:
     with proxy(server.port) as (port, heads):
         asked(folder, server, ME, **{"proxy-url": f"http://me:pa%20ss@127.0.0.1:{port}"})
     assert heads[0].startswith(f"CONNECT {server.address} HTTP/1.1\r\n".encode())
@@ -178,13 +180,15 @@ CLUSTER = {"server": "https://192.0.2.1:6443"}
         ),
     ],
 )
-def test_what_cannot_be_followed_is_told_with_what_helps(data: bytes, message: str, hint: str) -> None:
+def test_an_unsupported_or_invalid_kubeconfig_is_reported_with_a_hint(
+    data: bytes, message: str, hint: str
+) -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         kubeconfig.to_endpoint(data, lambda path: None)
     assert message in caught.value.message and hint in str(caught.value.hint)
     assert "secret" not in caught.value.message
 
 
-def test_a_user_with_nothing_is_anonymous() -> None:
+def test_a_user_without_credentials_is_anonymous() -> None:
     found = kubeconfig.to_endpoint(written(CLUSTER, {}), lambda path: None)
     assert (found.token, found.certificate, found.headers) == ("", b"", ())

@@ -1,4 +1,4 @@
-"""Connections to a pod's port: their messages, and both ends of one."""
+"""Port forwarding to a pod: the WebSocket messages and both ends of a connection."""
 
 from __future__ import annotations
 
@@ -35,17 +35,17 @@ SERVICE = {
 
 
 @pytest.mark.parametrize("port", ["80", "http"])
-def test_a_ready_pod_behind_a_services_port(port: str) -> None:
+def test_a_service_port_resolves_to_a_ready_pod(port: str) -> None:
     assert port_forward.find_pod(FakeApi(SERVICE, SLICE), "web", "web", port) == PLACE
 
 
-def test_without_a_ready_pod_it_says_so() -> None:
+def test_a_service_without_a_ready_pod_is_reported() -> None:
     with pytest.raises(errors.Unreachable, match="no pod of the Service web/web is ready"):
         port_forward.find_pod(FakeApi(SERVICE), "web", "web", "80")
 
 
 def unmasked(frame: bytes) -> bytes:
-    """A client's frame as a server would send it."""
+    """Return a client's frame without its mask, as a server would send it."""
     size = {126: 2, 127: 8}.get(frame[1] & 0x7F, 0)
     start = 2 + size
     mask, content = frame[start : start + 4], frame[start + 4 :]
@@ -54,7 +54,7 @@ def unmasked(frame: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("size", [0, 1, 3, 125, 126, 65535, 65536, 70001])
-def test_a_message_of_any_size_in_pieces(size: int) -> None:
+def test_a_message_of_any_size_is_reassembled_from_fragments(size: int) -> None:
     content = bytes(n % 251 for n in range(size))
     data, messages = unmasked(message(2, content)) * 2, Messages()
     pieces = (data[start : start + 1000] for start in range(0, len(data), 1000))
@@ -66,7 +66,7 @@ def test_a_ping_between_the_frames_of_a_message() -> None:
 
 
 class Server:
-    """An API server that answers each message of a pod's port with `heard: `, or with an error."""
+    """A fake API server that echoes each forwarded message after `heard: `, or sends an error."""
 
     def __init__(self, problem: bytes = b"") -> None:
         self.problem, self.asked = problem, ""
@@ -98,7 +98,7 @@ class Server:
                     sock.sendall(bytes([0x82, len(self.last_words) + 1, 1]) + self.last_words)
 
 
-def test_what_a_client_says_is_heard_and_answered() -> None:
+def test_data_is_forwarded_in_both_directions() -> None:
     server, (client, ours) = Server(), socket.socketpair()
     thread = threading.Thread(target=port_forward.forward, args=(server, PLACE, ours))
     thread.start()
@@ -111,8 +111,8 @@ def test_what_a_client_says_is_heard_and_answered() -> None:
     assert server.asked == "*/* v4.channel.k8s.io /api/v1/namespaces/web/pods/web-1/portforward?ports=8080"
 
 
-def test_an_error_after_the_pods_first_words_only_ends_the_connection() -> None:
-    """A browser would take it for a part of the page."""
+def test_an_error_after_the_pods_first_data_only_closes_the_connection() -> None:
+    """A browser would treat the error text as part of the page."""
     client, ours = socket.socketpair()
     server = Server()
     server.last_words = b"lost connection to pod"
@@ -123,12 +123,12 @@ def test_an_error_after_the_pods_first_words_only_ends_the_connection() -> None:
         assert client.recv(100) + client.recv(100) == b"heard: one"
 
 
-def test_a_message_without_end_is_not_collected() -> None:
+def test_an_oversized_message_is_rejected() -> None:
     with pytest.raises(errors.Unreachable, match="too large"):
         list(Messages().feed(b"\x82\x7f" + (1 << 40).to_bytes(8, "big")))
 
 
-def test_the_kubelets_error_is_told() -> None:
+def test_the_kubelets_error_is_reported() -> None:
     client, ours = socket.socketpair()
     with client, ours, pytest.raises(errors.Unreachable, match="connection refused"):
         port_forward.forward(Server(b"connection refused\n"), PLACE, ours)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""etcd's gateway: what is asked of whom, what answers are taken for; over real mutual TLS."""
+"""The client of etcd's gRPC gateway over real mutual TLS: requests, choice of member and responses."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DEAD = "https://127.0.0.1:1"
 
 
 def listed(url: str) -> Callable[[Request], Reply]:
-    """As etcd 3.7 lists a voter and a learner that was never started."""
+    """Return a handler that lists a voting member and an unstarted learner, as etcd 3.7 does."""
     voter = {"ID": "8630161756594109333", "name": "cp-1", "peerURLs": ["https://192.0.2.11:2380"],
              "clientURLs": [url]}  # fmt: skip
     learner = {"ID": "1", "peerURLs": ["https://192.0.2.12:2380"], "isLearner": True}
@@ -52,7 +52,7 @@ def no(message: str, status: int = 400) -> Callable[[Request], Reply]:
     return lambda request: tls.reply({"error": message, "message": message, "code": 9}, status)
 
 
-def test_members_are_read_by_a_certificate_signed_in_memory(client: Clients, server: Server) -> None:
+def test_members_are_read_with_a_certificate_signed_in_memory(client: Clients, server: Server) -> None:
     voter, learner = client(server.url).members()
     assert (voter.id, voter.name, voter.learner) == ("8630161756594109333", "cp-1", False)
     assert (learner.name, learner.learner, learner.client_urls) == ("", True, ())
@@ -60,18 +60,20 @@ def test_members_are_read_by_a_certificate_signed_in_memory(client: Clients, ser
     assert [r.path for r in server.requests] == ["/v3/cluster/member/list"]
 
 
-def test_a_dead_member_is_asked_once(client: Clients, server: Server) -> None:
+def test_the_member_that_responded_is_tried_first_after_another_has_failed(
+    client: Clients, server: Server
+) -> None:
     made = client(DEAD, server.url)
     made.members()
     assert made._servers[0] == server.url
 
 
-def test_no_member_at_all_is_said_so(client: Clients) -> None:
+def test_an_error_is_raised_if_no_member_responds(client: Clients) -> None:
     with pytest.raises(EtcdUnavailable, match="no etcd member responds"):
         client(DEAD).members()
 
 
-def test_changes_say_which_member(client: Clients, server: Server) -> None:
+def test_membership_requests_identify_the_member(client: Clients, server: Server) -> None:
     made, one = client(server.url), Member("7", "cp-3", ("https://192.0.2.13:2380",))
     made.add_learner("https://192.0.2.12:2380")
     made.promote(one)
@@ -95,7 +97,7 @@ def test_changes_say_which_member(client: Clients, server: Server) -> None:
         ("etcdserver: member ID already exist", False),
     ],
 )
-def test_a_refusal_tells_whether_waiting_helps(
+def test_a_refusal_indicates_whether_a_retry_can_succeed(
     client: Clients, server: Server, message: str, later: bool
 ) -> None:
     server.answer = no(message)
@@ -116,7 +118,7 @@ def test_a_refusal_tells_whether_waiting_helps(
         (500, "etcdserver: corrupt cluster"),
     ],
 )
-def test_a_living_member_that_refuses_is_not_silent(
+def test_a_refusal_by_a_running_member_is_not_treated_as_unavailability(
     client: Clients, server: Server, status: int, message: str
 ) -> None:
     server.answer = no(message, status)
@@ -137,7 +139,7 @@ def test_a_living_member_that_refuses_is_not_silent(
         (400, "etcdserver: rpc not supported for learner"),
     ],
 )
-def test_who_cannot_answer_now_is_passed_over(
+def test_a_member_that_cannot_serve_the_request_is_skipped(
     client: Clients, server: Server, status: int, message: str
 ) -> None:
     with tls.serving(no(message, status), "localhost", signer=CA, clients=CA.certificate) as other:
@@ -155,7 +157,9 @@ def test_a_member_without_a_leader_is_not_healthy(client: Clients, server: Serve
     assert "not been started" in str(made.health_problem(learner))
 
 
-def test_a_member_is_not_well_because_another_has_its_address(client: Clients, server: Server) -> None:
+def test_a_member_is_not_healthy_if_another_member_responds_at_its_address(
+    client: Clients, server: Server
+) -> None:
     made = client(server.url)
     voter, _ = made.members()
     for who, problem in ((voter.id, None), ("7", f"{server.url} now belongs to another member, not cp-1")):
@@ -165,7 +169,7 @@ def test_a_member_is_not_well_because_another_has_its_address(client: Clients, s
         made.member_status(voter)
 
 
-def test_what_was_done_although_it_was_refused_counts() -> None:
+def test_a_refused_change_succeeds_if_it_has_been_applied() -> None:
     done = iter([False, True])
 
     def refuse() -> None:
@@ -174,7 +178,7 @@ def test_what_was_done_although_it_was_refused_counts() -> None:
     etcd_api.retry_until_applied(refuse, lambda: next(done))
 
 
-def test_what_is_refused_for_good_is_not_asked_again() -> None:
+def test_a_permanent_refusal_is_not_retried() -> None:
     asked = []
 
     def refuse() -> None:
@@ -186,6 +190,6 @@ def test_what_is_refused_for_good_is_not_asked_again() -> None:
     assert asked == [1]
 
 
-def test_a_learner_is_never_missed() -> None:
+def test_removing_a_learner_never_endangers_quorum() -> None:
     found = FakeEtcd(member(1), member(2, learner=True))
     assert etcd_api.quorum_problem(found, found.members()[1]) is None

@@ -1,4 +1,4 @@
-"""What takes the space in etcd is estimated from few values, as exactly as the advice needs it."""
+"""etcd's space usage is estimated from a few sampled values, accurately enough for kubeboot's advice."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MIB = 1 << 20
 
 
 class Store:
-    """etcd's answers for these keys, and the bytes of values that it has sent."""
+    """A fake etcd with these keys, which counts the value bytes that it has sent."""
 
     def __init__(self, sizes: Mapping[str, int], **status: int) -> None:
         self.rows = {key.encode(): size for key, size in sorted(sizes.items())}
@@ -49,7 +49,7 @@ FULL = {
 }
 
 
-def test_the_kind_that_takes_the_space_is_found_with_its_namespace() -> None:
+def test_the_kind_that_uses_the_most_space_is_found_with_its_namespace() -> None:
     store = Store(FULL, dbSize=48 * MIB, dbSizeInUse=46 * MIB, dbSizeQuota=48 * MIB)
     found = etcd_usage.read(store.ask, "/registry/")
     largest = found.kinds[0]
@@ -71,7 +71,7 @@ def test_history_and_old_pages_can_be_freed() -> None:
     assert found.can_be_freed
 
 
-def test_more_namespaces_than_are_looked_at_count_too() -> None:
+def test_the_estimate_includes_namespaces_that_were_not_sampled() -> None:
     many = {f"/registry/secrets/team-{space:03}/{name}": 1000 for space in range(200) for name in "ab"}
     store = Store(many)
     (secrets,) = etcd_usage.read(store.ask, "/registry/").kinds
@@ -79,5 +79,5 @@ def test_more_namespaces_than_are_looked_at_count_too() -> None:
     assert store.requests < 100
 
 
-def test_an_empty_etcd_holds_nothing() -> None:
+def test_an_empty_etcd_has_no_kinds() -> None:
     assert etcd_usage.read(Store({}, dbSize=20480).ask, "/registry/").kinds == ()

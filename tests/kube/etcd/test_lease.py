@@ -1,4 +1,4 @@
-"""The lease on etcd's members: one machine holds it, free when that is dead, never taken from a live one."""
+"""The etcd membership Lease has one holder, and is taken over only if that holder is dead."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def holder(api: FakeApi) -> str:
     return str(found["spec"]["holderIdentity"]) if found else ""
 
 
-def test_a_lease_is_held_and_given_back() -> None:
+def test_a_lease_is_acquired_and_released() -> None:
     api, clock = FakeApi(), Clock()
     for _ in range(2):
         with lease.held(api, "cp-2", lease.Wait(pause=clock.wait, clock=clock)):
@@ -32,7 +32,7 @@ def test_a_lease_is_held_and_given_back() -> None:
     assert clock.now == 0
 
 
-def test_a_dead_holder_is_waited_for_by_watching_it_not_by_comparing_clocks() -> None:
+def test_a_dead_holder_is_detected_by_watching_the_lease_not_by_comparing_clocks() -> None:
     api, clock = FakeApi(), Clock()
     lease._take(api, "cp-3", None)
     with lease.held(api, "cp-2", lease.Wait(pause=clock.wait, clock=clock)):
@@ -40,7 +40,7 @@ def test_a_dead_holder_is_waited_for_by_watching_it_not_by_comparing_clocks() ->
     assert lease.DURATION <= clock.now <= lease.DURATION + 1
 
 
-def test_who_waits_is_told_once_for_whom_and_how_long() -> None:
+def test_a_waiter_is_notified_once_of_the_holder_and_the_duration() -> None:
     api, clock, said = FakeApi(), Clock(), list[str]()
     lease._take(api, "cp-3", None)
     with lease.held(api, "cp-2", lease.Wait(notify=said.append, pause=clock.wait, clock=clock)):
@@ -50,14 +50,14 @@ def test_who_waits_is_told_once_for_whom_and_how_long() -> None:
         assert said == [told]
 
 
-def test_what_an_earlier_run_of_this_machine_held_is_its_own() -> None:
+def test_a_lease_held_by_an_earlier_run_on_the_same_machine_is_acquired_immediately() -> None:
     api, clock = FakeApi(), Clock()
     lease._take(api, "cp-2", None)
     with lease.held(api, "cp-2", lease.Wait(pause=clock.wait, clock=clock)):
         assert clock.now == 0
 
 
-def test_a_holder_that_lives_is_not_robbed() -> None:
+def test_a_lease_that_is_still_being_renewed_is_not_taken_over() -> None:
     api, clock = FakeApi(), Clock()
     lease._take(api, "cp-3", None)
 
@@ -73,7 +73,7 @@ def test_a_holder_that_lives_is_not_robbed() -> None:
 
 
 class Slow(FakeApi):
-    """Others come between an answer and what is made of it."""
+    """Delays each read's result, so that other threads can write before the caller acts on it."""
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
         found = super().get(api_version, kind, name, namespace)
@@ -81,7 +81,7 @@ class Slow(FakeApi):
         return found
 
 
-def test_of_two_machines_at_once_exactly_one_holds_the_lease() -> None:
+def test_only_one_of_two_concurrent_machines_holds_the_lease() -> None:
     api, inside, most = Slow(), [], []
 
     def change(name: str) -> None:

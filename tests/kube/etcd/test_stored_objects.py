@@ -1,4 +1,4 @@
-"""What a database says about its cluster, as API servers write it."""
+"""Reading a cluster's details from an etcd database, in the format that API servers write."""
 
 from __future__ import annotations
 
@@ -40,15 +40,15 @@ def test_a_cluster_is_read_from_its_keys_and_values() -> None:
     assert [value.split(b":")[4] for value in found.encrypted] == [b"key1", b"key-7"]
 
 
-def test_data_of_something_else_is_no_cluster() -> None:
+def test_data_that_is_not_from_kubernetes_yields_an_empty_cluster() -> None:
     assert stored_objects.read_cluster([("/a/b", b"x")]) == stored_objects.StoredCluster()
 
 
-def test_a_node_without_a_range_and_one_as_json() -> None:
+def test_a_node_without_a_pod_cidr_or_stored_as_json_has_no_pod_range() -> None:
     assert stored_objects.pod_range(stored.node("a")) == stored_objects.pod_range(b'{"kind": "Node"}') == ""
 
 
 @pytest.mark.parametrize("damaged", [b"\xff", b"\x0b"])
-def test_what_is_no_message_is_an_error(damaged: bytes) -> None:
+def test_an_invalid_protobuf_message_is_an_error(damaged: bytes) -> None:
     with pytest.raises(ValueError, match="protobuf"):
         stored_objects.field(damaged, 1)

@@ -1,4 +1,4 @@
-"""The objects that kubeboot makes of a cluster are those that kubeadm 1.37.1 made on a real API server.
+"""kubeboot's cluster objects match those that kubeadm 1.37.1 created on a real API server.
 
 golden/kubeadm-1.37.1-objects.json was recorded from `kubeadm init phase upload-config` and `bootstrap-token`
 against a bare kube-apiserver of that version, with the configuration that SPEC describes.
@@ -60,19 +60,19 @@ def recorded() -> Recorded:
     return {key(obj): obj for obj in json.loads(GOLDEN.read_text())}
 
 
-def test_rbac_is_kubeadms(recorded: Recorded) -> None:
+def test_rbac_matches_kubeadm(recorded: Recorded) -> None:
     theirs = {k: obj for k, obj in recorded.items() if "Role" in k[0]}
     ours = {key(obj): obj for obj in rbac.objects() if key(obj)[1] in {name for _, name in theirs}}
     assert {k: bare(obj) for k, obj in ours.items()} == {k: bare(obj) for k, obj in theirs.items()}
 
 
 def bare(obj: dict[str, Any]) -> dict[str, Any]:
-    """The subjects in any order, and what recording adds left out."""
+    """Return the object with sorted subjects and without the fields that the recording adds."""
     told = {k: v for k, v in obj.items() if k not in ("apiVersion", "subjects")}
     return {**told, "subjects": sorted(obj.get("subjects", ()), key=lambda s: s["name"])}
 
 
-def test_what_is_not_kubeadms_is_kubeboots_or_the_administrators(recorded: Recorded) -> None:
+def test_the_only_additional_rbac_objects_are_kubeboots_and_the_admin_binding(recorded: Recorded) -> None:
     more = {key(obj)[1] for obj in rbac.objects()} - {name for _, name in recorded}
     assert more == {
         "kubeadm:cluster-admins",
@@ -83,8 +83,8 @@ def test_what_is_not_kubeadms_is_kubeboots_or_the_administrators(recorded: Recor
     }
 
 
-def test_nobody_gets_more_than_one_named_object_to_read() -> None:
-    """Besides nodes, which a joining machine looks up and lists, and what pods on every machine mount."""
+def test_each_rbac_rule_grants_read_access_to_only_one_named_object() -> None:
+    """Except for Nodes, which joining machines get and list, and objects that pods on every node mount."""
     for obj in rbac.objects():
         for rule in obj.get("rules", ()):
             if (rule["resources"], rule["verbs"]) == (["nodes"], ["list"]):
@@ -105,7 +105,7 @@ def test_the_administrators_are_bound_first() -> None:
     assert key(rbac.objects()[0]) == ("ClusterRoleBinding", "kubeadm:cluster-admins")
 
 
-def test_kubeadm_config_is_kubeadms_without_the_values_of_variables(recorded: Recorded) -> None:
+def test_kubeadm_config_matches_kubeadm_without_environment_variable_values(recorded: Recorded) -> None:
     theirs = recorded["ConfigMap", "kubeadm-config"]
     ours = configmaps.kubeadm_config(SPEC, WHERE)
     assert ours["metadata"] == theirs["metadata"]
@@ -115,7 +115,7 @@ def test_kubeadm_config_is_kubeadms_without_the_values_of_variables(recorded: Re
     assert read[0] == {**read[1], "apiServer": server, "controllerManager": {"extraArgs": tuned}}
 
 
-def test_cluster_info_is_kubeadms(recorded: Recorded) -> None:
+def test_cluster_info_matches_kubeadm(recorded: Recorded) -> None:
     theirs = recorded["ConfigMap", "cluster-info"]
     ours = configmaps.cluster_info(b"CA", WHERE)
     read = [render.load(obj["data"]["kubeconfig"]) for obj in (ours, theirs)]
@@ -123,14 +123,14 @@ def test_cluster_info_is_kubeadms(recorded: Recorded) -> None:
     assert not any(config["users"] or config["contexts"] for config in read)
 
 
-def test_a_tokens_secret_is_kubeadms(recorded: Recorded) -> None:
+def test_a_token_secret_matches_kubeadm(recorded: Recorded) -> None:
     theirs = recorded["Secret", "bootstrap-token-abcdef"]
     found = bootstrap_tokens.from_secret(theirs)
     assert found is not None and found.expires is not None
     assert bootstrap_tokens.to_secret(found) == theirs
 
 
-def test_kubelet_config_carries_the_hash_by_which_kubeadm_knows_it_unedited() -> None:
+def test_kubelet_config_has_the_hash_that_kubeadm_uses_to_detect_edits() -> None:
     made = configmaps.kubelet_config({"kind": "KubeletConfiguration"})
     assert made["data"]["kubelet"] == "kind: KubeletConfiguration\n"
     assert list(made["metadata"]["annotations"].values()) == [
@@ -138,7 +138,7 @@ def test_kubelet_config_carries_the_hash_by_which_kubeadm_knows_it_unedited() ->
     ]
 
 
-def test_what_is_one_machines_own_stays_out_of_the_clusters_config() -> None:
+def test_machine_specific_settings_are_omitted_from_the_cluster_config() -> None:
     spec = SPEC.model_copy(
         update={
             "node": SPEC.node.model_copy(update={"name": "only-here"}),
@@ -162,7 +162,7 @@ TIMES = st.none() | st.datetimes(
 
 @example(16 * "0", None, "true", set())
 @given(CODES, TIMES, WORDS, st.sets(st.sampled_from(bootstrap_tokens.USAGES)))
-def test_a_token_survives_its_secret(
+def test_a_token_round_trips_through_its_secret(
     code: str, expires: datetime.datetime | None, words: str, usages: set[str]
 ) -> None:
     token = bootstrap_tokens.StoredToken(
@@ -179,20 +179,20 @@ def test_a_token_survives_its_secret(
 @given(
     st.dictionaries(st.sampled_from(["token-id", "token-secret", "expiration", "x"]), st.binary(max_size=20))
 )
-def test_any_secret_at_all_is_a_token_or_none(data: dict[str, bytes]) -> None:
+def test_an_arbitrary_secret_parses_to_a_token_or_none(data: dict[str, bytes]) -> None:
     coded = {name: base64.b64encode(value).decode() for name, value in data.items()}
     found = bootstrap_tokens.from_secret({"type": tokens.SECRET_TYPE, "data": coded})
     assert found is None or found.token.id == data["token-id"].decode()
 
 
 @pytest.mark.parametrize("stamp", ["2030-01-01T00:00:00", "tomorrow"])
-def test_an_expiry_that_says_nothing_is_no_token(stamp: str) -> None:
+def test_a_secret_with_an_invalid_expiration_is_not_a_token(stamp: str) -> None:
     made: Any = bootstrap_tokens.to_secret(bootstrap_tokens.StoredToken(tokens.generate()))
     made["data"]["expiration"] = base64.b64encode(stamp.encode()).decode()
     assert bootstrap_tokens.from_secret(made) is None
 
 
-def test_a_token_that_cannot_do_both_is_not_one_to_join_with() -> None:
+def test_a_token_is_valid_for_joining_only_with_both_usages_a_group_and_before_expiry() -> None:
     now = bootstrap_tokens.utc_now()
     assert bootstrap_tokens.StoredToken(tokens.generate()).is_valid(now)
     assert not bootstrap_tokens.StoredToken(tokens.generate(), usages=("signing",)).is_valid(now)

@@ -1,4 +1,4 @@
-"""Who has set the fields of an object: `managedFields` as an API server of 1.37 writes them."""
+"""Which manager set an object's fields, according to `managedFields` as a 1.37 API server writes them."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ LIMITED = entry(
 )
 
 
-def test_what_others_have_changed_is_named_with_them() -> None:
+def test_fields_changed_by_others_are_listed_with_their_managers() -> None:
     live = deployment(5, "1Gi", (SCALED, LIMITED))
     assert edited_fields.find(live, deployment(2, "170Mi")) == {
         "spec.replicas": "kubectl",
@@ -54,11 +54,11 @@ def test_what_others_have_changed_is_named_with_them() -> None:
     }
 
 
-def test_the_same_value_is_no_edit() -> None:
+def test_an_unchanged_value_is_not_an_edit() -> None:
     assert edited_fields.find(deployment(2, "170Mi", (SCALED, LIMITED)), deployment(2, "170Mi")) == {}
 
 
-def test_kubeboots_own_fields_and_those_of_autoscalers_are_no_edits() -> None:
+def test_fields_set_by_kubeboot_or_an_autoscaler_are_not_edits() -> None:
     owners = (
         entry("kubeboot", LIMITED["fieldsV1"]),
         entry("kube-controller-manager", SCALED["fieldsV1"], subresource="scale"),

@@ -1,4 +1,4 @@
-"""Values of the components' variables: in the pods and a Secret, and neither in ConfigMaps nor in diffs."""
+"""Values of components' environment variables appear in pods and a Secret, never in ConfigMaps or diffs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SPEC = ClusterSpec(
 
 
 class Allowed(FakeApi):
-    """An API that tells these credentials of no Secret."""
+    """A fake API that denies read access to Secrets."""
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
         if kind == "Secret":
@@ -41,7 +41,7 @@ class Allowed(FakeApi):
 
 
 def cluster(api: FakeApi, *, earlier: bool = False) -> FakeApi:
-    """With the records that init makes; `earlier`: when the values were in the ConfigMap."""
+    """Add the objects that init creates. `earlier` selects the old format, with values in the ConfigMap."""
     made = configmaps.kubeboot_config(SPEC, "a.b:8443")
     if earlier:
         made["data"]["cluster.yaml"] = render.dump(configmaps.cluster_document(SPEC, "a.b:8443"))
@@ -51,7 +51,7 @@ def cluster(api: FakeApi, *, earlier: bool = False) -> FakeApi:
     return api
 
 
-def test_configmaps_have_names_alone() -> None:
+def test_configmaps_contain_only_variable_names() -> None:
     for made in (configmaps.kubeadm_config(SPEC, "a.b:8443"), configmaps.kubeboot_config(SPEC, "a.b:8443")):
         (text,) = made["data"].values()
         assert "TOKEN" in text
@@ -60,18 +60,18 @@ def test_configmaps_have_names_alone() -> None:
 
 
 @pytest.mark.parametrize("earlier", [False, True])
-def test_who_may_read_secrets_gets_the_whole_description(earlier: bool) -> None:
+def test_a_client_that_can_read_secrets_gets_the_variable_values(earlier: bool) -> None:
     found = kube_cluster.cluster_spec(cluster(FakeApi(), earlier=earlier))
     assert found.api_server.extra_envs == SPEC.api_server.extra_envs
     assert found.etcd.extra_envs == SPEC.etcd.extra_envs
 
 
-def test_a_join_token_gets_the_names() -> None:
+def test_a_join_token_gets_only_the_variable_names() -> None:
     found = kube_cluster.cluster_spec(cluster(Allowed()))
     assert found.api_server.extra_envs == (Variable(name="TOKEN", value=""), Variable(name="NONE", value=""))
 
 
-def test_the_secret_is_there_before_the_configmaps_lose_the_values() -> None:
+def test_the_secret_is_created_before_the_values_are_removed_from_the_configmaps() -> None:
     steps = init.plan(SPEC, NodeSettings("cp-1", "192.0.2.11", "control_plane"), FakeSource(), ()).steps
     (keeps,) = [step.id for step in steps if environment.ENVIRONMENT_SECRET in step.id]
     named = {step.id: step for step in steps}
@@ -79,8 +79,8 @@ def test_the_secret_is_there_before_the_configmaps_lose_the_values() -> None:
     assert environment.objects(ClusterSpec()) == ()
 
 
-def test_a_control_plane_that_leaves_takes_no_values_with_it() -> None:
-    """Also where a ConfigMap of an earlier kubeboot was the only place that had them."""
+def test_removing_a_control_plane_preserves_the_variable_values() -> None:
+    """This also applies if the values were only in a ConfigMap written by an earlier kubeboot version."""
     api = cluster(FakeApi(), earlier=True)
     step = MoveEndpoint(id="x", title="", on="@cluster", removed=("a.b",), target="192.0.2.12", authority=CA)
     step.apply(Target(FakeHost(), api), Values())
@@ -109,6 +109,6 @@ def test_diffs_show_which_variable_changes_and_no_value() -> None:
     assert '+    - name: "V2"' in (drift.diff or "")
 
 
-def test_a_value_in_a_secret_is_as_it_was_written() -> None:
+def test_the_secret_stores_values_verbatim() -> None:
     (secret,) = environment.objects(SPEC)
     assert base64.b64decode(secret["data"]["api_server.TOKEN"]).decode() == SECRET

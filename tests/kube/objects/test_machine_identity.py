@@ -1,4 +1,4 @@
-"""Who a machine is to etcd: its ID, then its name, and an address only while there is neither."""
+"""A machine is matched to an etcd member by ID, then by name, and by address only if neither is available."""
 
 from __future__ import annotations
 
@@ -13,22 +13,24 @@ from tests.fakes.etcd import FakeEtcd, member
 FIRST, SECOND, UNSTARTED = member(1), member(2), member(3, learner=True, started=False)
 MEMBERS = (FIRST, SECOND, UNSTARTED)
 HERE = ("192.0.2.12",)
-"""Where cp-2 is."""
+"""The addresses of cp-2."""
 
 
 @pytest.mark.parametrize(
     ("machine", "found"),
     [
-        (MachineIdentity("cp-1", addresses=HERE), FIRST),  # they have exchanged their addresses
+        (MachineIdentity("cp-1", addresses=HERE), FIRST),  # the two machines have swapped addresses
         (MachineIdentity("cp-1", member_id="2"), SECOND),
-        (MachineIdentity("cp-2", member_id="77", addresses=HERE), None),  # its successor has its name
+        (MachineIdentity("cp-2", member_id="77", addresses=HERE), None),  # its replacement has the same name
         (MachineIdentity("cp-9", addresses=HERE), None),  # cp-2 is only switched off
         (MachineIdentity("cp-9", addresses=("192.0.2.13",)), UNSTARTED),
         (MachineIdentity(addresses=HERE), None),
         (MachineIdentity(), None),
     ],
 )
-def test_an_address_tells_only_who_has_no_name_yet(machine: MachineIdentity, found: Member | None) -> None:
+def test_an_address_identifies_only_a_member_that_has_no_name_yet(
+    machine: MachineIdentity, found: Member | None
+) -> None:
     assert machine.find_member(MEMBERS) == found
 
 

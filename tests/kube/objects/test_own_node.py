@@ -1,4 +1,4 @@
-"""Which Node a machine is, among clones, and which addresses it keeps."""
+"""Finding a machine's own Node among clones, and the addresses that the machine keeps."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SECOND = Facts(
 )
 
 
-def test_the_certificate_decides_and_its_key_stays_on_the_machine(tmp_path: Path) -> None:
+def test_the_kubelet_certificate_identifies_the_node_and_its_key_stays_on_the_machine(tmp_path: Path) -> None:
     key, path = build.new_key("ECDSA-P256"), tmp_path / "current.pem"
     signed = build.certificate(
         profiles.kubelet_profile("w-3"), key.public_key(), tls.authority(), days=1, at=build.utc_now()

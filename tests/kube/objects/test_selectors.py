@@ -1,4 +1,4 @@
-"""Which pods a label selector means, and which budgets a pod has."""
+"""Which pods a label selector matches, and which PodDisruptionBudgets cover a pod."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a Service is reached from outside: what `kubeboot addon enable` prints at its end."""
+"""A Service's external addresses, which `kubeboot addon enable` prints when it finishes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PORTS = [
 
 @pytest.fixture
 def api() -> FakeApi:
-    """Two Nodes, of which one has a pod that is ready."""
+    """Return an API with two Nodes, one of which has a ready pod."""
     api = FakeApi()
     for name, address in (("cp-1", "192.0.2.1"), ("worker-1", "2001:db8::1")):
         addresses = [{"type": "Hostname", "address": name}, {"type": "InternalIP", "address": address}]
@@ -39,7 +39,7 @@ def put(api: FakeApi, **status: Any) -> None:
     api.put({**service, "spec": {"ports": PORTS}, "status": status})
 
 
-def test_the_load_balancers_address_comes_first(api: FakeApi) -> None:
+def test_the_load_balancer_address_is_preferred(api: FakeApi) -> None:
     put(api, loadBalancer={"ingress": [{"ip": "192.0.2.200"}]})
     assert outside_addresses(api, "web", "envoy") == (
         "http://192.0.2.200",
@@ -48,7 +48,7 @@ def test_the_load_balancers_address_comes_first(api: FakeApi) -> None:
     )
 
 
-def test_without_one_the_nodes_with_its_pods_answer(api: FakeApi) -> None:
+def test_without_a_load_balancer_the_node_ports_of_nodes_with_ready_pods_are_used(api: FakeApi) -> None:
     put(api, loadBalancer={})
     assert outside_addresses(api, "web", "envoy") == (
         "http://[2001:db8::1]:30080",
@@ -57,5 +57,5 @@ def test_without_one_the_nodes_with_its_pods_answer(api: FakeApi) -> None:
     )
 
 
-def test_without_the_service_there_is_none(api: FakeApi) -> None:
+def test_a_missing_service_has_no_addresses(api: FakeApi) -> None:
     assert outside_addresses(api, "web", "envoy") == ()

@@ -33,19 +33,19 @@ def read(*requests: dict[str, Any]) -> dict[str, str]:
     return {found.node: found.refusal for found in serving_requests.read(api, NODES)}
 
 
-def test_the_newest_request_of_a_node_counts() -> None:
+def test_only_the_newest_request_of_a_node_is_considered() -> None:
     refused = request("b-old", "worker-1", 1, "git.example is not the name of worker-1")
     assert read(refused) == {"worker-1": "git.example is not the name of worker-1"}
     assert read(refused, request("a-new", "worker-1", 2)) == {"worker-1": ""}
     assert read(refused, request("a-new", "worker-1", 2, certificate="LS0t")) == {}
 
 
-def test_what_is_of_no_concern() -> None:
+def test_client_certificate_requests_and_requests_of_unknown_nodes_are_ignored() -> None:
     client = request("a", "worker-1", 1)
     client["spec"]["signerName"] = "kubernetes.io/kube-apiserver-client-kubelet"
     assert read(client, request("b", "gone", 1)) == {}
 
 
-def test_a_denied_request_says_why_in_plain_text() -> None:
+def test_a_denied_request_reports_its_reason_without_control_characters() -> None:
     denied = {"type": "Denied", "status": "True", "reason": "Policy", "message": "no\x1b[2J"}
     assert read(request("a", "worker-2", 1, conditions=[denied])) == {"worker-2": "no?[2J"}

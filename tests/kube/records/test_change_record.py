@@ -1,4 +1,4 @@
-"""The records of changes: annotations of ConfigMap kubeboot-config."""
+"""Change records, which are stored as annotations of the ConfigMap kubeboot-config."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ KINDS = (Adoption, Rotation, Upgrade)
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("value", [None, "", "null", "[]", "3", "{", '"x"'])
-def test_a_cluster_without_such_a_change_has_no_record(kind: type[ChangeRecord], value: str | None) -> None:
+def test_a_missing_or_malformed_annotation_yields_no_record(
+    kind: type[ChangeRecord], value: str | None
+) -> None:
     annotations = {} if value is None else {kind.ANNOTATION: value}
     config_map: Object = {"metadata": {"annotations": annotations}}
     assert kind.decode(config_map) is None

@@ -55,7 +55,7 @@ RECORDS: dict[ChangeKind, tuple[ChangeRecord, str, str]] = {
     "adoption": (Adoption(*START.values()), "KB_ADOPTION", "kubeboot adopt"),
     "IPv6": (Ipv6Addition("pods", "services", *START.values()), "KB_IPV6", "kubeboot up"),
 }
-"""A change of each kind, its reason id, and the command that continues it."""
+"""For each kind of change: a record, its reason id, and the command that resumes the change."""
 CELLS = list(itertools.product(ALLOWED_DURING, get_args(ChangeKind)))
 CHANGES_NO_CLUSTER = {
     "backup show", "backup verify", "backup extract",
@@ -143,7 +143,7 @@ COMMANDS: dict[str, Callable[[Scenario], object]] = {
     "certs rotate-ca": lambda s: s.rotate("sa"),
     "adopt": Scenario.give_back,
 }
-"""How each command is run that the table ever refuses."""
+"""How to run each command that the table refuses during at least one kind of change."""
 
 
 @pytest.mark.sim
@@ -160,7 +160,7 @@ def test_the_real_commands_are_refused_before_they_change_anything(kind: ChangeK
 
 
 @pytest.mark.sim
-def test_init_repairs_a_control_plane_while_no_api_server_answers() -> None:
+def test_init_repairs_a_control_plane_while_no_api_server_responds() -> None:
     scenario = Scenario(("cp-1",))
     scenario.record(UPGRADE)
     typed_worlds.silent(scenario.world)
