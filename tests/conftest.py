@@ -1,4 +1,4 @@
-"""What holds for every ring."""
+"""The pytest and Hypothesis configuration for all test suites."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-# Machines that run the tests are busy with other things: an example's time says nothing about the code.
+# Test machines are busy with other work, so the duration of an example says nothing about the code.
 TIMELESS = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("drawn", TIMELESS)
 settings.register_profile("same", TIMELESS, derandomize=True)
-settings.load_profile("same")  # a run of the same code has the same result; --chaos draws others
+settings.load_profile("same")  # the same code gives the same result; --chaos draws random examples
 
-# The constants of all modules that are loaded are examples too: which ones depends on the tests before.
+# Hypothesis also draws examples from constants of loaded modules, which depend on the earlier tests.
 providers.is_local_module_file = lambda path: False
 
 
@@ -40,12 +40,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    gc.freeze()  # six thousand tests and all that they import stay until the end: no look for rubbish there
+    gc.freeze()  # about 6,000 tests and their imports live until exit: skip them in garbage collection
 
 
 @pytest.fixture
 def tally(record_property: Callable[[str, object], None]) -> Callable[[int, int], None]:
-    """How many of how many held: a part of the table that a run with --chaos ends with."""
+    """Return a function that records how many cases passed, for the summary table of a --chaos run."""
 
     def count(held: int, of: int) -> None:
         record_property("tally", (held, of))

@@ -1,4 +1,4 @@
-"""A table of cases in one test: each is tried, and those that fail are named."""
+"""Run a table of cases in one test, and name every case that fails."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ Ids = Callable[[Any], object] | Iterable[object] | None
 def every(
     names: str | Sequence[str], cases: Iterable[Any], ids: Ids = None, parts: int = 1
 ) -> Callable[[Test], Test]:
-    """As `pytest.mark.parametrize`, without the price of a test for each case.
+    """Parametrize a test like `pytest.mark.parametrize`, without the overhead of one test per case.
 
-    All cases share the test's fixtures. A table that takes seconds is divided into so many `parts`.
+    All cases share the test's fixtures. Use `parts` to split a table that takes seconds into several tests.
     """
     words = [names] if isinstance(names, str) else list(names)
     rows = [(case,) if isinstance(names, str) else tuple(case) for case in cases]

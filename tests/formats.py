@@ -1,8 +1,8 @@
-"""What people, scripts, machines and clusters rely on, as lines: one for each name that must stay.
+"""List the names that users, scripts, machines and clusters rely on, one line for each.
 
     cd CHECKOUT && PYTHONPATH=. python PATH/TO/tests/formats.py > formats.txt
 
-prints those of any checkout. golden/formats.txt has them as of the first clusters that must go on working.
+prints them for any checkout. golden/formats.txt records those of the oldest clusters that must keep working.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ SECTIONS = {
     "machine": "machines that earlier runs made: files, links and units",
     "cluster": "clusters that earlier runs made: objects, and the keys of their data",
 }
-"""Who relies on the lines of a section."""
+"""Who relies on the names in each section."""
 
 VARIABLE = re.compile(r'"((?:ansible|kubeboot|kube|node)_[a-z_]+|access_ip|ip)"')
 
 
 def collect() -> dict[str, set[str]]:
-    """The lines of each section."""
+    """Return the lines of each section for this checkout."""
     made = {command.name: command for command in (commands.INIT, commands.JOIN, commands.ETCD)}
     context = click.Context(app.cli, info_name="kubeboot", **app.cli.context_settings)
     lines = {
@@ -79,7 +79,7 @@ def collect() -> dict[str, set[str]]:
 
 
 def dump(lines: dict[str, set[str]]) -> str:
-    """As a text that `load` reads: what is before a line's first colon is said once."""
+    """Format the lines as text for `load`, grouping them by the part before their first colon."""
     text = []
     for name in SECTIONS:
         text.append(f"\n== {name}: {SECTIONS[name]}")
@@ -96,7 +96,7 @@ def dump(lines: dict[str, set[str]]) -> str:
 
 
 def load(text: str) -> dict[str, set[str]]:
-    """The inverse of `dump`."""
+    """Parse the text that `dump` returns."""
     found: dict[str, set[str]] = {}
     for part in re.split("^== ", text, flags=re.MULTILINE)[1:]:
         title, _, body = part.partition("\n")
@@ -138,7 +138,7 @@ def _findings() -> Iterator[str]:
 
 
 class _Lines:
-    """A console that keeps the data."""
+    """A fake console that records the data output."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -165,7 +165,7 @@ def _example(kind: str) -> Any:
 
 
 def _fields(schema: dict[str, Any]) -> Iterator[str]:
-    """`networking: podSubnet string`: a field that takes more kinds than before has more lines."""
+    """Yield a line such as `networking: podSubnet string` for each type that a field accepts."""
     named = schema.get("$defs", {})
 
     def walk(path: str, node: dict[str, Any], within: tuple[str, ...] = ()) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""kubeboot.pyz for tests: the real one, and a small one that starts a test's own program."""
+"""Build kubeboot.pyz for tests: the real one, or a small one that starts a test's own program."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TOP = Path(__file__).parents[1]
 
 
 def build_release(tree: Path) -> Path:
-    """The file as .ci/package makes it, from a copy of the checkout in `tree`: dist/ is left as it is."""
+    """Build kubeboot.pyz with .ci/package in `tree`, a copy of the checkout, so that dist/ is unchanged."""
     skip = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
     shutil.copytree(TOP, tree, dirs_exist_ok=True, ignore=skip, symlinks=True)
     subprocess.run((str(tree / ".ci/package"),), check=True, stdout=subprocess.DEVNULL)
@@ -35,7 +35,10 @@ def wheel(directory: Path, name: str, files: dict[str, str]) -> Path:
 
 
 def pack(to: Path, main: str, targets: Iterable[wheels.Target], what: str = "") -> Path:
-    """`main` is kubeboot/cli/main.py. Each target has a module `native` of its own, with WHAT and TAG."""
+    """Build a small kubeboot.pyz with `main` as the source of kubeboot/cli/main.py.
+
+    Each target gets its own module `native`, which defines WHAT and TAG.
+    """
     code = {
         "kubeboot/__init__.py": "",
         "kubeboot/cli/__init__.py": "",

@@ -55,7 +55,7 @@ def test_the_reference_is_up_to_date() -> None:
     assert ran.out == (DOCS / "configuration.md").read_text()
 
 
-def test_every_field_has_its_sentence_and_no_sentence_is_idle() -> None:
+def test_every_field_has_a_description_and_no_description_is_unused() -> None:
     schema = config_schema.json_schema()
     models = {**schema["$defs"], "ClusterSpec": schema}
     fields = {
@@ -136,7 +136,7 @@ def _command(words: list[str]) -> click.Command:
 
 
 @pytest.mark.parametrize("page", ALL, ids=lambda page: page.name)
-def test_links_lead_somewhere(page: pathlib.Path) -> None:
+def test_links_have_existing_targets(page: pathlib.Path) -> None:
     for target in re.findall(r"\]\(([^)]+)\)", page.read_text()):
         name, _, anchor = target.partition("#")
         if not name.startswith("https://"):
@@ -163,7 +163,7 @@ def test_every_page_is_in_the_navigation() -> None:
 
 
 def test_every_unit_is_documented() -> None:
-    """A timer stands for its service too."""
+    """A documented timer also covers its service."""
     unit = re.compile(r"(kubeboot-[a-z-]+)\.(?:service|timer|path)")
     templates = " ".join(path.name for path in (ROOT / "templates").rglob("*"))
     installed = set(unit.findall(templates))

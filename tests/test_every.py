@@ -1,4 +1,4 @@
-"""A table in one test proves as much as a test for each case."""
+"""A table in one test checks as much as a separate test for each case."""
 
 from __future__ import annotations
 
@@ -20,5 +20,5 @@ def test_every_case_is_tried_and_those_that_fail_are_named() -> None:
 
 
 @every("number", range(5), parts=2)
-def test_the_parts_are_the_whole(number: int, request: pytest.FixtureRequest) -> None:
+def test_cases_are_distributed_over_the_parts(number: int, request: pytest.FixtureRequest) -> None:
     assert number % 2 == request.node.callspec.params["part"]

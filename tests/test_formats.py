@@ -1,4 +1,4 @@
-"""What earlier clusters, scripts and inventories rely on is still there: additions are fine, nothing goes."""
+"""Names that existing clusters, scripts and inventories rely on may be added, but never removed."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ def today() -> dict[str, set[str]]:
 
 
 @pytest.mark.parametrize("section", formats.SECTIONS)
-def test_nothing_that_is_relied_on_has_gone(section: str, today: dict[str, set[str]]) -> None:
+def test_no_name_that_is_relied_on_has_been_removed(section: str, today: dict[str, set[str]]) -> None:
     gone = "\n  ".join(sorted(RECORDED[section] - today[section]))
     assert not gone, f"removed or changed, and relied on by {formats.SECTIONS[section]}:\n  {gone}"
 
 
-def test_a_record_is_read_as_it_was_written(today: dict[str, set[str]]) -> None:
+def test_the_recorded_format_survives_a_round_trip(today: dict[str, set[str]]) -> None:
     assert formats.load(formats.dump(today)) == today

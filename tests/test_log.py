@@ -1,4 +1,4 @@
-"""The log of a run: for its owner alone, without secrets, and never in the way of the run."""
+"""The log of a run is readable only by its owner, contains no secrets, and never makes the run fail."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.cli.actions import replaced
 from tests.cli.support import run
 
 
-def test_the_log_is_the_owners_alone_and_without_secrets(tmp_path: pathlib.Path) -> None:
+def test_the_log_is_readable_only_by_its_owner_and_has_no_secrets(tmp_path: pathlib.Path) -> None:
     redactor = log.Redactor()
     redactor.add_secret("correct-horse")
     found = log.start("join", tmp_path / "logs", redactor)
@@ -68,7 +68,7 @@ KEYS = (
 
 
 @pytest.mark.parametrize("text", SECRETS.values(), ids=SECRETS)
-def test_secrets_that_have_a_shape_are_taken_out(text: str) -> None:
+def test_secrets_with_a_known_format_are_redacted(text: str) -> None:
     cleaned = log.Redactor().redact(f"before {text} after")
     assert cleaned.startswith("before ")
     assert "***" in cleaned
@@ -88,7 +88,7 @@ def test_secrets_that_have_a_shape_are_taken_out(text: str) -> None:
         "a control plane needs --certificate-key or --certificate-key-file",
     ],
 )
-def test_what_is_no_secret_stays(text: str) -> None:
+def test_text_without_secrets_is_unchanged(text: str) -> None:
     assert log.Redactor().redact(text) == text
 
 
@@ -104,7 +104,7 @@ _ENCODED = (
 
 
 @given(_SECRETS, _AROUND, _AROUND, st.sampled_from(_ENCODED))
-def test_a_secret_that_was_named_never_comes_through(
+def test_a_registered_secret_is_redacted_in_every_encoding(
     secret: str, before: str, after: str, encoded: Callable[[str], str]
 ) -> None:
     redactor = log.Redactor()
@@ -119,7 +119,7 @@ def test_a_secret_that_was_named_never_comes_through(
     st.text(),
     st.text(),
 )
-def test_a_long_secret_is_found_inside_of_words_too(secret: str, before: str, after: str) -> None:
+def test_a_long_secret_is_also_redacted_inside_words(secret: str, before: str, after: str) -> None:
     redactor = log.Redactor()
     redactor.add_secret(secret)
     assert secret not in redactor.redact(before + secret + after)
@@ -135,26 +135,26 @@ def test_a_long_secret_is_found_inside_of_words_too(secret: str, before: str, af
         ("worker-1 is no coworker of my.worker.example", None),
     ],
 )
-def test_a_password_is_hidden_as_a_whole_word(text: str, cleaned: str | None) -> None:
+def test_a_password_is_redacted_only_as_a_whole_word(text: str, cleaned: str | None) -> None:
     redactor = log.Redactor()
     redactor.add_secret("worker")
     assert redactor.redact(text) == (text if cleaned is None else cleaned)
 
 
-def test_a_secret_of_several_lines_is_hidden_line_by_line() -> None:
+def test_a_multi_line_secret_is_redacted_line_by_line() -> None:
     redactor = log.Redactor()
     redactor.add_secret("first line\nsecond line")
     assert redactor.redact("  first line\n  second line\n") == "  ***\n  ***\n"
 
 
-def test_what_steers_a_terminal_is_shown_as_text() -> None:
+def test_terminal_control_characters_are_escaped() -> None:
     assert (
         log.escape_control_characters("a\x1b[2J\tb\r\nc\x07\x9b1m\u202eüß🔑")
         == r"a\x1b[2J" + "\tb\n" + r"c\x07\x9b1m\u202eüß🔑"
     )
 
 
-def test_two_runs_in_one_second_have_two_logs(tmp_path: pathlib.Path) -> None:
+def test_runs_in_the_same_second_have_separate_logs(tmp_path: pathlib.Path) -> None:
     paths = set()
     for _ in range(3):
         found = log.start("init", tmp_path, log.Redactor())
@@ -163,7 +163,7 @@ def test_two_runs_in_one_second_have_two_logs(tmp_path: pathlib.Path) -> None:
     assert len(paths) == 3
 
 
-def test_old_logs_go_and_other_files_stay(tmp_path: pathlib.Path) -> None:
+def test_old_logs_are_removed_and_other_files_are_kept(tmp_path: pathlib.Path) -> None:
     for n in range(60):
         (tmp_path / f"2020-01-01T00-00-{n:02}-init.log").touch()
     (tmp_path / "notes.log").touch()
@@ -187,7 +187,7 @@ found.close()
 """
 
 
-def test_a_log_whose_disk_fills_up_stops_nothing_and_says_nothing(tmp_path: pathlib.Path) -> None:
+def test_a_full_log_disk_causes_no_failure_and_no_message(tmp_path: pathlib.Path) -> None:
     done = subprocess.run(
         (sys.executable, "-c", LOGS, str(tmp_path)), capture_output=True, text=True, check=False
     )
@@ -195,7 +195,7 @@ def test_a_log_whose_disk_fills_up_stops_nothing_and_says_nothing(tmp_path: path
     assert next(tmp_path.iterdir()).stat().st_size == 4096
 
 
-def test_a_log_that_cannot_be_written_stops_nothing(tmp_path: pathlib.Path) -> None:
+def test_a_log_that_cannot_be_written_causes_no_failure(tmp_path: pathlib.Path) -> None:
     (tmp_path / "file").touch()
     found = log.start("init", tmp_path / "file" / "logs", log.Redactor())
     assert found.path is None
@@ -210,7 +210,9 @@ def test_a_log_that_cannot_be_written_stops_nothing(tmp_path: pathlib.Path) -> N
         (7, {"HOME": "/h"}, "/h/.local/state/kubeboot"),
     ],
 )
-def test_where_logs_go(uid: int, environ: dict[str, str], expected: str) -> None:
+def test_the_log_directory_depends_on_the_user_and_environment(
+    uid: int, environ: dict[str, str], expected: str
+) -> None:
     assert str(log.default_directory(environ, uid)) == expected
 
 

@@ -1,4 +1,4 @@
-"""What people install: built here, put where there is nothing else, and run."""
+"""The release packages: built from this checkout, installed in a clean environment, and run."""
 
 from __future__ import annotations
 
@@ -44,11 +44,11 @@ def _build(tree: Path, to: Path) -> dict[str, Path]:
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
-    """Wheel and sdist of this tree."""
+    """Build the wheel and the sdist of this checkout, and return their paths by suffix."""
     return _build(TOP, tmp_path_factory.mktemp("dist"))
 
 
-def test_the_sdist_makes_the_same_wheel(built: dict[str, Path], tmp_path: Path) -> None:
+def test_the_sdist_builds_an_identical_wheel(built: dict[str, Path], tmp_path: Path) -> None:
     with tarfile.open(built[".gz"]) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # none in Debian 12's Python
         archive.extractall(tmp_path)  # noqa: S202 - our own
@@ -117,7 +117,7 @@ def test_two_releases_built_in_different_directories_are_identical(tmp_path: Pat
 
 @pytest.fixture(scope="module")
 def installed(built: dict[str, Path], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An environment with the wheel; what it depends on is lent by this one, so no network is needed."""
+    """Return a venv with the wheel. It uses this environment's dependencies, so no network is needed."""
     home = tmp_path_factory.mktemp("venv")
     venv.create(home, symlinks=True)
     (site,) = home.glob("lib/python3*/site-packages")
@@ -128,7 +128,7 @@ def installed(built: dict[str, Path], tmp_path_factory: pytest.TempPathFactory) 
 
 
 def _run(*argv: str, env: dict[str, str] | None = None) -> str:
-    """Far away from the checkout; what was said on stdout and stderr."""
+    """Run a command outside the checkout, and return its stdout and stderr."""
     ended = subprocess.run(
         argv, cwd="/", env={"PATH": "/usr/bin:/bin", **(env or {})}, capture_output=True, text=True
     )
@@ -167,7 +167,7 @@ TARGETS = (wheels.Target(THIS.minor, "other"), THIS, wheels.Target(99, THIS.mach
 
 @pytest.fixture
 def packed(tmp_path: Path) -> Path:
-    """A small kubeboot.pyz with one wheel for all, one for this Python, and some for others."""
+    """Return a small kubeboot.pyz with a universal wheel, one for this Python, and some for others."""
     return _packed(tmp_path, "first")
 
 
@@ -183,7 +183,7 @@ def _dirs(cache: Path) -> list[Path]:
     return [path for path in (cache / "pyz").iterdir() if path.is_dir()]
 
 
-def test_the_file_unpacks_once_in_private_and_runs(packed: Path, tmp_path: Path) -> None:
+def test_the_pyz_unpacks_once_into_a_private_directory_and_runs(packed: Path, tmp_path: Path) -> None:
     cache = tmp_path / "cache"
     first = _start(packed, cache)
     (place,) = _dirs(cache)
@@ -194,7 +194,7 @@ def test_the_file_unpacks_once_in_private_and_runs(packed: Path, tmp_path: Path)
     assert place.stat().st_ino == made
 
 
-def test_the_file_is_the_same_bytes_twice(packed: Path, tmp_path: Path) -> None:
+def test_the_pyz_build_is_reproducible(packed: Path, tmp_path: Path) -> None:
     before = packed.read_bytes()
     packed.unlink()
     assert pack(packed, RUN, reversed(TARGETS), "first").read_bytes() == before
@@ -202,7 +202,7 @@ def test_the_file_is_the_same_bytes_twice(packed: Path, tmp_path: Path) -> None:
         assert {entry.date_time[0] for entry in archive.infolist()} == {1980}
 
 
-def test_another_version_sweeps_the_one_before_unless_it_runs(packed: Path, tmp_path: Path) -> None:
+def test_another_version_removes_the_previous_one_unless_it_is_running(packed: Path, tmp_path: Path) -> None:
     cache = tmp_path / "cache"
     _start(packed, cache)
     (old,) = _dirs(cache)
@@ -217,7 +217,7 @@ def test_another_version_sweeps_the_one_before_unless_it_runs(packed: Path, tmp_
     assert left != old
 
 
-def test_what_a_killed_run_left_is_thrown_away(packed: Path, tmp_path: Path) -> None:
+def test_leftovers_of_a_killed_run_are_removed(packed: Path, tmp_path: Path) -> None:
     cache = tmp_path / "cache"
     (cache / "pyz" / "new").mkdir(parents=True)
     (cache / "pyz").chmod(0o700)
@@ -227,7 +227,9 @@ def test_what_a_killed_run_left_is_thrown_away(packed: Path, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("mode", [0o777, 0o1777, *([0o770] if os.geteuid() == 0 else [])])
-def test_a_place_that_others_can_write_to_is_refused(packed: Path, tmp_path: Path, mode: int) -> None:
+def test_a_cache_directory_that_others_can_write_to_is_refused(
+    packed: Path, tmp_path: Path, mode: int
+) -> None:
     cache = tmp_path / "cache"
     cache.mkdir()
     cache.chmod(mode)
@@ -240,14 +242,14 @@ def test_a_place_that_others_can_write_to_is_refused(packed: Path, tmp_path: Pat
         _start(packed, cache)
 
 
-def test_a_place_where_nothing_can_be_loaded_from_is_named_before_it_is_filled(tmp_path: Path) -> None:
+def test_a_noexec_cache_directory_is_reported_before_anything_is_unpacked(tmp_path: Path) -> None:
     flags = mock.Mock(f_flag=os.ST_NOEXEC)
     with mock.patch.object(os, "statvfs", return_value=flags), pytest.raises(PermissionError, match="noexec"):
         unpack._private(str(tmp_path / "cache"))
     assert list((tmp_path / "cache" / "pyz").iterdir()) == []
 
 
-def test_root_does_not_believe_a_users_environment() -> None:
+def test_root_ignores_the_home_and_xdg_variables_of_a_user() -> None:
     user = {"HOME": "/home/eve", "XDG_CACHE_HOME": "/home/eve/cache"}
     assert unpack._home(user, 0) == "/var/cache/kubeboot"
     assert unpack._home(user, 1000) == "/home/eve/cache/kubeboot"
@@ -284,7 +286,7 @@ browser==1 ; sys_platform == 'emscripten' \\
         ("cp312-cp312-musllinux_1_2_x86_64", False),
     ],
 )
-def test_every_package_needs_a_wheel_that_fits(tags: str, fits: bool) -> None:
+def test_every_package_needs_a_compatible_wheel(tags: str, fits: bool) -> None:
     available = (Path("always-1-cp38-abi3-manylinux2014_x86_64.whl"), Path(f"native_part-1-{tags}.whl"))
     target = wheels.Target(12, "x86_64")
     if fits:
@@ -294,7 +296,7 @@ def test_every_package_needs_a_wheel_that_fits(tags: str, fits: bool) -> None:
             wheels.choose(LOCK, available, target)
 
 
-def test_of_several_wheels_of_a_package_only_the_most_specific_is_taken() -> None:
+def test_the_most_specific_wheel_of_a_package_is_chosen() -> None:
     tags = ("py3-none-any", "cp312-cp312-manylinux2014_x86_64", "cp39-abi3-manylinux2014_x86_64")
     available = [Path(f"one-1-{tag}.whl") for tag in tags]
     assert wheels.choose("one==1", available, wheels.Target(12, "x86_64")) == (available[1],)
@@ -306,7 +308,7 @@ def test_markers_are_evaluated_for_the_target() -> None:
     assert new["native-part"].split() == ["native-part==1", "--hash=sha256:01", "--hash=sha256:02"]
 
 
-def test_a_wheel_that_an_installer_would_have_to_sort_is_refused(tmp_path: Path) -> None:
+def test_a_wheel_with_a_data_directory_is_refused(tmp_path: Path) -> None:
     own = wheel(tmp_path, "kubeboot-1-py3-none-any.whl", {"kubeboot-1.data/scripts/x": ""})
     with pytest.raises(SystemExit, match="to be moved"):
         pyz.build(own, {THIS: ()}, tmp_path / "x.pyz")
@@ -344,14 +346,14 @@ def test_the_man_page_names_every_exit_code() -> None:
     assert {code for code, _ in manpage._EXIT} == {0, *(kind.exit_code for kind in kinds)}
 
 
-def test_no_line_of_the_man_page_is_an_accident_of_roff() -> None:
+def test_no_text_line_of_the_man_page_is_mistaken_for_a_roff_request() -> None:
     requests = (".TH ", ".SH ", ".SS ", ".TP", ".PP", ".nf", ".fi", ".RS 4", ".RE")
     for line in manpage.page().splitlines():
         assert not line.startswith(("'", ".")) or line.startswith(requests), line
     assert manpage._text(".profile -x\\n") == r"\&.profile \-x\en"
 
 
-def test_the_wheel_carries_no_cache_and_no_secret(built: dict[str, Path]) -> None:
+def test_the_wheel_contains_no_cache_and_no_secret(built: dict[str, Path]) -> None:
     with zipfile.ZipFile(io.BytesIO(built[".whl"].read_bytes())) as archive:
         names = archive.namelist()
     assert {"kubeboot/artifacts/lock.yaml", "kubeboot/host/probe.sh"} <= set(names)

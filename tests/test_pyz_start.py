@@ -1,6 +1,6 @@
-"""kubeboot.pyz under an interpreter that it has no wheels for: it finds another, or says what to install.
+"""On a Python that it has no wheels for, kubeboot.pyz finds another one or reports what to install.
 
-The interpreters are this Python under other names and tags; tests/e2e/test_pythons.py uses real ones.
+The interpreters here are this Python under other names and tags. tests/e2e/test_pythons.py uses real ones.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def tag(minor: int | str) -> str:
 
 @dataclasses.dataclass(frozen=True)
 class Computer:
-    """Its kubeboot.pyz has wheels for Python 3.71 to 3.73, which no real interpreter is."""
+    """A fake computer whose kubeboot.pyz has wheels only for the fictitious Python 3.71 to 3.73."""
 
     home: Path
 
@@ -85,7 +85,9 @@ def computer(tmp_path: Path) -> Computer:
 
 
 @pytest.mark.parametrize("own", [tag(9), tag(74), tag("72t"), "cpython-372-arm-linux-gnueabihf"])
-def test_it_starts_again_with_the_newest_and_loses_nothing(computer: Computer, own: str) -> None:
+def test_the_pyz_restarts_with_the_newest_supported_python_and_keeps_its_input(
+    computer: Computer, own: str
+) -> None:
     for minor in (71, 72, 74):
         computer.install(f"python3.{minor}", tag(minor))
     arguments = ["join", "--token", TOKEN, "", "two words", "-X", os.fsdecode(b"\xff")]
@@ -98,7 +100,7 @@ def test_it_starts_again_with_the_newest_and_loses_nothing(computer: Computer, o
     assert TOKEN not in seen["public"]
 
 
-def test_an_interpreter_that_fits_starts_no_other(computer: Computer) -> None:
+def test_a_supported_interpreter_starts_no_other(computer: Computer) -> None:
     computer.install("python3.73", tag(73), before=": > started")
     assert json.loads(computer.run(computer.install("python3", tag(71)))[1])["tag"] == tag(71)
     assert not (computer.home / "started").exists()
@@ -120,9 +122,7 @@ def test_a_signal_reaches_the_second_interpreter(computer: Computer) -> None:
         (tag(73), "echo something; exit 0"),
     ],
 )
-def test_a_program_that_only_has_the_right_name_is_passed_over(
-    computer: Computer, own: str, before: str
-) -> None:
+def test_a_program_that_only_has_the_right_name_is_skipped(computer: Computer, own: str, before: str) -> None:
     computer.install("python3.73", own, before)
     (computer.home / "bin/python3.72").symlink_to("missing")
     computer.install("python3.71", tag(71))
@@ -131,8 +131,8 @@ def test_a_program_that_only_has_the_right_name_is_passed_over(
     assert (json.loads(out)["tag"], err) == (tag(71), "from stdin\n")
 
 
-def test_it_starts_again_only_once(computer: Computer) -> None:
-    """These programs fit while they are asked, and not when they are started."""
+def test_the_pyz_restarts_only_once(computer: Computer) -> None:
+    """These interpreters report a supported tag when probed, and an unsupported one when started."""
     for minor in (71, 72):
         before = f'case "$*" in *=probe*) own={tag(minor)};; *) own={tag(9)}; echo >> starts;; esac'
         computer.install(f"python3.{minor}", "$own", before)
@@ -140,7 +140,7 @@ def test_it_starts_again_only_once(computer: Computer) -> None:
     assert (computer.home / "starts").read_text() == "\n"
 
 
-def test_without_an_interpreter_nothing_is_unpacked(computer: Computer) -> None:
+def test_without_a_supported_interpreter_nothing_is_unpacked(computer: Computer) -> None:
     python = computer.install("python3", tag(9))
     code, out, err = computer.run(python)
     assert (code, out) == (3, "")
@@ -159,12 +159,12 @@ def test_ctrl_c_during_the_search_has_no_traceback(computer: Computer) -> None:
     assert (code, err.splitlines()[0]) == (130, "error: interrupted")
 
 
-def test_a_program_that_hangs_is_passed_over(computer: Computer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_program_that_hangs_is_skipped(computer: Computer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restart, "PROBE_SECONDS", 0.05)
     assert not restart._fits(computer.install("python3.73", before="exec sleep 60"))
 
 
-def test_the_usual_directories_count_unless_others_can_write_there(
+def test_the_standard_directories_are_searched_unless_others_can_write_to_them(
     computer: Computer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, python = computer.home / "bin", computer.install("python3.71")
@@ -178,7 +178,7 @@ def test_the_usual_directories_count_unless_others_can_write_there(
     assert list(restart.candidates([tag(71)], str(directory))) == [python]
 
 
-def test_this_interpreter_knows_itself_by_the_tag_of_its_target() -> None:
+def test_this_interpreter_matches_the_tag_of_its_target() -> None:
     assert interpreter.fitting_tag(TAGS, wheels.GLIBC) == THIS.tag
     assert interpreter.fitting_tag(TAGS, (99, 0)) is None
 
@@ -223,7 +223,7 @@ def test_the_hint_has_the_distributions_package(
     assert expected in advice.how_to_install(fields, VERSIONS, (3, minor))
 
 
-def test_every_package_that_is_named_has_a_version_with_wheels() -> None:
+def test_every_suggested_package_is_a_python_version_with_wheels() -> None:
     named = {minor for row in advice.PACKAGES for minor in re.findall(r"python3\.?(\d+)$", row.command)}
     assert named and set(map(int, named)) <= set(wheels.MINORS)
 
@@ -244,13 +244,13 @@ def test_every_package_that_is_named_has_a_version_with_wheels() -> None:
         ("pypy311-pp73-x86_64-linux-gnu", (2, 41), None),
     ],
 )
-def test_no_package_is_named_where_the_platform_is_the_cause(
+def test_an_unsupported_platform_gets_specific_advice(
     own: str, glibc: tuple[int, ...], expected: str | None
 ) -> None:
     found = advice.unfit_platform(own, glibc, TAGS, wheels.GLIBC)
     assert found is None if expected is None else expected in " ".join(found or ())
 
 
-def test_a_build_of_a_supported_version_is_told_what_sets_it_apart() -> None:
+def test_an_unsupported_build_of_a_supported_version_is_described_as_such() -> None:
     assert advice.describe(tag("14t"), (3, 14)) == "free-threaded Python 3.14"
     assert "other than CPython" in advice.describe("pypy311-pp73-x86_64-linux-gnu", (3, 11))

@@ -1,4 +1,4 @@
-"""Text in other formats: whatever a person wrote comes out again as it was."""
+"""Text rendered as TOML or YAML is parsed back unchanged."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from kubeboot import render
 @pytest.mark.parametrize(
     ("text", "written"), [("/etc/ssl/ca.pem", '"/etc/ssl/ca.pem"'), ("/etc/🔑/ca.pem", '"/etc/🔑/ca.pem"')]
 )
-def test_a_toml_string_is_as_plain_as_it_can_be(text: str, written: str) -> None:
+def test_a_toml_string_has_no_unnecessary_escapes(text: str, written: str) -> None:
     assert render.toml_string(text) == written
 
 
 @given(st.text(st.characters(codec="utf-8") | st.sampled_from('"\\\x00\x1b\x7f\n\u2028🔑')))
-def test_any_text_is_a_toml_string(text: str) -> None:
+def test_any_text_survives_a_round_trip_as_a_toml_string(text: str) -> None:
     assert tomllib.loads(f"found = {render.toml_string(text)}") == {"found": text}
 
 
 @given(st.text(st.characters(codec="utf-8") | st.sampled_from('"\\\x00\x1b\x7f\n\u2028🔑')))
-def test_any_text_is_a_yaml_scalar_on_one_line(text: str) -> None:
+def test_any_text_survives_a_round_trip_as_a_one_line_yaml_scalar(text: str) -> None:
     written = render.quoted(text)
     assert render.load(f"found: {written}") == {"found": text} and "\n" not in written

@@ -1,4 +1,4 @@
-"""Files that somebody named: no more than so many bytes, no waiting for nobody, little memory."""
+"""Reading user-specified files: a size limit, no endless wait for a writer, and little memory."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from kubeboot import user_files
 
 
-def test_a_small_file_costs_little_memory_whatever_is_allowed(tmp_path: Path) -> None:
+def test_a_small_file_needs_little_memory_regardless_of_the_size_limit(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"x" * 1000)
     tracemalloc.start()
     try:
@@ -22,11 +22,11 @@ def test_a_small_file_costs_little_memory_whatever_is_allowed(tmp_path: Path) ->
         tracemalloc.stop()
 
 
-def test_no_more_is_read_than_is_allowed() -> None:
+def test_reading_stops_at_the_size_limit() -> None:
     assert user_files.read("/dev/zero", 200_000) == bytes(200_000)
 
 
-def test_a_pipe_is_read_to_its_end_also_when_its_writer_comes_late(tmp_path: Path) -> None:
+def test_a_pipe_is_read_to_its_end_even_if_its_writer_starts_late(tmp_path: Path) -> None:
     path = tmp_path / "pipe"
     os.mkfifo(path)
     writer = threading.Timer(0.05, lambda: path.write_bytes(b"y" * 100_000))
@@ -35,7 +35,7 @@ def test_a_pipe_is_read_to_its_end_also_when_its_writer_comes_late(tmp_path: Pat
     writer.join()
 
 
-def test_a_pipe_that_nobody_writes_into_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pipe_without_a_writer_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(user_files, "PIPE_TIMEOUT", 0.01)
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(OSError, match="No process is writing"):
@@ -43,6 +43,6 @@ def test_a_pipe_that_nobody_writes_into_is_an_error(tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.parametrize("name", ["/nonexistent", "/etc", "a\0b", ""])
-def test_what_is_no_file_is_an_oserror(name: str) -> None:
+def test_a_path_that_is_not_a_file_raises_oserror(name: str) -> None:
     with pytest.raises(OSError, match=r"."):
         user_files.read(name, 10)

@@ -1,4 +1,4 @@
-"""Files that are replaced at once."""
+"""Atomic replacement of files."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from kubeboot import user_files
 
 
-def test_the_old_file_is_there_until_the_new_one_is_whole(tmp_path: Path) -> None:
+def test_the_old_file_remains_until_the_new_one_is_complete(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"old")
     with user_files.replacing(path, 0o640) as file:
@@ -23,7 +23,7 @@ def test_the_old_file_is_there_until_the_new_one_is_whole(tmp_path: Path) -> Non
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_nothing_is_left_of_one_that_fails(tmp_path: Path) -> None:
+def test_a_failed_write_leaves_the_old_file_and_no_temporary_file(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"old")
     with pytest.raises(KeyboardInterrupt), user_files.replacing(path):
@@ -31,14 +31,16 @@ def test_nothing_is_left_of_one_that_fails(tmp_path: Path) -> None:
     assert path.read_bytes() == b"old" and list(tmp_path.iterdir()) == [path]
 
 
-def test_a_name_alone_is_a_file_here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bare_file_name_is_relative_to_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     with user_files.replacing("file") as file:
         file.write(b"here")
     assert (tmp_path / "file").read_bytes() == b"here"
 
 
-def test_a_link_stays_and_leads_to_the_new_file(tmp_path: Path) -> None:
+def test_a_symlink_is_kept_and_points_to_the_new_file(tmp_path: Path) -> None:
     (tmp_path / "there").mkdir()
     real, link = tmp_path / "there" / "file", tmp_path / "link"
     link.symlink_to("there/file")
@@ -48,7 +50,7 @@ def test_a_link_stays_and_leads_to_the_new_file(tmp_path: Path) -> None:
         assert link.is_symlink() and real.read_bytes() == text
 
 
-def test_the_owner_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_owner_is_preserved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path, owners = tmp_path / "file", []
     path.write_bytes(b"old")
     monkeypatch.setattr(os, "geteuid", lambda: 0)
@@ -58,9 +60,7 @@ def test_the_owner_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     assert owners == [(path.stat().st_uid, path.stat().st_gid)]
 
 
-def test_a_file_that_may_not_be_written_is_left_alone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_unwritable_file_is_not_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"old")
     monkeypatch.setattr(os, "access", lambda *_: False)
@@ -69,7 +69,7 @@ def test_a_file_that_may_not_be_written_is_left_alone(
     assert path.read_bytes() == b"old" and list(tmp_path.iterdir()) == [path]
 
 
-def test_what_is_no_file_is_not_replaced(tmp_path: Path) -> None:
+def test_a_pipe_or_directory_is_not_replaced(tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)

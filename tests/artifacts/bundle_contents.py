@@ -1,4 +1,4 @@
-"""What a small bundle holds: three images, one of them as a registry gave it, and two binaries."""
+"""The contents of a small bundle: two binaries and three images, one with its original manifest."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kubeboot.artifacts import bundle_writer
 SHARED = bundle_writer.Blob.of(b"shared layer " * 100)
 OWN = bundle_writer.Blob.of(b"own layer " * 100)
 PAUSE = bundle_writer.Blob.of(b'{"p":1}')
-BROUGHT = {  # as a registry gave it: its bytes, and so its digest, are not kubeboot's own
+BROUGHT = {  # as served by a registry: kubeboot did not produce these bytes or their digest
     "schemaVersion": 2,
     "mediaType": "application/vnd.docker.distribution.manifest.v2+json",
     "config": {

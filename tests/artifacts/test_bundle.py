@@ -1,4 +1,4 @@
-"""A bundle gives back what was packed, and refuses to be anything but what was written."""
+"""A bundle returns the contents that were written to it, and any modified bundle is refused."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def contents_of(data: bytes) -> dict[str, bytes]:
 
 
 def assembled(parts: dict[str, bytes]) -> bytes:
-    """A tar as kubeboot writes it, with the index's sum made right."""
+    """Return a tar archive in kubeboot's layout, with a correct checksum for the index."""
     parts = parts | {oci.CHECKSUM_NAME: bundle.sum_line(parts[oci.INDEX_NAME])}
     first = [oci.LAYOUT_NAME, oci.INDEX_NAME, oci.CHECKSUM_NAME]
     names = [*first, *sorted(set(parts) - set(first))]
@@ -60,7 +60,7 @@ def assembled(parts: dict[str, bytes]) -> bytes:
     )
 
 
-def test_the_catalog_is_what_was_packed(written: bytes, scratch: Path) -> None:
+def test_the_catalog_lists_the_bundled_binaries_and_images(written: bytes, scratch: Path) -> None:
     catalog = opened(scratch, written).catalog()
     assert (catalog.kubernetes_version, catalog.arch) == ("v1.37.3", "amd64")
     assert [each.name for each in catalog.binaries] == ["cni-bridge", "kubelet"]
@@ -75,13 +75,13 @@ def test_the_catalog_is_what_was_packed(written: bytes, scratch: Path) -> None:
     assert catalog.image("etcd").size > SHARED.size + OWN.size
 
 
-def test_a_good_bundle_verifies_and_gives_its_binaries(written: bytes, scratch: Path) -> None:
+def test_a_valid_bundle_passes_verification_and_returns_its_binaries(written: bytes, scratch: Path) -> None:
     found = opened(scratch, written)
     found.verify()
     assert b"".join(found.binary(found.catalog().binary("kubelet"))) == KUBELET
 
 
-def test_an_image_comes_as_a_layout_of_its_own(written: bytes, scratch: Path) -> None:
+def test_an_image_is_returned_as_a_standalone_oci_layout(written: bytes, scratch: Path) -> None:
     found = opened(scratch, written)
     image = found.catalog().image("coredns")
     parts = contents_of(b"".join(found.image(image)))
@@ -96,7 +96,7 @@ def test_an_image_comes_as_a_layout_of_its_own(written: bytes, scratch: Path) ->
     }
 
 
-def test_places_lead_to_the_same_bytes(written: bytes, scratch: Path) -> None:
+def test_segments_refer_to_the_same_bytes_as_the_streams(written: bytes, scratch: Path) -> None:
     found = opened(scratch, written)
     for wanted in (*found.catalog().images, *found.catalog().binaries):
         parts = found.segments(wanted)
@@ -105,7 +105,7 @@ def test_places_lead_to_the_same_bytes(written: bytes, scratch: Path) -> None:
         assert b"".join(taken) == b"".join(stream)
 
 
-def test_an_image_keeps_the_manifest_that_it_brought(written: bytes, scratch: Path) -> None:
+def test_an_image_keeps_its_original_manifest(written: bytes, scratch: Path) -> None:
     found = opened(scratch, written)
     image = found.catalog().image("pause")
     assert image.digest == MANIFEST.digest
@@ -146,7 +146,7 @@ def test_any_truncation_and_any_addition_is_refused(
 
 @pytest.mark.parametrize("where", ["after its end", "in its first member"])
 def test_a_large_hole_is_refused_without_reading_it(written: bytes, scratch: Path, where: str) -> None:
-    """A file that was allocated in advance. It would take a terabyte of memory."""
+    """Simulate a preallocated sparse file, which would take up to a terabyte of memory to read."""
     found = opened(scratch, written)
     if where == "after its end":
         os.truncate(scratch, 1 << 40)
@@ -163,7 +163,9 @@ def test_a_large_hole_is_refused_without_reading_it(written: bytes, scratch: Pat
 
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
-def test_two_exchanged_blocks_are_refused(written: bytes, scratch: Path, data: st.DataObject) -> None:
+def test_a_bundle_with_two_swapped_blocks_is_refused(
+    written: bytes, scratch: Path, data: st.DataObject
+) -> None:
     blocks = [written[at : at + oci.BLOCK] for at in range(0, len(written), oci.BLOCK)]
     one, other = (data.draw(st.integers(0, len(blocks) - 1)) for _ in range(2))
     blocks[one], blocks[other] = blocks[other], blocks[one]
@@ -179,20 +181,20 @@ def test_a_missing_blob_is_named(written: bytes, scratch: Path, blob: str) -> No
     assert oci.blob_name(blob) in refusal(opened(scratch, assembled(parts)))
 
 
-def test_an_extra_blob_is_named_though_its_sum_is_right(written: bytes, scratch: Path) -> None:
+def test_an_extra_blob_is_reported_although_its_checksum_is_correct(written: bytes, scratch: Path) -> None:
     extra = oci.blob_name(oci.digest(b"extra"))
     message = refusal(opened(scratch, assembled(contents_of(written) | {extra: b"extra"})))
     assert f"{extra} is unexpected" in message
 
 
-def test_a_blob_under_anothers_name_is_refused_and_named(written: bytes, scratch: Path) -> None:
+def test_a_blob_that_does_not_match_its_digest_is_refused_and_named(written: bytes, scratch: Path) -> None:
     parts = contents_of(written)
     name = oci.blob_name(SHARED.digest)
     parts[name] = bytes(reversed(parts[name]))
     assert f"{name} is damaged" in refusal(opened(scratch, assembled(parts)))
 
 
-def test_a_member_twice_is_refused(written: bytes, scratch: Path) -> None:
+def test_a_duplicate_tar_member_is_refused(written: bytes, scratch: Path) -> None:
     twice = oci.header(oci.LAYOUT_NAME, len(oci.LAYOUT)) + oci.LAYOUT + oci.padding(len(oci.LAYOUT))
     assert "twice" in refusal(opened(scratch, twice + written))
 
@@ -208,7 +210,7 @@ def test_a_member_twice_is_refused(written: bytes, scratch: Path) -> None:
         b'{"manifests": [{"digest": 7, "size": 1, "mediaType": ""}], "annotations": {}}',
     ],
 )
-def test_an_index_of_another_form_is_refused(written: bytes, scratch: Path, index: bytes) -> None:
+def test_a_malformed_or_unsupported_index_is_refused(written: bytes, scratch: Path, index: bytes) -> None:
     found = opened(scratch, assembled(contents_of(written) | {oci.INDEX_NAME: index}))
     assert oci.INDEX_NAME in refusal(found)
     with pytest.raises(errors.ConfigInvalid):
@@ -216,7 +218,7 @@ def test_an_index_of_another_form_is_refused(written: bytes, scratch: Path, inde
 
 
 @pytest.mark.parametrize("name", ["kubelet", "etcd"])
-def test_damage_shows_before_the_last_chunk(
+def test_corruption_is_detected_before_the_last_chunk_is_returned(
     written: bytes, scratch: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bundle, "CHUNK", 64)
@@ -233,7 +235,7 @@ def test_damage_shows_before_the_last_chunk(
     assert given and b"?" not in b"".join(given)
 
 
-def test_an_image_that_is_not_there_is_refused(written: bytes, scratch: Path) -> None:
+def test_a_request_for_a_missing_image_is_refused(written: bytes, scratch: Path) -> None:
     found = opened(scratch, written)
     other = dataclasses.replace(found.catalog().image("etcd"), name="registry.k8s.io/etcd:4")
     with pytest.raises(errors.ConfigInvalid, match=r"the image \S+ with digest \S+ is missing"):
@@ -241,11 +243,11 @@ def test_an_image_that_is_not_there_is_refused(written: bytes, scratch: Path) ->
 
 
 @pytest.mark.parametrize("data", [b"", b"no tar at all" * 1000])
-def test_something_else_is_no_bundle(scratch: Path, data: bytes) -> None:
+def test_a_file_that_is_not_a_tar_archive_is_refused(scratch: Path, data: bytes) -> None:
     refusal(opened(scratch, data))
 
 
-def test_a_bundle_that_is_not_there_says_so(tmp_path: Path) -> None:
+def test_a_missing_bundle_file_is_reported_with_a_hint(tmp_path: Path) -> None:
     absent = bundle.Bundle(tmp_path / "none.tar")
     for ask in (absent.verify, absent.catalog, absent.identity):
         with pytest.raises(

@@ -1,4 +1,4 @@
-"""What is made of upstream: a directory, a bundle, a registry of one's own, each a source again."""
+"""Upstream artifacts can be copied to a directory, a bundle or a private registry and used from there."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.fakes.internet import User, a_release, members, using
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
-def test_a_directory_is_filled_and_is_a_source_of_its_own(user: User, tmp_path: Path) -> None:
+def test_a_release_copied_to_a_directory_can_be_used_as_a_source(user: User, tmp_path: Path) -> None:
     stock, root = user.stock(), tmp_path / "usb"
     stock.verify()
     directory.copy_release(root, stock)
@@ -72,8 +72,10 @@ def test_any_damaged_or_missing_file_of_a_directory_is_named(user: User, tmp_pat
         path.write_bytes(data)
 
 
-def test_a_directory_put_together_by_hand_needs_sums_alone(user: User, tmp_path: Path) -> None:
-    """What is inside of archives is looked up in them."""
+def test_a_manually_assembled_directory_needs_only_checksums_in_its_lock_file(
+    user: User, tmp_path: Path
+) -> None:
+    """Archive members that the lock file does not list are looked up in the archives."""
     root = tmp_path / "usb"
     complete = filled(user, root)
     data = render.load((root / "lock.yaml").read_bytes())
@@ -85,13 +87,13 @@ def test_a_directory_put_together_by_hand_needs_sums_alone(user: User, tmp_path:
     )
 
 
-def test_a_directory_that_knows_too_little_says_what(user: User, tmp_path: Path) -> None:
+def test_a_directory_without_lock_entries_reports_the_missing_artifact(user: User, tmp_path: Path) -> None:
     with pytest.raises(errors.ConfigInvalid, match=r"https://dl\..* no lock file lists it") as caught:
         ReleaseSource(user.internet.release, directory.Directory(tmp_path, LockData())).catalog()
     assert "artifacts pull --to" in str(caught.value.hint)
 
 
-def test_a_directory_may_not_contradict_what_is_known(user: User, tmp_path: Path) -> None:
+def test_a_directory_that_contradicts_known_checksums_is_refused(user: User, tmp_path: Path) -> None:
     filled(user, tmp_path / "usb")
     url = user.internet.release.executables[0].url
     depot = directory.Directory(tmp_path / "usb", LockData({url: Entry("1" * 64)}))
@@ -99,7 +101,7 @@ def test_a_directory_may_not_contradict_what_is_known(user: User, tmp_path: Path
         ReleaseSource(user.internet.release, depot).catalog()
 
 
-def test_what_is_there_already_is_not_copied_again(user: User, tmp_path: Path) -> None:
+def test_files_already_in_the_directory_are_not_copied_again(user: User, tmp_path: Path) -> None:
     root = tmp_path / "usb"
     filled(user, root)
     before = {
@@ -111,7 +113,7 @@ def test_what_is_there_already_is_not_copied_again(user: User, tmp_path: Path) -
     assert {path: path.stat().st_ino for path in before} == before
 
 
-def test_a_bundle_is_made_that_gives_the_same(user: User, tmp_path: Path) -> None:
+def test_a_created_bundle_has_the_same_artifacts_as_its_source(user: User, tmp_path: Path) -> None:
     stock = user.stock()
     stock.verify()
     with bundle_writer.collect(stock) as contents:
@@ -131,8 +133,10 @@ def test_a_bundle_is_made_that_gives_the_same(user: User, tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("login", ["", "bearer", "basic"])
-def test_a_pushed_bundle_is_a_mirror(user: User, tmp_path: Path, authority: str, login: str) -> None:
-    """Bundle → registry → another machine that asks only that registry: the same digests."""
+def test_a_registry_with_a_pushed_bundle_works_as_a_mirror(
+    user: User, tmp_path: Path, authority: str, login: str
+) -> None:
+    """Another machine that pulls the bundled images only from that registry gets the same digests."""
     stock = user.stock()
     stock.verify()
     with bundle_writer.collect(stock) as contents:
@@ -162,7 +166,7 @@ def test_a_pushed_bundle_is_a_mirror(user: User, tmp_path: Path, authority: str,
     assert [i.digest for i in found.images] == [i.digest for i in stock.catalog().images]
 
 
-def test_what_a_registry_says_when_it_refuses_a_push_is_shown(
+def test_the_registry_error_message_is_shown_when_a_push_is_refused(
     user: User, tmp_path: Path, authority: str
 ) -> None:
     stock = user.stock()
@@ -189,7 +193,7 @@ def _push(user: User, bundle: Path, prefix: str) -> push.Pushed:
     return push.Pusher(registries, prefix, ProgressCallbacks(), ways.retries).push(Bundle(bundle))
 
 
-def test_a_tag_names_every_architecture_that_was_pushed(user: User, tmp_path: Path, authority: str) -> None:
+def test_a_tag_lists_every_architecture_that_was_pushed(user: User, tmp_path: Path, authority: str) -> None:
     target = registry.Registry()
     certificate = tls.issued(downloads.authority(), "registry", "127.0.0.1")
     with tls.Server(target.answer, certificate).running() as server:
@@ -204,7 +208,7 @@ def test_a_tag_names_every_architecture_that_was_pushed(user: User, tmp_path: Pa
     assert sorted(each["platform"]["architecture"] for each in index["manifests"]) == ["amd64", "arm64"]
 
 
-def test_a_push_whose_token_ended_logs_in_again(user: User, tmp_path: Path) -> None:
+def test_a_push_logs_in_again_when_an_upload_is_unauthorized(user: User, tmp_path: Path) -> None:
     stock = user.stock()
     stock.verify()
     with bundle_writer.collect(stock) as contents:
@@ -226,7 +230,7 @@ def test_a_push_whose_token_ended_logs_in_again(user: User, tmp_path: Path) -> N
     assert refused and pushed.uploaded == len(target.blobs)
 
 
-def test_an_image_whose_digest_a_registry_could_not_have_is_not_pushed(user: User) -> None:
+def test_an_image_pinned_by_a_multi_architecture_digest_is_not_pushed(user: User) -> None:
     image = Image("addon-mine-web", f"quay.io/team/web@sha256:{'0' * 64}", f"sha256:{'1' * 64}")
     bundle = mock.Mock(spec=Bundle, catalog=lambda: Catalog("v1.37.3", "amd64", (), (image,)))
     ways = user.ways()
@@ -235,7 +239,7 @@ def test_an_image_whose_digest_a_registry_could_not_have_is_not_pushed(user: Use
         push.Pusher(registries, "127.0.0.1:1/k8s", ProgressCallbacks()).push(bundle)
 
 
-def test_a_registry_that_refuses_a_push_is_named(user: User, tmp_path: Path) -> None:
+def test_a_push_that_the_registry_forbids_is_reported(user: User, tmp_path: Path) -> None:
     stock = user.stock()
     stock.verify()
     with bundle_writer.collect(stock) as contents:

@@ -1,4 +1,4 @@
-"""The disk that is downloaded to, full or damaged, and several who download at once."""
+"""The download cache: a full disk, damaged files and concurrent downloads."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ from tests.fakes.download_scene import DATA, PATH, PATIENT, SUM, Scene, refusal
 pytestmark = pytest.mark.sim
 
 
-def test_a_full_disk_is_said_and_left_as_it_was(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_is_reported_and_the_partial_download_is_removed(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
     write = PartialDownload.write
 
     def full(part: PartialDownload, data: bytes) -> None:
@@ -38,7 +40,9 @@ def test_a_full_disk_is_said_and_left_as_it_was(scene: Scene, monkeypatch: pytes
     assert scene.left() == []
 
 
-def test_a_disk_without_room_is_not_begun_to_be_filled(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_download_does_not_start_without_enough_free_space(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
     usage = cache.shutil.disk_usage("/")
     monkeypatch.setattr(
         cache.shutil, "disk_usage", lambda path: usage._replace(free=cache.MIN_FREE_SPACE + 1000)
@@ -47,7 +51,7 @@ def test_a_disk_without_room_is_not_begun_to_be_filled(scene: Scene, monkeypatch
     assert scene.site.asked == []
 
 
-def test_a_cache_that_cannot_be_written_is_said(tmp_path: Path, scene: Scene) -> None:
+def test_an_unwritable_cache_is_reported(tmp_path: Path, scene: Scene) -> None:
     (tmp_path / "file").write_bytes(b"")
     scene.cache = Cache(tmp_path / "file" / "cache")
     with pytest.raises(errors.ConfigInvalid) as caught:
@@ -56,7 +60,7 @@ def test_a_cache_that_cannot_be_written_is_said(tmp_path: Path, scene: Scene) ->
     assert "cacheDir" in str(caught.value.hint)
 
 
-def test_two_threads_that_want_the_same_fetch_it_once(scene: Scene) -> None:
+def test_threads_that_request_the_same_file_download_it_once(scene: Scene) -> None:
     scene.site.put(PATH, DATA)
     wanted = [DownloadRequest("kubelet", SUM, (scene.url + PATH,), len(DATA))] * 6
     scene.downloader().fetch_all(wanted)
@@ -64,7 +68,7 @@ def test_two_threads_that_want_the_same_fetch_it_once(scene: Scene) -> None:
     assert scene.left() == [SUM]
 
 
-def test_two_runs_that_want_the_same_fetch_it_once(scene: Scene, authority: str) -> None:
+def test_two_processes_that_request_the_same_file_download_it_once(scene: Scene, authority: str) -> None:
     held, free = threading.Event(), threading.Event()
 
     def slow(handler: fake.Handler, data: bytes) -> None:
@@ -99,7 +103,7 @@ def _fetch(root: str, authority: str, url: str) -> None:
     web.close()
 
 
-def test_the_first_failure_ends_the_others(scene: Scene) -> None:
+def test_the_first_failed_download_fails_the_batch(scene: Scene) -> None:
     scene.site.put(PATH, DATA)
     wanted = [DownloadRequest(f"file {n}", f"{n}" * 64, (f"{scene.url}/{n}",)) for n in range(9)]
     with pytest.raises(errors.Unreachable, match=r"file . cannot be downloaded"):
@@ -107,8 +111,8 @@ def test_the_first_failure_ends_the_others(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_who_stops_waits_for_no_other_download(scene: Scene, order: int) -> None:
-    """As after Ctrl-C, which must not wait for hundreds of megabytes on a slow line."""
+def test_an_interrupt_does_not_wait_for_other_downloads(scene: Scene, order: int) -> None:
+    """Ctrl-C must not wait for hundreds of megabytes on a slow connection."""
     begun, failed, sent = threading.Event(), threading.Event(), []
 
     def chunks() -> Iterator[bytes]:
@@ -133,7 +137,7 @@ def test_who_stops_waits_for_no_other_download(scene: Scene, order: int) -> None
     assert len(sent) < 3000
 
 
-def test_a_damaged_file_in_the_cache_is_noticed_before_its_end(scene: Scene) -> None:
+def test_a_damaged_cached_file_is_detected_before_its_last_chunk_is_returned(scene: Scene) -> None:
     path = scene.fetch()
     path.write_bytes(DATA[:-1] + b"?")
     given = []

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 @dataclasses.dataclass
 class Desk:
-    """Somebody's configuration, and the internet that it leads to."""
+    """A user's configuration, and the fake internet that its mirrors point to."""
 
     root: Path
     internet: Internet
@@ -54,7 +54,7 @@ def data(ran: Ran) -> dict[str, object]:
     return found
 
 
-def test_before_anything_is_known_a_list_says_so_and_asks_nobody(desk: Desk) -> None:
+def test_list_without_a_lock_file_reports_unknown_checksums_and_sends_no_request(desk: Desk) -> None:
     ran = desk("artifacts", "list", "--arch", "amd64")
     assert ran.code == 0
     assert ran.out.count("not known yet") == len(ran.out.splitlines()) - 1
@@ -62,7 +62,7 @@ def test_before_anything_is_known_a_list_says_so_and_asks_nobody(desk: Desk) -> 
     assert not (desk.root / "lock.yaml").exists()
 
 
-def test_lock_says_what_it_found_and_where(desk: Desk) -> None:
+def test_lock_reports_each_checksum_and_the_path_of_the_lock_file(desk: Desk) -> None:
     ran = desk("artifacts", "lock", "--arch", "amd64")
     assert (ran.code, ran.out) == (0, f"{desk.root}/lock.yaml\n")
     assert "https://dl.k8s.io/release/v1.37.3/bin/linux/amd64/kubelet: sha256 " in ran.err
@@ -75,14 +75,14 @@ def test_lock_says_what_it_found_and_where(desk: Desk) -> None:
     assert desk.internet.asked == []
 
 
-def test_locked_refuses_what_is_not_known(desk: Desk) -> None:
+def test_locked_refuses_artifacts_that_are_not_in_a_lock_file(desk: Desk) -> None:
     ran = desk("artifacts", "pull", "--arch", "amd64", "--locked")
     assert (ran.code, ran.out) == (4, "")
     assert "artifacts are not in a lock file" in ran.err and "KB_ARTIFACT" in ran.err
     assert desk.internet.asked == []
 
 
-def test_what_cannot_be_reached_is_listed_and_is_exit_5(desk: Desk) -> None:
+def test_unavailable_artifacts_are_listed_and_the_exit_code_is_5(desk: Desk) -> None:
     desk.internet.files.clear()
     ran = desk("artifacts", "lock", "--arch", "amd64")
     assert ran.code == 5
@@ -90,7 +90,7 @@ def test_what_cannot_be_reached_is_listed_and_is_exit_5(desk: Desk) -> None:
     assert ran.err.count("returned 404 Not Found") == 5
 
 
-def test_from_a_connected_machine_to_a_site_with_nothing_but_a_file(desk: Desk) -> None:
+def test_a_bundle_can_be_created_offline_from_a_pulled_directory(desk: Desk) -> None:
     usb, file = desk.root / "usb", desk.root / "site.bundle"
     assert desk("artifacts", "pull", "--arch", "amd64", "--to", str(usb)).out == f"{usb}\n"
     desk.internet.asked.clear()
@@ -106,12 +106,12 @@ def test_from_a_connected_machine_to_a_site_with_nothing_but_a_file(desk: Desk) 
 
 
 def sorted_digests(shown: dict[str, object], listed: dict[str, object]) -> list[str]:
-    """The digests of `listed`, in the order of `shown`."""
+    """Return the image digests of `listed`, in the order of `shown`."""
     by_component = {each["component"]: each["digest"] for each in listed["images"]}  # type: ignore[attr-defined]
     return [by_component[each["component"]] for each in shown["images"]]  # type: ignore[attr-defined]
 
 
-def test_a_bundle_is_made_straight_from_upstream(desk: Desk) -> None:
+def test_a_bundle_can_be_created_directly_from_upstream(desk: Desk) -> None:
     file = desk.root / "site.bundle"
     ran = desk("bundle", "create", "--arch", "amd64", "--to", str(file))
     assert ran.code == 0, ran.err
@@ -119,7 +119,7 @@ def test_a_bundle_is_made_straight_from_upstream(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("command", ["verify", "show", "push"])
-def test_a_damaged_bundle_is_refused_by_all(desk: Desk, command: str) -> None:
+def test_a_damaged_bundle_is_refused_by_verify_show_and_push(desk: Desk, command: str) -> None:
     file = desk.root / "site.bundle"
     desk("bundle", "create", "--arch", "amd64", "--to", str(file))
     content = bytearray(file.read_bytes())
@@ -131,7 +131,7 @@ def test_a_damaged_bundle_is_refused_by_all(desk: Desk, command: str) -> None:
     assert str(file) in ran.err and "KB_ARTIFACT" in ran.err
 
 
-def test_a_pushed_bundle_serves_the_site(desk: Desk) -> None:
+def test_a_site_can_use_the_registry_of_a_pushed_bundle_as_its_mirror(desk: Desk) -> None:
     file = desk.root / "site.bundle"
     desk("bundle", "create", "--arch", "amd64", "--to", str(file))
     before = data(desk("artifacts", "list", "--arch", "amd64", "-o", "json"))
@@ -162,19 +162,19 @@ def test_a_pushed_bundle_serves_the_site(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("prefix", ["", "https://", "r.example/k8s/", "r.example/K8S", "r.example/k8s:tag"])
-def test_a_place_that_is_none_is_a_usage_error(prefix: str) -> None:
+def test_an_invalid_push_destination_is_a_usage_error(prefix: str) -> None:
     ran = run("bundle", "push", "x", prefix)
     assert (ran.code, ran.out) == (2, "")
 
 
 @pytest.mark.parametrize("command", ["verify", "show"])
-def test_a_bundle_that_is_not_there_is_named(command: str, tmp_path: Path) -> None:
+def test_a_missing_bundle_is_named_in_the_error(command: str, tmp_path: Path) -> None:
     ran = run("bundle", command, str(tmp_path / "none"))
     assert ran.code == 4
     assert f"{tmp_path}/none: the file cannot be read" in ran.err
 
 
-def test_a_place_that_cannot_be_written_is_named(desk: Desk) -> None:
+def test_an_unwritable_destination_is_reported(desk: Desk) -> None:
     (desk.root / "file").write_text("")
     ran = desk("bundle", "create", "--arch", "amd64", "--to", str(desk.root / "file" / "b"))
     assert ran.code == 4 and "cannot be written" in ran.err

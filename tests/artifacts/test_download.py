@@ -1,4 +1,4 @@
-"""Downloads from a real HTTPS server: once from a good one, refused or given up from a bad one."""
+"""Downloads from a real HTTPS server: one request if the server works, an error if it misbehaves."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.fakes.download_scene import DATA, PATH, PATIENT, SUM, Scene, refusal
 pytestmark = pytest.mark.sim
 
 
-def test_a_good_server_is_asked_once(scene: Scene) -> None:
+def test_a_successful_download_takes_one_request_and_is_cached(scene: Scene) -> None:
     path = scene.fetch()
     assert path.read_bytes() == DATA
     assert path == scene.cache.path(SUM)
@@ -26,14 +26,14 @@ def test_a_good_server_is_asked_once(scene: Scene) -> None:
     assert len(scene.site.asked) == 1
 
 
-def test_a_server_that_names_an_archives_compression_as_an_encoding_sends_the_right_bytes(
+def test_an_archive_served_with_a_gzip_content_encoding_is_not_decompressed(
     scene: Scene,
 ) -> None:
-    """Apache does, with `AddEncoding x-gzip .gz .tgz`."""
+    """Apache sends this header when it is configured with `AddEncoding x-gzip .gz .tgz`."""
     assert scene.fetch(fake.answer(200, DATA, Content_Encoding="x-gzip")).read_bytes() == DATA
 
 
-def test_an_answer_that_nobody_reads_leaves_its_connection_to_the_next_question(authority: str) -> None:
+def test_the_connection_is_reused_after_an_unread_response(authority: str) -> None:
     certificate = tls.issued(fake.authority(), "registry", "127.0.0.1")
     with tls.Server(lambda request: tls.Reply(404, b"x" * 1000), certificate).running() as server:
         web = HttpClient(authority, PATIENT, environ={})
@@ -59,19 +59,19 @@ NEVER = {
 
 
 @pytest.mark.parametrize(("fault", "said"), NEVER.values(), ids=NEVER)
-def test_what_does_not_pass_is_refused_at_once(scene: Scene, fault: fake.Fault, said: str) -> None:
+def test_a_permanent_failure_is_not_retried(scene: Scene, fault: fake.Fault, said: str) -> None:
     found = refusal(scene, *[fault] * 10)
     assert any(word in found.message for word in said.split("|")), found.message
     assert scene.slept == []
     assert found.exit_code in (4, 5)
 
 
-def test_a_web_page_is_explained(scene: Scene) -> None:
+def test_a_web_page_instead_of_the_file_gives_a_hint_about_proxies(scene: Scene) -> None:
     found = refusal(scene, NEVER["a web page"][0])
     assert "proxy" in str(found.hint)
 
 
-def test_a_wrong_sum_is_no_network_problem(scene: Scene) -> None:
+def test_a_wrong_checksum_is_an_artifact_error_and_not_a_network_error(scene: Scene) -> None:
     found = refusal(scene, fake.other_bytes)
     assert (found.exit_code, found.reason) == (4, "KB_ARTIFACT")
     assert SUM in found.message
@@ -83,7 +83,7 @@ def test_a_shorter_file_of_unknown_size_is_refused(scene: Scene) -> None:
     assert "wrong content" in refusal(scene, fake.length(70_000), size=0).message
 
 
-def test_what_never_stops_failing_is_given_up(scene: Scene) -> None:
+def test_a_download_that_keeps_failing_stops_at_the_retry_limit(scene: Scene) -> None:
     found = refusal(scene, *[fake.answer(503)] * 9)
     assert len(scene.site.asked) == 3
     assert scene.slept == [0.1, 0.2]
@@ -91,12 +91,12 @@ def test_what_never_stops_failing_is_given_up(scene: Scene) -> None:
     assert "returned 503 Service Unavailable" in found.message
 
 
-def test_a_slow_line_that_breaks_often_gets_there(scene: Scene) -> None:
+def test_a_download_completes_over_a_connection_that_breaks_often(scene: Scene) -> None:
     assert scene.fetch(*[fake.cut(10_000)] * 25).read_bytes() == DATA
     assert len(scene.site.asked) == 26
 
 
-def test_a_server_says_how_long_to_wait(scene: Scene) -> None:
+def test_the_retry_after_header_sets_the_delay(scene: Scene) -> None:
     soon = format_datetime(datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=100), usegmt=True)
     scene.fetch(fake.answer(429, Retry_After="7"), fake.answer(503, Retry_After=soon))
     assert scene.slept == [7.0, pytest.approx(90, abs=10)]

@@ -1,4 +1,4 @@
-"""Downloads that go on where they stopped, after whatever a network does, and use nothing else."""
+"""Downloads resume after network faults, and partial data that does not match is discarded."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ ONCE = {
 
 
 @pytest.mark.parametrize("fault", ONCE.values(), ids=ONCE)
-def test_what_passes_is_waited_for_and_resumed(scene: Scene, fault: fake.Fault) -> None:
+def test_a_download_is_retried_after_a_transient_failure(scene: Scene, fault: fake.Fault) -> None:
     assert scene.fetch(fault).read_bytes() == DATA
     assert len(scene.site.asked) == 2
     assert scene.left() == [SUM]
 
 
 @pytest.mark.parametrize("count", [0, 50_000])
-def test_a_server_that_says_nothing_more_is_left(scene: Scene, authority: str, count: int) -> None:
-    """What it is asked then it may be too slow to answer as well."""
+def test_a_stalled_response_is_abandoned_and_retried(scene: Scene, authority: str, count: int) -> None:
+    """The retry may also exceed the short timeout, so there can be more than two requests."""
     scene.web = HttpClient(authority, QUICK, environ={})
     assert scene.fetch(fake.stall(count)).read_bytes() == DATA
     assert len(scene.site.asked) >= 2
@@ -40,7 +40,7 @@ def test_a_server_that_says_nothing_more_is_left(scene: Scene, authority: str, c
 
 
 @pytest.mark.parametrize("slow", [fake.trickle, fake.trickling_body])
-def test_a_server_that_sends_almost_nothing_is_left_for_the_next(
+def test_a_very_slow_server_is_abandoned_for_the_next_mirror(
     scene: Scene, authority: str, slow: fake.Fault
 ) -> None:
     scene.web = HttpClient(authority, Timeouts(connect=30, read=0.3, slow=0.3), environ={})
@@ -50,7 +50,7 @@ def test_a_server_that_sends_almost_nothing_is_left_for_the_next(
     scene.web.close()
 
 
-def test_a_document_has_a_time_for_the_whole_of_it(scene: Scene, authority: str) -> None:
+def test_reading_a_document_has_an_overall_timeout(scene: Scene, authority: str) -> None:
     scene.web = HttpClient(authority, Timeouts(connect=30, read=30, slow=0.3), environ={})
     scene.site.put("/sums", DATA, fake.trickling_body)
     with scene.web.open(f"{scene.url}/sums") as reply, pytest.raises(TooSlow):
@@ -58,14 +58,14 @@ def test_a_document_has_a_time_for_the_whole_of_it(scene: Scene, authority: str)
     scene.web.close()
 
 
-def test_what_was_there_is_not_fetched_again(scene: Scene) -> None:
+def test_bytes_that_were_already_received_are_not_requested_again(scene: Scene) -> None:
     scene.fetch(fake.cut(100_000), fake.cut(50_000))
     asked = scene.site.of(PATH)
     assert [each.headers.get("range") for each in asked] == [None, "bytes=100000-", "bytes=150000-"]
     assert [each.headers.get("if-range") for each in asked] == [None, '"v1"', '"v1"']
 
 
-def test_a_killed_run_is_resumed_by_the_next(scene: Scene) -> None:
+def test_an_aborted_download_is_resumed_by_the_next_run(scene: Scene) -> None:
     refusal(scene, fake.cut(100_000), *[fake.hang_up] * 3)
     assert scene.left() == [f"{SUM}.from", f"{SUM}.part"]
     scene.site.asked.clear()
@@ -75,7 +75,7 @@ def test_a_killed_run_is_resumed_by_the_next(scene: Scene) -> None:
     assert scene.left() == [SUM]
 
 
-def test_a_file_that_changed_at_the_server_is_fetched_whole(scene: Scene) -> None:
+def test_a_file_that_changed_on_the_server_is_downloaded_in_full(scene: Scene) -> None:
     refusal(scene, fake.cut(100_000), *[fake.hang_up] * 3)
     scene.site.etag = '"v2"'
     scene.site.asked.clear()
@@ -84,15 +84,15 @@ def test_a_file_that_changed_at_the_server_is_fetched_whole(scene: Scene) -> Non
 
 
 @pytest.mark.parametrize("tag", ['W/"weak"', None])
-def test_a_weak_name_of_a_version_is_not_relied_on(scene: Scene, tag: str | None) -> None:
+def test_a_weak_or_missing_etag_is_not_sent_in_if_range(scene: Scene, tag: str | None) -> None:
     scene.site.etag = tag
     assert scene.fetch(fake.cut(100_000)).read_bytes() == DATA
     assert scene.site.asked[1].headers["range"] == "bytes=100000-"
     assert "if-range" not in scene.site.asked[1].headers
 
 
-def test_wrong_bytes_under_a_right_beginning_cost_one_more_request(scene: Scene) -> None:
-    """A part of another file, completed with ours, has a wrong sum: all is fetched anew, once."""
+def test_a_partial_file_with_wrong_content_costs_one_more_request(scene: Scene) -> None:
+    """Resuming a part of another file gives a wrong checksum, so the download is restarted once."""
     part = scene.cache.path(SUM).with_suffix(".part")
     part.parent.mkdir(parents=True)
     part.write_bytes(b"x" * 1000)
@@ -100,7 +100,7 @@ def test_wrong_bytes_under_a_right_beginning_cost_one_more_request(scene: Scene)
     assert scene.ranges() == ["bytes=1000-", None]
 
 
-def test_a_part_that_is_complete_needs_no_request(scene: Scene) -> None:
+def test_a_partial_file_that_is_complete_needs_no_request(scene: Scene) -> None:
     part = scene.cache.path(SUM).with_suffix(".part")
     part.parent.mkdir(parents=True)
     part.write_bytes(DATA)
@@ -120,5 +120,7 @@ ON_RESUME = {"the whole file": fake.whole, "another part": fake.elsewhere, "416"
 
 
 @pytest.mark.parametrize("fault", ON_RESUME.values(), ids=ON_RESUME)
-def test_a_strange_answer_to_a_range_begins_afresh(scene: Scene, fault: fake.Fault) -> None:
+def test_an_unexpected_response_to_a_range_request_restarts_the_download(
+    scene: Scene, fault: fake.Fault
+) -> None:
     assert scene.fetch(fake.cut(100_000), fault).read_bytes() == DATA

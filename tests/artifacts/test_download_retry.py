@@ -1,4 +1,4 @@
-"""How long a download is asked for again, and what is said meanwhile."""
+"""The retry policy for downloads, and the messages about progress and delays."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kubeboot.artifacts.download import RetryPolicy
 from kubeboot.artifacts.http import DownloadError
 
 
-def test_progress_is_told_now_and_then_and_of_all_together() -> None:
+def test_progress_is_reported_periodically_for_all_downloads_together() -> None:
     said: list[str] = []
     now = [0.0]
     watch = download.text_progress(said.append, clock=lambda: now[0])
@@ -29,7 +29,7 @@ def test_progress_is_told_now_and_then_and_of_all_together() -> None:
     assert said[-1] == "found"
 
 
-def test_a_small_question_is_asked_again_while_that_may_help() -> None:
+def test_a_retryable_error_is_retried_up_to_the_limit() -> None:
     slept: list[float] = []
     asked: list[int] = []
 
@@ -46,7 +46,7 @@ def test_a_small_question_is_asked_again_while_that_may_help() -> None:
         RetryPolicy(tries=2, pauses=(1.0,), sleep=slept.append)(ask)
 
 
-def test_what_cannot_change_is_asked_once() -> None:
+def test_a_permanent_error_is_not_retried() -> None:
     asked: list[int] = []
 
     def ask() -> None:
@@ -69,7 +69,9 @@ def test_what_cannot_change_is_asked_once() -> None:
         (429, "Thu, 01 Jan 1970 00:00:00 GMT", True, 0.0), (401, "", False, None), (599, "", False, None),
     ],
 )  # fmt: skip
-def test_what_a_status_means(status: int, said: str, again: bool, after: float | None) -> None:
+def test_the_status_and_retry_after_header_decide_whether_and_when_to_retry(
+    status: int, said: str, again: bool, after: float | None
+) -> None:
     reply = http.Response(status, {"retry-after": said}, "https://h/", iter(()))
     failure = http.status_failure(reply)
     assert failure is not None
@@ -80,11 +82,11 @@ def test_what_a_status_means(status: int, said: str, again: bool, after: float |
 @pytest.mark.parametrize(
     ("said", "length"), [("12", 12), ("", None), ("²", None), ("-1", None), ("9" * 5000, None)]
 )
-def test_a_length_that_is_no_number_is_not_known(said: str, length: int | None) -> None:
+def test_an_invalid_content_length_is_treated_as_unknown(said: str, length: int | None) -> None:
     assert http.Response(200, {"content-length": said}, "https://h/", iter(())).length == length
 
 
-def test_who_wants_hours_is_not_asked_again_and_says_until_when() -> None:
+def test_a_retry_after_of_hours_is_not_retried_and_its_end_time_is_reported() -> None:
     now = datetime.datetime.now(datetime.UTC)
     failure = http.status_failure(http.Response(429, {"retry-after": "21600"}, "https://h/", iter(())))
     assert (
@@ -96,7 +98,7 @@ def test_who_wants_hours_is_not_asked_again_and_says_until_when() -> None:
     assert abs(until - now - datetime.timedelta(hours=6)) < datetime.timedelta(minutes=2)
 
 
-def test_a_long_pause_is_told() -> None:
+def test_a_long_retry_delay_is_reported() -> None:
     said: list[str] = []
     patience = RetryPolicy(sleep=lambda seconds: None, on_message=said.append)
     patience.wait(DownloadError("returned 503", retry_after=90.0), 0)

@@ -1,4 +1,4 @@
-"""The ways to a file: redirects, mirrors, authorities, proxies."""
+"""The HTTP client: redirects, mirrors, CAs and proxies."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from tests.fakes.download_scene import DATA, PATH, PATIENT, SUM, Scene, refusal
 pytestmark = pytest.mark.sim
 
 
-def test_a_redirect_is_followed_where_it_leads_over_https(scene: Scene) -> None:
+def test_an_https_redirect_is_followed(scene: Scene) -> None:
     scene.site.put("/cdn/kubelet", DATA)
     assert scene.fetch(fake.answer(307, Location="/cdn/kubelet?signature=s")).read_bytes() == DATA
 
 
-def test_a_secret_stays_with_the_host_that_it_is_for(scene: Scene) -> None:
+def test_the_authorization_header_is_not_forwarded_to_another_host(scene: Scene) -> None:
     other = fake.Site()
     other.put("/kubelet", DATA)
     with fake.serving(other) as elsewhere:
@@ -53,7 +53,7 @@ def test_mirrors_are_tried_in_order(scene: Scene) -> None:
     ]
 
 
-def test_a_mirror_goes_on_where_another_stopped(scene: Scene) -> None:
+def test_the_next_mirror_resumes_a_partial_download(scene: Scene) -> None:
     scene.site.put("/one/kubelet", DATA, fake.cut(100_000), *[fake.answer(404)] * 9)
     assert scene.fetch(urls=(f"{scene.url}/one/kubelet", scene.url + PATH)).read_bytes() == DATA
     last = scene.site.asked[-1]
@@ -61,7 +61,7 @@ def test_a_mirror_goes_on_where_another_stopped(scene: Scene) -> None:
     assert "if-range" not in last.headers
 
 
-def test_what_became_of_each_mirror_is_said(scene: Scene) -> None:
+def test_the_error_reports_the_failure_of_each_mirror(scene: Scene) -> None:
     scene.site.put(PATH, DATA)
     urls = (f"{scene.url}/a?token=secret", "https://127.0.0.1:1/b")
     with pytest.raises(errors.Unreachable) as caught:
@@ -71,7 +71,7 @@ def test_what_became_of_each_mirror_is_said(scene: Scene) -> None:
     assert "secret" not in caught.value.message
 
 
-def test_who_cannot_be_reached_is_not_waited_for_again_and_again(scene: Scene) -> None:
+def test_an_unreachable_server_is_not_retried_for_every_file(scene: Scene) -> None:
     for n in range(3):
         with pytest.raises(errors.Unreachable) as caught:
             scene.downloader().fetch(DownloadRequest("kubelet", f"{n}" * 64, ("https://127.0.0.1:1/b",)))
@@ -79,34 +79,34 @@ def test_who_cannot_be_reached_is_not_waited_for_again_and_again(scene: Scene) -
     assert len(scene.slept) == 3
 
 
-def test_an_unknown_authority_is_refused(scene: Scene) -> None:
+def test_a_certificate_from_an_unknown_ca_is_refused(scene: Scene) -> None:
     scene.web = HttpClient(None, PATIENT, environ={})
     assert "certificate that is not trusted" in refusal(scene).message
     assert scene.site.asked == []
     scene.web.close()
 
 
-def test_a_certificate_of_another_name_is_refused(scene: Scene) -> None:
+def test_a_certificate_for_another_host_name_is_refused(scene: Scene) -> None:
     certificate = tls.issued(fake.authority(), "other", "elsewhere.example")
     with tls.Server(lambda request: tls.Reply(), certificate).running() as server:
         assert "is not trusted" in refusal(scene, urls=(server.url,)).message  # type: ignore[arg-type]
 
 
-def test_a_plain_server_is_no_tls_server(scene: Scene) -> None:
+def test_an_https_request_to_a_plain_http_server_reports_a_tls_error(scene: Scene) -> None:
     with fake.serving(fake.Site(), secure=False) as url:
         found = refusal(scene, urls=(url.replace("http:", "https:"),))  # type: ignore[arg-type]
     assert "caused a TLS error" in found.message
 
 
-def test_a_plain_mirror_may_give_what_is_known_by_its_sum(scene: Scene) -> None:
+def test_a_plain_http_mirror_may_serve_a_file_with_a_known_checksum(scene: Scene) -> None:
     site = fake.Site()
     site.put("/kubelet", DATA)
     with fake.serving(site, secure=False) as url:
         assert scene.fetch(urls=(f"{url}/kubelet",)).read_bytes() == DATA
 
 
-def test_proxies_are_asked(scene: Scene, authority: str) -> None:
-    """A plain proxy gets the whole URL of a plain request."""
+def test_a_request_is_sent_through_the_configured_proxy(scene: Scene, authority: str) -> None:
+    """An HTTP proxy receives the full URL of a plain HTTP request."""
     proxy = fake.Site()
     proxy.put("http://mirror.example/kubelet", DATA)
     with fake.serving(proxy, secure=False) as url:
@@ -116,11 +116,11 @@ def test_proxies_are_asked(scene: Scene, authority: str) -> None:
     assert proxy.asked[0].headers["host"] == "mirror.example"
 
 
-def test_a_ca_without_key_usage_is_trusted_whatever_pythons_default(
+def test_a_ca_without_key_usage_is_trusted_regardless_of_pythons_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def strict() -> ssl.SSLContext:
-        """The default context of Python 3.13 and later."""
+        """Return the default context of Python 3.13 and later."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
         return context
@@ -143,7 +143,7 @@ def test_the_ca_file_is_trusted_for_a_proxy_too(scene: Scene, authority: str) ->
             assert reply.read(len(DATA) + 1) == DATA
 
 
-def test_a_login_in_a_url_is_sent_and_the_path_is_escaped(scene: Scene) -> None:
+def test_credentials_in_a_url_are_sent_and_the_path_is_escaped(scene: Scene) -> None:
     url = scene.url.replace("://", "://me:p%40ss@") + "/a b/\u00e4;v=1?x=%2F+y"
     with scene.web.open(url) as reply:
         assert reply.status == 404
@@ -164,7 +164,7 @@ def test_a_url_that_cannot_be_requested_is_a_download_error(url: str) -> None:
 
 @contextlib.contextmanager
 def tunnel(port: int, context: ssl.SSLContext | None, heads: list[bytes]) -> Iterator[int]:
-    """A proxy that leads one CONNECT request to this local port, whatever it asks for."""
+    """Run a proxy that forwards one CONNECT request to the local `port`, regardless of its target."""
 
     def serve(listener: socket.socket) -> None:
         client = listener.accept()[0]

@@ -1,4 +1,4 @@
-"""Sums: as upstreams publish them, as a lock keeps them, as a manifest names its parts."""
+"""Checksums in upstream checksum files, in lock files and in image manifests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kubeboot.artifacts.oci import Manifest
 
 pytestmark = pytest.mark.slow
 
-# Sums as upstreams publish them
+# Upstream checksum files
 
 SUM = "5" * 64
 
@@ -39,12 +39,12 @@ SUM = "5" * 64
         (f"{SUM[1:]}  runc.amd64", None),
     ],
 )
-def test_a_published_sum_is_found_or_not(text: str, found: str | None) -> None:
+def test_the_checksum_is_extracted_only_from_a_valid_matching_line(text: str, found: str | None) -> None:
     assert upstream.published_sum(text, "https://h/v1/runc.amd64?x=y") == found
 
 
 @given(st.text(max_size=200))
-def test_a_published_sum_is_a_sum(text: str) -> None:
+def test_an_extracted_checksum_has_64_characters_and_occurs_in_the_text(text: str) -> None:
     found = upstream.published_sum(text, "https://h/kubelet")
     assert found is None or (len(found) == 64 and found in text.lower())
 
@@ -71,12 +71,12 @@ LOCKS = st.builds(
 
 
 @given(LOCKS)
-def test_a_lock_is_what_was_written(lock: LockData) -> None:
+def test_lock_data_survives_a_json_round_trip(lock: LockData) -> None:
     assert artifact_lock.parse(json.loads(json.dumps(artifact_lock.to_dict(lock)))) == lock
 
 
 @given(LOCKS, LOCKS)
-def test_together_both_hold_or_neither(one: LockData, other: LockData) -> None:
+def test_merging_two_locks_keeps_both_or_reports_a_contradiction(one: LockData, other: LockData) -> None:
     try:
         both = one.merge(other)
     except errors.ConfigInvalid as error:
@@ -87,7 +87,7 @@ def test_together_both_hold_or_neither(one: LockData, other: LockData) -> None:
         assert part.merge(both) == both
 
 
-def test_sizes_and_members_add_up() -> None:
+def test_merging_entries_combines_sizes_and_members() -> None:
     one = Entry(SUM, 0, {"a": Entry("1" * 64)})
     other = Entry(SUM, 7, {"b": Entry("2" * 64)})
     assert one.merge(other) == Entry(SUM, 7, {"a": Entry("1" * 64), "b": Entry("2" * 64)})
@@ -96,7 +96,7 @@ def test_sizes_and_members_add_up() -> None:
 # Manifests
 
 
-def test_a_manifest_knows_its_parts_once() -> None:
+def test_a_manifest_counts_a_repeated_blob_once() -> None:
     part = {"mediaType": "m", "digest": f"sha256:{SUM}", "size": 3}
     data = json.dumps({"schemaVersion": 2, "config": part, "layers": [part, part]}).encode()
     found: Manifest = oci.parse_manifest(data)
@@ -107,7 +107,7 @@ def test_a_manifest_knows_its_parts_once() -> None:
 @pytest.mark.parametrize(
     "digest", ["sha256:../../etc/passwd", "sha256:", f"sha256:{SUM}\n", f"sha512:{SUM}", 7, None]
 )
-def test_a_digest_is_never_a_path(digest: object) -> None:
+def test_a_malformed_digest_such_as_a_path_is_refused(digest: object) -> None:
     part = {"mediaType": "m", "digest": digest, "size": 3}
     with pytest.raises(ValueError, match="not an image manifest"):
         oci.parse_manifest(json.dumps({"schemaVersion": 2, "config": part, "layers": []}).encode())

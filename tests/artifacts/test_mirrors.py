@@ -1,4 +1,4 @@
-"""Where a file or an image is asked for: mirrors, registries and proxies."""
+"""Selection of the mirror, registry and proxy for a file or an image."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ TABLE = {
         ("https://github.com/containerd/x", ("https://github.com/containerd/x",)),
     ],
 )
-def test_urls_are_replaced_by_their_beginning(url: str, instead: tuple[str, ...]) -> None:
+def test_urls_are_rewritten_by_prefix(url: str, instead: tuple[str, ...]) -> None:
     assert Mirrors(TABLE).urls(url) == instead
 
 
-def test_the_longest_beginning_wins() -> None:
+def test_the_longest_prefix_wins() -> None:
     table = {"https://a": ("https://short",), "https://a/b": ("https://long",)}
     assert Mirrors(table).urls("https://a/b/c") == ("https://long/c",)
 
@@ -49,7 +49,9 @@ def test_the_longest_beginning_wins() -> None:
         ("ghcr.io/flannel-io/flannel:v1", ("https://ghcr.io/v2/flannel-io/flannel",)),
     ],
 )
-def test_images_are_asked_at_their_registrys_mirrors(name: str, addresses: tuple[str, ...]) -> None:
+def test_images_are_requested_from_the_mirrors_of_their_registry(
+    name: str, addresses: tuple[str, ...]
+) -> None:
     assert Mirrors(TABLE).repositories(Reference.parse(name)) == addresses
 
 
@@ -66,7 +68,7 @@ DIGEST = f"sha256:{'0' * 64}"
         (f"quay.io/team/web@{DIGEST}", ("quay.io", "team/web", DIGEST)),
     ],
 )
-def test_an_image_is_asked_for_by_its_digest_or_tag(name: str, parts: tuple[str, str, str]) -> None:
+def test_an_image_is_requested_by_its_digest_or_tag(name: str, parts: tuple[str, str, str]) -> None:
     assert Reference.parse(name) == Reference(*parts)
 
 
@@ -115,7 +117,7 @@ PROXY = "http://proxy.example:3128"
         ("https://10.1.2.3/x", "3", False),
     ],
 )
-def test_no_proxy_is_read_as_by_the_kubelet(url: str, no_proxy: str, direct: bool) -> None:
+def test_no_proxy_is_interpreted_as_the_kubelet_interprets_it(url: str, no_proxy: str, direct: bool) -> None:
     environ = {"HTTPS_PROXY": PROXY, "NO_PROXY": no_proxy}
     assert http.proxy_for(url, environ) == (None if direct else PROXY)
 
@@ -123,11 +125,11 @@ def test_no_proxy_is_read_as_by_the_kubelet(url: str, no_proxy: str, direct: boo
 @pytest.mark.parametrize(
     ("value", "proxy"), [(PROXY, PROXY), ("socks5://127.0.0.1:1080", None), ("SOCKS5h://a:1080", None)]
 )
-def test_a_socks_proxy_for_everything_is_ignored_as_by_go(value: str, proxy: str | None) -> None:
+def test_a_socks_proxy_in_all_proxy_is_ignored_as_in_go(value: str, proxy: str | None) -> None:
     assert http.proxy_for("https://dl.k8s.io/x", {"ALL_PROXY": value}) == proxy
 
 
-def test_upper_case_wins_as_in_go() -> None:
+def test_upper_case_variables_take_precedence_as_in_go() -> None:
     environ = {"HTTPS_PROXY": PROXY, "NO_PROXY": "10.0.0.0/8", "no_proxy": "example.org"}
     assert http.proxy_for("https://10.1.2.3/x", environ) is None
     assert http.proxy_for("https://example.org/x", environ) == PROXY
@@ -148,11 +150,13 @@ def test_upper_case_wins_as_in_go() -> None:
         ("", "localhost", True),
     ],
 )
-def test_a_whole_network_or_domain_is_exempt_or_not(no_proxy: str, target: str, exempt: bool) -> None:
+def test_no_proxy_exempts_a_network_or_domain_only_if_it_covers_all_of_it(
+    no_proxy: str, target: str, exempt: bool
+) -> None:
     assert http.is_exempt(no_proxy, target) is exempt
 
 
-def test_a_proxy_is_for_its_kind_of_url() -> None:
+def test_the_proxy_is_selected_by_the_url_scheme() -> None:
     assert http.proxy_for("http://a/", {"HTTPS_PROXY": PROXY}) is None
     assert http.proxy_for("http://a/", {"http_proxy": "p:1"}) == "http://p:1"
     assert http.proxy_for("https://a/", {"ALL_PROXY": PROXY}) == PROXY
@@ -163,7 +167,7 @@ def test_a_proxy_is_for_its_kind_of_url() -> None:
     assert http.proxy_for("https://a/", {}) is None
 
 
-def test_a_proxy_of_another_kind_is_refused_without_its_password() -> None:
+def test_an_unsupported_proxy_scheme_is_refused_without_printing_the_password() -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         http.proxy_for("https://a/", {"https_proxy": "socks5://user:secret@p:1"})
     assert "socks5" in caught.value.message and "secret" not in caught.value.message

@@ -1,4 +1,4 @@
-"""What an earlier kubeboot recorded stays usable although this one pins other versions."""
+"""Artifacts recorded by an earlier kubeboot stay usable although this one pins other versions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ EARLIER_PINS: Mapping[str, str] = {
     "flannel": "v0.28.4",
     "haproxy": "2.6.29",
 }
-"""Those of commit ce20b4fd, beside Kubernetes v1.37.1."""
+"""The versions that commit ce20b4fd pinned, together with Kubernetes v1.37.1."""
 
 
 def with_versions(release: Release, versions: Mapping[str, str]) -> Release:
@@ -64,7 +64,7 @@ EARLIER = with_versions(a_release("v1.37.1"), EARLIER_PINS)
 
 @pytest.fixture
 def earlier_user(tmp_path: Path) -> User:
-    """Somebody who has downloaded everything with the earlier kubeboot, and is offline now."""
+    """Return a user who downloaded everything with the earlier kubeboot and is now offline."""
     (tmp_path / "ca.pem").write_bytes(downloads.authority().certificate)
     with internet.using(tmp_path, str(tmp_path / "ca.pem"), EARLIER) as user:
         stock = user.stock()
@@ -80,7 +80,7 @@ def load(text: str) -> ClusterSpec:
     return loader.load(loader.Sources(texts=(("cluster.yaml", document.encode()),))).spec
 
 
-def test_its_directory_bundle_and_lock_file_give_their_own_versions(earlier_user: User) -> None:
+def test_an_earlier_directory_bundle_or_lock_file_provides_its_recorded_versions(earlier_user: User) -> None:
     root, own = earlier_user.root, f"lockFile: {earlier_user.lock.path}, cacheDir: {earlier_user.cache.root}"
     places = (
         f"directory: {root}/site",
@@ -99,7 +99,7 @@ def test_its_directory_bundle_and_lock_file_give_their_own_versions(earlier_user
             assert b"v1.5.2" in b"".join(source.binary(catalog.binary("runc")))
 
 
-def test_a_bundle_can_be_made_from_its_directory(earlier_user: User) -> None:
+def test_a_bundle_can_be_created_from_an_earlier_directory(earlier_user: User) -> None:
     root = earlier_user.root
     spec = load(f"artifacts: {{lockFile: {root}/none.yaml}}")
     specs = commands.specs_to_bundle(spec, (), root / "site")
@@ -113,7 +113,7 @@ def test_a_new_bundle_has_the_pinned_patch_although_an_old_one_is_configured(ear
     assert [each.kubernetes_version for each in specs] == ["v1.37.3", "v1.36.8", "v1.35.2"]
 
 
-def test_a_patch_that_is_named_is_never_replaced(earlier_user: User) -> None:
+def test_an_explicit_patch_version_is_never_replaced(earlier_user: User) -> None:
     spec = load(f"artifacts: {{bundle: {earlier_user.root}/site.bundle}}\nkubernetesVersion: v1.37.3")
     with pytest.raises(errors.ConfigInvalid, match=r"contains Kubernetes v1\.37\.1 for amd64, but v1\.37\.3"):
         sources.select_source(sources.with_available_patch(spec), "amd64")
@@ -139,9 +139,7 @@ def test_a_new_workstation_gets_the_versions_that_the_cluster_stores(tmp_path: P
 
 
 @given(st.sets(st.sampled_from(sorted(EARLIER_PINS))), st.booleans())
-def test_whatever_a_lock_file_holds_is_used_and_pinned_versions_come_first(
-    older: set[str], both: bool
-) -> None:
+def test_locked_versions_are_used_and_pinned_versions_are_preferred(older: set[str], both: bool) -> None:
     pinned = a_release()
     held = with_versions(pinned, {name: EARLIER_PINS[name] for name in older})
     found = recorded.from_lock(pinned, lock_of(held, *([pinned] if both else [])))
@@ -149,7 +147,7 @@ def test_whatever_a_lock_file_holds_is_used_and_pinned_versions_come_first(
     assert set(found.urls()) <= set(locked.files) and set(found.image_names()) <= set(locked.images)
 
 
-def test_kubernetes_and_the_minor_of_etcd_are_never_replaced() -> None:
+def test_the_kubernetes_version_and_the_etcd_minor_version_are_never_replaced() -> None:
     pinned = a_release()
     found = recorded.from_lock(pinned, lock_of(a_release("v1.36.8")))
     assert found == pinned
@@ -166,7 +164,7 @@ def test_kubernetes_and_the_minor_of_etcd_are_never_replaced() -> None:
         ("v1.37.1", "kubernetesVersion: v1.37.3", None),
     ],
 )
-def test_a_minor_means_the_patch_of_an_existing_cluster(
+def test_a_minor_version_resolves_to_the_patch_version_of_an_existing_cluster(
     running: str, written: str, result: str | None
 ) -> None:
     existing = ClusterSpec(kubernetes_version=running)

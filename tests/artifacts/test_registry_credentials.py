@@ -1,4 +1,4 @@
-"""Which password is shown to which registry, and which file of passwords is refused."""
+"""Selection of the credentials for a registry, and validation of the credentials file."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_the_most_specific_login_of_a_repository_wins() -> None:
         "docker.io", "registry-1.docker.io", "docker.io/library", "https://registry-1.docker.io/v2/",
     ],
 )  # fmt: skip
-def test_docker_hub_has_one_login_by_all_its_names(name: str) -> None:
+def test_docker_hub_credentials_are_found_under_all_its_names(name: str) -> None:
     found = registry.parse(json.dumps({"auths": {name: auth("me:1")}}).encode())
     assert found.find("registry-1.docker.io", "library/haproxy") == Login("me:1")
 
@@ -75,7 +75,7 @@ STORE = {"auths": {"r.example": {}}, "credsStore": "pass"}
 HELPER = {"credHelpers": {"1.dkr.ecr.eu-central-1.amazonaws.com": "ecr-login"}}
 
 
-def test_a_password_in_a_store_is_known_to_be_there() -> None:
+def test_a_login_in_a_credential_store_or_helper_is_recognized() -> None:
     assert registry.parse(json.dumps(STORE).encode()).find("r.example", "x") == Login(store="pass")
     found = registry.parse(json.dumps(HELPER).encode())
     assert found.find("1.dkr.ecr.eu-central-1.amazonaws.com", "x") == Login(store="ecr-login")
@@ -93,7 +93,7 @@ def test_a_password_in_a_store_is_known_to_be_there() -> None:
         ({"auths": {}}, None),
     ],
 )
-def test_what_is_of_no_use_to_the_kubelet(data: object, why: str | None) -> None:
+def test_credentials_that_the_kubelet_cannot_use_are_reported(data: object, why: str | None) -> None:
     found = registry.kubelet_problem(json.dumps(data).encode())
     assert found is None if why is None else why in (found or "")
 
@@ -101,17 +101,17 @@ def test_what_is_of_no_use_to_the_kubelet(data: object, why: str | None) -> None
 @pytest.mark.parametrize(
     "data", [7, [], {}, {"auths": 7}, {"auths": {"r": 7}}, {"auths": {"r": {"auth": "%"}}}]
 )
-def test_credentials_that_are_none_are_refused(tmp_path: Path, data: object) -> None:
+def test_a_malformed_credentials_file_is_refused(tmp_path: Path, data: object) -> None:
     with pytest.raises(errors.ConfigInvalid, match="is not a registry credentials file"):
         registry.read(login(tmp_path, data))
 
 
-def test_credentials_for_everybody_are_refused(tmp_path: Path) -> None:
+def test_a_world_readable_credentials_file_is_refused(tmp_path: Path) -> None:
     with pytest.raises(errors.ConfigInvalid, match="is accessible to all users") as caught:
         registry.read(login(tmp_path, {"auths": {}}, 0o644))
     assert "chmod 600" in str(caught.value.hint)
 
 
-def test_credentials_that_are_not_there_are_named(tmp_path: Path) -> None:
+def test_a_missing_credentials_file_is_named_in_the_error(tmp_path: Path) -> None:
     with pytest.raises(errors.ConfigInvalid, match="none cannot be read"):
         registry.read(str(tmp_path / "none"))

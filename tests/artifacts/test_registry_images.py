@@ -1,4 +1,4 @@
-"""Images of upstream's registries: tokens, passwords, digests and tags that do not hold what they say."""
+"""Images from upstream registries: tokens, passwords, and digests or tags with unexpected content."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_tokens_are_fetched_once_for_each_repository(user: User) -> None:
 
 
 @pytest.mark.parametrize("login", ["bearer", "basic"])
-def test_a_password_opens_a_closed_registry(user: User, login: str) -> None:
+def test_a_password_gives_access_to_a_private_registry(user: User, login: str) -> None:
     user.internet.registry.login = login  # type: ignore[assignment]
     user.internet.registry.members_only = True
     with pytest.raises(errors.Unreachable) as caught:
@@ -38,21 +38,21 @@ def test_a_password_opens_a_closed_registry(user: User, login: str) -> None:
     assert registry.USER not in user.lock.path.read_text()
 
 
-def test_a_token_is_not_asked_where_it_is_not_safe(user: User) -> None:
+def test_a_token_is_not_requested_over_plain_http(user: User) -> None:
     user.internet.registry.realm = "http://127.0.0.1:1/token"
     with pytest.raises(errors.Unreachable) as caught:
         user.stock().catalog()
     assert "a token from a server without https" in str(caught.value.output)
 
 
-def test_a_registry_whose_digest_does_not_fit_is_refused(user: User) -> None:
+def test_a_registry_that_reports_a_wrong_digest_is_refused(user: User) -> None:
     user.internet.registry.stated = f"sha256:{'0' * 64}"
     with pytest.raises(errors.ConfigInvalid) as caught:
         user.stock().catalog()
     assert "sent the wrong content" in str(caught.value.output)
 
 
-def test_a_manifest_that_is_another_one_is_refused(user: User) -> None:
+def test_a_manifest_that_does_not_match_its_digest_is_refused(user: User) -> None:
     manifests = user.internet.registry.manifests
     digest = user.internet.registry.add("registry.k8s.io/etcd", "3.7.3-0", {"etcd": b"etcd"})
     manifests["registry.k8s.io/etcd", digest] = manifests["registry.k8s.io/pause", "3.10.2"]
@@ -60,7 +60,7 @@ def test_a_manifest_that_is_another_one_is_refused(user: User) -> None:
         user.stock().catalog()
 
 
-def test_an_image_without_our_architecture_is_refused(user: User) -> None:
+def test_an_image_without_the_requested_architecture_is_refused(user: User) -> None:
     user.internet.registry.add("registry.k8s.io/etcd", "3.7.3-0", {"etcd": b"etcd"}, archs=("s390x",))
     with pytest.raises(errors.Unreachable, match="has no image for linux/amd64"):
         user.stock().catalog()
@@ -78,13 +78,13 @@ def test_an_image_without_our_architecture_is_refused(user: User) -> None:
         b'{"schemaVersion":2,"config":{"mediaType":"","digest":"sha256:../../../etc","size":1},"layers":[]}',
     ],
 )
-def test_a_manifest_that_is_none_is_refused(user: User, body: bytes) -> None:
+def test_a_malformed_manifest_is_refused(user: User, body: bytes) -> None:
     user.internet.registry.manifests["registry.k8s.io/pause", "3.10.2"] = (oci.MANIFEST, body)
     with pytest.raises(errors.Unreachable, match="did not respond like a container registry"):
         user.stock().catalog()
 
 
-def test_a_tag_that_moves_does_not_move_us(user: User) -> None:
+def test_a_moved_tag_does_not_change_the_locked_image(user: User) -> None:
     before = user.stock().catalog().image("etcd").digest
     after = user.internet.registry.add("registry.k8s.io/etcd", "3.7.3-0", {"etcd": b"another"})
     again = user.stock()
@@ -96,7 +96,7 @@ NAME = "registry.example.org/app:v1"
 
 
 class Web:
-    """A registry, or a mirror of it, with one image."""
+    """A fake registry or registry mirror with one image."""
 
     def __init__(self) -> None:
         self.registry = registry.Registry()
@@ -124,7 +124,7 @@ def test_an_image_is_found_by_its_digest_though_its_tag_has_moved() -> None:
     assert found.digest == before
 
 
-def test_a_tag_with_another_image_than_the_package_knows_is_refused() -> None:
+def test_a_tag_that_differs_from_the_shipped_digest_is_refused_except_on_a_mirror() -> None:
     web, other = Web(), f"sha256:{'0' * 64}"
     assert resolve(web, web.index) == resolve(web, "")
     with pytest.raises(errors.KubebootError, match="has a different image at v1"):

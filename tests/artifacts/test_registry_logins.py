@@ -1,4 +1,4 @@
-"""Who is shown which login: challenges, token servers, redirects and uploads."""
+"""Which server receives which credentials: challenges, token servers, redirects and uploads."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ class Asked:
 
 
 class Servers:
-    """Every server there is: `answer` gives status, headers, body, and the address where a redirect ended."""
+    """A fake for all servers.
+
+    `answer` returns the status, the headers, the body and the final URL after any redirects.
+    """
 
     def __init__(self, answer: Callable[[Asked], tuple[int, Mapping[str, str], bytes, str]]) -> None:
         self.answer = answer
@@ -56,7 +59,7 @@ def access(servers: Servers, **logins: Login) -> AuthenticatedClient:
 
 
 def closed(challenge: str, *, end: str = "") -> Servers:
-    """A registry that opens for any token or password; C gives tokens."""
+    """Return a registry that accepts any token or password, with server C as its token server."""
 
     def answer(asked: Asked) -> tuple[int, Mapping[str, str], bytes, str]:
         if asked.url.startswith(C):
@@ -82,7 +85,7 @@ def test_a_challenge_is_answered_with_the_login_of_the_server_that_sent_it() -> 
     assert [each.authorization for each in servers.at(B)] == ["Bearer granted"]
 
 
-def test_a_server_that_nobody_logged_in_to_gets_nobodys_login() -> None:
+def test_a_redirect_target_does_not_receive_the_credentials_of_another_server() -> None:
     servers = closed(f'Bearer realm="{C}/token"', end=f"{B}/cdn")
     get(access(servers, a=ALICE))
     assert ALICE.basic not in {each.authorization for each in servers.asked}
@@ -115,13 +118,13 @@ def test_challenges_have_their_own_parameters() -> None:
     assert challenges("") == ()
 
 
-def test_a_password_is_shown_where_no_token_is_to_be_had() -> None:
+def test_basic_authentication_is_used_when_the_token_server_has_no_https() -> None:
     servers = closed('Bearer realm="http://c.example/token", Basic realm="r"')
     assert get(access(servers, a=ALICE)) == 200
     assert servers.asked[-1].authorization == ALICE.basic
 
 
-def test_each_scope_is_a_parameter_of_its_own() -> None:
+def test_each_scope_is_sent_as_a_separate_parameter() -> None:
     wanted = ["repository:k8s/a:pull,push", "repository:k8s/b:pull"]
     servers = closed(f'Bearer realm="{C}/token?x=1",scope="{" ".join(wanted)}"')
     get(access(servers), method="POST")
@@ -143,13 +146,13 @@ def test_an_identity_token_is_exchanged_for_a_token() -> None:
     }
 
 
-def test_a_registrys_own_token_is_shown_as_it_is() -> None:
+def test_a_registry_token_is_sent_unchanged_as_a_bearer_token() -> None:
     servers = closed('Basic realm="r"')
     assert get(access(servers, a=Login(registry_token="t"))) == 200
     assert servers.asked[-1].authorization == "Bearer t"
 
 
-def test_an_upload_begins_again_after_a_login() -> None:
+def test_an_upload_restarts_after_a_login() -> None:
     servers = closed('Basic realm="r"')
     body = lambda: iter((b"one", b"two"))  # noqa: E731
     assert get(access(servers, a=ALICE), method="PUT", body=body) == 200

@@ -1,4 +1,4 @@
-"""What other machines are told of where files are: nothing that somebody had to log in for."""
+"""Download URLs are passed to other machines only if they were obtained without credentials."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ BEARER = f'Bearer realm="https://{HOST}/token",service="s"'
 
 
 class Leads:
-    """A registry that leads elsewhere whoever shows what it `wants`."""
+    """A registry that redirects to a signed URL once the client has answered the challenge in `wants`."""
 
     def __init__(self, wants: str) -> None:
         self.wants = wants
@@ -44,10 +44,10 @@ def place(wants: str, users: Mapping[str, str], url: str = BLOB) -> str | None:
 
 
 @pytest.mark.parametrize("wants", ["", BEARER])
-def test_where_everybody_is_led_is_handed_on(wants: str) -> None:
+def test_a_redirect_url_obtained_anonymously_is_shared(wants: str) -> None:
     assert place(wants, {}) == SIGNED
 
 
 @pytest.mark.parametrize("wants", [BEARER, 'Basic realm="x"'])
-def test_where_somebody_who_logged_in_is_led_is_not(wants: str) -> None:
+def test_a_redirect_url_obtained_with_credentials_is_not_shared(wants: str) -> None:
     assert place(wants, {HOST: "user:hunter2"}) is None

@@ -1,4 +1,4 @@
-"""What a release is made of: the lock in the package, and which versions it has."""
+"""The contents of a release: the lock file shipped in the package, and the component versions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ KUBEADM = {  # cmd/kubeadm/app/constants of each version: CoreDNS, pause, and et
 }
 
 
-def test_every_supported_minor_is_in_the_lock_in_its_newest_patch() -> None:
+def test_the_lock_has_the_newest_patch_of_every_supported_minor_version() -> None:
     newest = {release.version for release in versions.RELEASES.values()}
     assert newest == set(KUBEADM)
     for version in newest:
@@ -28,7 +28,7 @@ def test_every_supported_minor_is_in_the_lock_in_its_newest_patch() -> None:
 
 @pytest.mark.parametrize("version", KUBEADM)
 @pytest.mark.parametrize("arch", releases.ARCHITECTURES)
-def test_a_release_has_all_that_the_steps_need(version: str, arch: str) -> None:
+def test_a_release_has_all_binaries_and_images_that_the_steps_need(version: str, arch: str) -> None:
     found = releases.find_release(version, arch)
     names = {each.name for each in found.executables}
     wanted = {*containerd.BINARIES, *(f"cni-{name}" for name in containerd.PLUGINS), "kubelet", "kubectl"}
@@ -41,7 +41,7 @@ def test_a_release_has_all_that_the_steps_need(version: str, arch: str) -> None:
 
 
 @pytest.mark.parametrize("version", KUBEADM)
-def test_images_are_those_that_kubeadm_pairs(version: str) -> None:
+def test_image_versions_match_those_of_kubeadm(version: str) -> None:
     etcd, coredns, pause = KUBEADM[version]
     found = {each.component: each.name for each in releases.find_release(version, "amd64").images}
     assert found["etcd"] == f"registry.k8s.io/etcd:{etcd}"
@@ -50,14 +50,14 @@ def test_images_are_those_that_kubeadm_pairs(version: str) -> None:
     assert found["kube-proxy"] == f"registry.k8s.io/kube-proxy:{version}"
 
 
-def test_another_patch_is_asked_for_by_its_own_number() -> None:
+def test_another_patch_version_is_downloaded_from_its_own_url() -> None:
     found = releases.find_release("v1.37.0", "amd64")
     assert found.kubernetes_version == "v1.37.0"
     assert "https://dl.k8s.io/release/v1.37.0/bin/linux/amd64/kubelet" in found.urls()
 
 
-def test_no_sum_in_the_package_is_invented() -> None:
-    """Only what upstream's own repository says: the index of an image that a release has."""
+def test_the_shipped_lock_has_only_index_digests_of_release_images() -> None:
+    """The package ships only digests that upstream's own repository states, and no file checksums."""
     known = releases.shipped_lock()
     assert known.files == {}
     assert all(set(entries) == {lock.INDEX} for entries in known.images.values())
@@ -68,7 +68,7 @@ def test_no_sum_in_the_package_is_invented() -> None:
     assert known.images.keys() <= used
 
 
-def test_another_repository_follows_kubeadms_rule() -> None:
+def test_image_names_in_a_custom_repository_follow_kubeadms_rule() -> None:
     found = {
         e.component: e.name for e in releases.find_release("v1.37.3", "amd64", "r.example:5000/k8s").images
     }
@@ -80,7 +80,7 @@ def test_another_repository_follows_kubeadms_rule() -> None:
 @pytest.mark.parametrize(
     ("version", "arch"), [("v1.32.0", "amd64"), ("nonsense", "amd64"), ("v1.37.3", "riscv64")]
 )
-def test_what_is_not_supported_is_said(version: str, arch: str) -> None:
+def test_an_unsupported_version_or_architecture_is_refused_with_a_hint(version: str, arch: str) -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         releases.find_release(version, arch)
     assert caught.value.hint

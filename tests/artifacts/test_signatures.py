@@ -122,7 +122,7 @@ def test_commands_refuse_before_they_change_a_machine(signed: Signed, command: s
 
 
 @pytest.mark.parametrize("command", ["init", "join", "up", "upgrade apply", "restore", "bundle verify"])
-def test_commands_have_the_flag(command: str) -> None:
+def test_commands_have_the_bundle_key_flag(command: str) -> None:
     assert "--bundle-key" in run(*command.split(), "--help").out
 
 
@@ -154,7 +154,9 @@ def test_a_large_file_is_verified_to_its_end(signed: Signed) -> None:
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
-def test_any_key_in_the_file_may_sign_with_ssh_keygen_alone(signed: Signed, kind: str) -> None:
+def test_a_plain_ssh_keygen_signature_by_any_key_in_the_key_file_is_accepted(
+    signed: Signed, kind: str
+) -> None:
     other = new_key(signed.key.with_name("other"), kind)
     signed.public.write_text(f"# keys\n{signed.public.read_text()}\n{Path(f'{other}.pub').read_text()}")
     signed.signature.unlink()
@@ -173,7 +175,7 @@ def test_a_private_key_is_refused_and_not_printed(signed: Signed) -> None:
 
 
 @pytest.mark.parametrize("field", ["bundle", "directory"])
-def test_a_directory_does_not_avoid_the_check(signed: Signed, tmp_path: Path, field: str) -> None:
+def test_a_directory_does_not_bypass_the_signature_check(signed: Signed, tmp_path: Path, field: str) -> None:
     settings = Artifacts(bundle_key_file=str(signed.public), **{field: str(tmp_path)})
     with pytest.raises(errors.ConfigInvalid, match="only a bundle file can be signed"):
         sources.select_source(ClusterSpec(artifacts=settings), "amd64")

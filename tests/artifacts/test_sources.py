@@ -1,4 +1,4 @@
-"""Where a release's files come from: a bundle, a directory, the internet; and what needs no network."""
+"""The sources of a release (a bundle, a directory or the internet), and what works without a network."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_bundle_of_another_version_or_architecture_is_refused(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("path", ["/etc/cron.d/kubelet", "../kubelet", "/usr/local/bin/../../../kubelet"])
-def test_a_bundle_does_not_decide_where_its_files_go(tmp_path: Path, path: str) -> None:
+def test_a_bundle_cannot_choose_where_its_binaries_are_installed(tmp_path: Path, path: str) -> None:
     kubelet = dataclasses.replace(CONTENTS.binaries[0], path=path)
     bundle_writer.write(tmp_path / "b", dataclasses.replace(CONTENTS, binaries=(kubelet,)))
     spec = ClusterSpec(kubernetes_version="v1.37.3", artifacts=Artifacts(bundle=str(tmp_path / "b")))
@@ -42,7 +42,7 @@ def test_a_bundle_does_not_decide_where_its_files_go(tmp_path: Path, path: str) 
     assert caught.value.reason == "KB_ARTIFACT"
 
 
-def test_with_locked_a_bundle_holds_what_the_lock_says(tmp_path: Path) -> None:
+def test_with_locked_a_bundle_must_match_the_lock_file(tmp_path: Path) -> None:
     bundle_writer.write(tmp_path / "b", CONTENTS)
     lock = UserLock(tmp_path / "lock.yaml")
     artifacts = Artifacts(bundle=str(tmp_path / "b"), lock_file=str(lock.path), locked=True)
@@ -70,21 +70,21 @@ def test_with_locked_a_bundle_holds_what_the_lock_says(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("field", ["bundle", "directory"])
-def test_a_source_that_is_not_there_is_named(tmp_path: Path, field: str) -> None:
+def test_a_missing_bundle_or_directory_is_named_in_the_error(tmp_path: Path, field: str) -> None:
     wanted = Artifacts(**{field: str(tmp_path / "none")})
     with pytest.raises(errors.ConfigInvalid, match=f"{field} {tmp_path}/none does not exist") as caught:
         sources.select_source(ClusterSpec(artifacts=wanted), "amd64")
     assert caught.value.reason == "KB_ARTIFACT" and caught.value.hint
 
 
-def test_a_bundle_that_is_a_directory_is_one(tmp_path: Path) -> None:
+def test_a_bundle_path_that_is_a_directory_is_used_as_a_directory_source(tmp_path: Path) -> None:
     wanted = Artifacts(bundle=str(tmp_path), lock_file=str(tmp_path / "l"))
     source = sources.select_source(ClusterSpec(artifacts=wanted), "amd64")
     with pytest.raises(errors.ConfigInvalid, match=f"is needed from directory {tmp_path}"):
         source.catalog()
 
 
-def test_places_are_roots_or_the_users() -> None:
+def test_the_default_lock_and_cache_paths_differ_for_root_and_other_users() -> None:
     assert str(sources.lock_path({}, 0)) == "/etc/kubeboot/lock.yaml"
     assert str(sources.lock_path({"HOME": "/home/u"}, 7)) == "/home/u/.config/kubeboot/lock.yaml"
     assert str(sources.lock_path({"XDG_CONFIG_HOME": "/x"}, 7)) == "/x/kubeboot/lock.yaml"
@@ -94,7 +94,7 @@ def test_places_are_roots_or_the_users() -> None:
 
 
 def test_a_bundle_and_a_dry_run_need_no_network_at_all(tmp_path: Path) -> None:
-    """Every socket is refused, and the library for HTTP is not even loaded."""
+    """Creating a socket fails in this test, and no HTTP library may be imported."""
     bundle_writer.write(tmp_path / "b", CONTENTS)
     code = (
         "import socket, ssl, sys\n"
@@ -113,7 +113,7 @@ def test_a_bundle_and_a_dry_run_need_no_network_at_all(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-c", code, str(tmp_path / "b")], check=True)
 
 
-def test_a_plan_can_be_made_before_anything_is_known(tmp_path: Path) -> None:
+def test_a_plan_can_be_built_offline_without_a_lock_file(tmp_path: Path) -> None:
     spec = ClusterSpec(artifacts=Artifacts(lock_file=str(tmp_path / "none")))
     node = node_settings.derive(spec, Facts(hostname="cp-1", default_source="192.0.2.1"), "control_plane")
     source = sources.select_source(spec, "amd64", offline=True)
@@ -122,7 +122,9 @@ def test_a_plan_can_be_made_before_anything_is_known(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("role", ["control_plane", "worker", "load_balancer", "etcd"])
-def test_a_machine_asks_upstream_for_exactly_the_images_that_it_imports(tmp_path: Path, role: Role) -> None:
+def test_a_machine_requests_from_upstream_exactly_the_images_that_it_imports(
+    tmp_path: Path, role: Role
+) -> None:
     spec = ClusterSpec(artifacts=Artifacts(lock_file=str(tmp_path / "none")), addons={"metrics-server": {}})
     everything = sources.select_source(spec, "amd64", offline=True).catalog()
     own = artifact_source.select(spec, "amd64", lambda event: None, role=role, dry=True).catalog()

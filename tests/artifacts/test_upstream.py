@@ -1,4 +1,4 @@
-"""Upstream as a source: resolved once, locked, fetched, verified, kept."""
+"""Upstream as a source: artifacts are resolved once, locked, downloaded, verified and cached."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.fakes.internet import User, a_release, members, using
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
-def test_the_first_run_asks_and_writes_down_what_everything_is(user: User) -> None:
+def test_the_first_run_resolves_all_checksums_and_writes_them_to_the_lock_file(user: User) -> None:
     catalog = user.stock().catalog()
     for binary, executable in zip(catalog.binaries, user.internet.release.executables, strict=True):
         if executable.url:
@@ -32,7 +32,7 @@ def test_the_first_run_asks_and_writes_down_what_everything_is(user: User) -> No
     assert any(text.startswith("registry.k8s.io/etcd:3.7.3-0 for amd64: sha256:") for text in user.said)
 
 
-def test_the_second_run_asks_nobody(user: User) -> None:
+def test_the_second_run_sends_no_request(user: User) -> None:
     first = user.stock()
     first.verify()
     user.internet.asked.clear()
@@ -45,7 +45,7 @@ def test_the_second_run_asks_nobody(user: User) -> None:
     assert second.identity() == user.stock().identity()
 
 
-def test_everything_is_there_after_verify(user: User) -> None:
+def test_all_artifacts_are_cached_after_verify(user: User) -> None:
     stock = user.stock()
     stock.verify()
     user.internet.files.clear()
@@ -66,14 +66,14 @@ def test_everything_is_there_after_verify(user: User) -> None:
         assert all(oci.blob_name(oci.digest(data)) == name for name, data in blobs.items())
 
 
-def test_the_flannel_plugin_comes_out_of_its_image(user: User) -> None:
+def test_the_flannel_plugin_is_extracted_from_its_image(user: User) -> None:
     stock = user.stock()
     binary = stock.catalog().binary("cni-flannel")
     name = "ghcr.io/flannel-io/flannel-cni-plugin:v1.10.0-flannel1"
     assert b"".join(stock.binary(binary)) == f"flannel of {name} for amd64".encode()
 
 
-def test_the_machines_architecture_is_taken(tmp_path: Path, authority: str) -> None:
+def test_the_image_for_the_machines_architecture_is_selected(tmp_path: Path, authority: str) -> None:
     with using(tmp_path, authority, a_release(arch="arm64")) as user:
         config = json.loads(_config(user.stock(), "etcd"))
     assert config["architecture"] == "arm64"
@@ -86,7 +86,7 @@ def _config(stock: ReleaseSource, component: str) -> bytes:
     return parts[oci.blob_name(manifest["config"]["digest"])]
 
 
-def test_locked_believes_nothing_new(user: User) -> None:
+def test_locked_refuses_artifacts_that_are_not_in_a_lock_file(user: User) -> None:
     with pytest.raises(errors.ConfigInvalid, match="16 artifacts are not in a lock file") as caught:
         user.stock(locked=True).catalog()
     assert "kubeboot artifacts lock" in str(caught.value.hint)
@@ -94,7 +94,7 @@ def test_locked_believes_nothing_new(user: User) -> None:
     assert not user.lock.path.exists()
 
 
-def test_a_dry_run_asks_nobody_and_writes_nothing(user: User) -> None:
+def test_a_dry_run_sends_no_request_and_writes_nothing(user: User) -> None:
     catalog = user.stock(peek=True).catalog()
     assert {b.sha256 for b in catalog.binaries} == {""}
     assert {i.digest for i in catalog.images} == {""}
@@ -102,7 +102,7 @@ def test_a_dry_run_asks_nobody_and_writes_nothing(user: User) -> None:
     assert list(user.root.iterdir()) == []
 
 
-def test_a_dry_run_after_a_run_knows_everything(user: User) -> None:
+def test_a_dry_run_after_a_real_run_has_the_complete_catalog(user: User) -> None:
     catalog = user.stock().catalog()
     assert user.stock(peek=True).catalog() == catalog
 
@@ -112,7 +112,7 @@ def _changed(user: User, url: str, entry: Entry) -> None:
     artifact_lock.write(user.lock.path, LockData({**lock.files, url: entry}, lock.images))
 
 
-def test_a_file_that_is_no_longer_what_it_was_is_refused(user: User) -> None:
+def test_a_file_that_changed_after_it_was_locked_is_refused(user: User) -> None:
     user.stock().catalog()
     url = user.internet.release.executables[0].url
     user.internet.files[f"/{url.partition('://')[2]}"] += b"changed"
@@ -121,8 +121,8 @@ def test_a_file_that_is_no_longer_what_it_was_is_refused(user: User) -> None:
     assert url in caught.value.message
 
 
-def test_a_published_sum_that_does_not_fit_is_refused(user: User) -> None:
-    """Upstream's sum and upstream's file disagree: somebody is wrong, and nothing is used."""
+def test_a_file_that_does_not_match_its_published_checksum_is_refused(user: User) -> None:
+    """When upstream's checksum and file disagree, one of them is wrong, so the file is not used."""
     url = user.internet.release.executables[0].url
     user.internet.files[f"/{url.partition('://')[2]}.sha256"] = b"0" * 64
     with pytest.raises(errors.ConfigInvalid, match="sent the wrong content"):
@@ -131,7 +131,7 @@ def test_a_published_sum_that_does_not_fit_is_refused(user: User) -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"not a sum", b"<html></html>", b"%s  another-file\n" % (b"1" * 64)])
-def test_a_sum_that_is_none_is_not_believed(user: User, text: bytes) -> None:
+def test_a_checksum_file_without_a_matching_entry_is_refused(user: User, text: bytes) -> None:
     for path in user.internet.files:
         if path.endswith("kubectl.sha256"):
             user.internet.files[path] = text
@@ -139,7 +139,7 @@ def test_a_sum_that_is_none_is_not_believed(user: User, text: bytes) -> None:
         user.stock().catalog()
 
 
-def test_everything_that_cannot_be_had_is_named_at_once(user: User) -> None:
+def test_all_unavailable_artifacts_are_reported_in_one_error(user: User) -> None:
     user.internet.files.clear()
     with pytest.raises(errors.Unreachable) as caught:
         user.stock().catalog()
@@ -147,14 +147,14 @@ def test_everything_that_cannot_be_had_is_named_at_once(user: User) -> None:
     assert len(str(caught.value.output).splitlines()) == 5
 
 
-def test_what_was_found_before_a_failure_is_kept(user: User) -> None:
+def test_checksums_resolved_before_a_failure_are_kept_in_the_lock_file(user: User) -> None:
     user.internet.registry.manifests.clear()
     with pytest.raises(errors.Unreachable):
         user.stock().catalog()
     assert len(user.lock.read().files) == 5
 
 
-def test_the_users_lock_may_not_contradict_the_package(user: User) -> None:
+def test_a_user_lock_that_contradicts_the_shipped_lock_is_refused(user: User) -> None:
     user.stock().catalog()
     url = user.internet.release.executables[0].url
     with pytest.raises(errors.ConfigInvalid, match="contradict each other") as caught:
@@ -162,7 +162,7 @@ def test_the_users_lock_may_not_contradict_the_package(user: User) -> None:
     assert url in caught.value.message
 
 
-def test_a_damaged_cache_is_mended(user: User) -> None:
+def test_a_damaged_cache_is_repaired(user: User) -> None:
     user.stock().verify()
     blobs = sorted(user.cache.path("x").parent.iterdir())
     for path in blobs:
@@ -171,7 +171,7 @@ def test_a_damaged_cache_is_mended(user: User) -> None:
     assert all(hashlib.sha256(path.read_bytes()).hexdigest() == path.name for path in blobs)
 
 
-def test_damage_between_verify_and_use_is_noticed(user: User) -> None:
+def test_damage_between_verify_and_use_is_detected(user: User) -> None:
     stock = user.stock()
     stock.verify()
     binary = stock.catalog().binary("kubelet")
@@ -180,7 +180,7 @@ def test_damage_between_verify_and_use_is_noticed(user: User) -> None:
         list(stock.binary(binary))
 
 
-def test_another_file_inside_of_an_archive_is_noticed(user: User) -> None:
+def test_a_replaced_archive_member_is_detected(user: User) -> None:
     stock = user.stock()
     stock.verify()
     executable = next(each for each in user.internet.release.executables if each.name == "ctr")
@@ -190,14 +190,14 @@ def test_another_file_inside_of_an_archive_is_noticed(user: User) -> None:
         list(stock.binary(stock.catalog().binary("ctr")))
 
 
-def test_sums_are_asked_over_https_only(user: User) -> None:
+def test_checksums_are_requested_only_over_https(user: User) -> None:
     plain = Mirrors({"https://dl.k8s.io": ("http://127.0.0.1:1",), **_others(user)})
     with pytest.raises(errors.Unreachable) as caught:
         user.stock(mirrors=plain).catalog()
     assert "only read over verified TLS" in str(caught.value.output)
 
 
-def test_tags_are_asked_over_https_only(user: User) -> None:
+def test_tags_are_resolved_only_over_https(user: User) -> None:
     plain = Mirrors({**user.internet.mirrors().table, "https://docker.io": ("http://127.0.0.1:1",)})
     with pytest.raises(errors.Unreachable, match="only resolved over verified TLS"):
         user.stock(mirrors=plain).catalog()
@@ -229,14 +229,14 @@ def test_two_runs_add_to_one_lock(tmp_path: Path) -> None:
         f"format: 1\nfiles: {{u: {{sha256: {'a' * 64}, size: -1}}}}",
     ],
 )  # fmt: skip
-def test_a_lock_that_is_none_is_refused(tmp_path: Path, text: str) -> None:
+def test_a_malformed_lock_file_is_refused(tmp_path: Path, text: str) -> None:
     (tmp_path / "lock.yaml").write_text(text)
     with pytest.raises(errors.ConfigInvalid, match="is not valid") as caught:
         artifact_lock.UserLock(tmp_path / "lock.yaml").read()
     assert caught.value.hint
 
 
-def test_a_reference_is_a_full_one() -> None:
+def test_an_image_reference_must_be_fully_qualified() -> None:
     for name in ("pause", "pause:3", "r.io/pause", "r.io/pause@sha256:00", "r.io:5000/pause"):
         with pytest.raises(ValueError, match="not a full image name"):
             Reference.parse(name)

@@ -1,4 +1,4 @@
-"""Stands in for what the commands do: which options reach it, and what is made of its answers."""
+"""Fakes for the functions behind the commands, to test the options passed in and the output printed."""
 
 from __future__ import annotations
 
@@ -59,19 +59,19 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     "etcd snapshot save": snapshot.save,
     "etcd snapshot status": snapshot.status,
 }
-"""What commands call, by a name for each."""
+"""The functions that commands call, each under a short name."""
 SECOND = ("preflight", "kubeconfig", "token create", "token delete")
-"""Functions whose second argument is what the command line says."""
+"""The functions that receive the command-line input as their second argument."""
 
 
 def replaced(name: str, *by: Any, **how: Any) -> AbstractContextManager[Any]:
-    """`mock.patch` of one of FUNCTIONS where it is defined: commands import it when they run."""
+    """Patch one of FUNCTIONS in the module that defines it, because commands import it when they run."""
     function = FUNCTIONS[name]
     return mock.patch.object(sys.modules[function.__module__], function.__name__, *by, **how)
 
 
 class Actions:
-    """Stands in for every action: remembers the options, answers what it was given."""
+    """A fake for every action, which records the options and returns a preset result."""
 
     def __init__(self) -> None:
         self.asked: list[Any] = []
@@ -99,6 +99,6 @@ class Actions:
 
 
 def cluster_file(path: pathlib.Path, **fields: object) -> pathlib.Path:
-    """A configuration file with these fields."""
+    """Write a cluster file with these fields and return its path."""
     path.write_text(json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **fields}))
     return path

@@ -1,4 +1,4 @@
-"""Events of runs that go well, go wrong or are only planned, and what the plain reporter says of them."""
+"""Events of a successful run, a failed run and a dry run, and a helper that prints events as plain text."""
 
 from __future__ import annotations
 

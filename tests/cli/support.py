@@ -22,7 +22,7 @@ GOLDEN = pathlib.Path(__file__).parents[1] / "golden"
 
 @dataclasses.dataclass(frozen=True)
 class Ran:
-    """How an invocation ended. `log` is the text of its log, None when it left none."""
+    """The result of an invocation. `log` is the text of its log file, or None if it wrote none."""
 
     code: int
     out: str
@@ -46,7 +46,7 @@ def run(
     tty: bool = False,
     root: str = "/nonexistent",
 ) -> Ran:
-    """Run `kubeboot ARGUMENTS`. `root`: where it looks for os-release and sudoers."""
+    """Run `kubeboot ARGUMENTS`, which looks for os-release and sudoers under `root`."""
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding=encoding) for _ in range(2))
     text = stdin.encode() if isinstance(stdin, str) else stdin
     source = (Tty if tty else io.TextIOWrapper)(io.BytesIO(text), encoding="utf-8", errors="surrogateescape")
@@ -73,7 +73,7 @@ def run(
 
 @contextlib.contextmanager
 def environment(wanted: Mapping[str, str]) -> Iterator[None]:
-    """These variables alone, and what there was afterwards; only what differs is set."""
+    """Temporarily replace the environment with `wanted`, setting only the variables that differ."""
     before = dict(os.environ)
     _become(wanted)
     try:
@@ -98,7 +98,7 @@ def _text(stream: io.TextIOWrapper) -> str:
 
 
 def golden(name: str, text: str) -> None:
-    """Compare with golden/NAME; UPDATE_GOLDEN=1 writes it instead."""
+    """Compare `text` with golden/NAME. With UPDATE_GOLDEN=1, write the file first."""
     path = GOLDEN / name
     if os.environ.get("UPDATE_GOLDEN"):
         path.write_text(text, encoding="utf-8")
@@ -106,7 +106,7 @@ def golden(name: str, text: str) -> None:
 
 
 class Paper:
-    """A console that remembers."""
+    """A fake console that records its output."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []

@@ -1,4 +1,4 @@
-"""What goes wrong, and how it is said: one block, the documented exit code, never a traceback."""
+"""Errors are reported as one block with the documented exit code, and without a traceback."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ REMOTE = errors.KubebootError(
 )
 
 
-def test_what_a_machine_says_does_not_steer_the_terminal() -> None:
+def test_control_characters_from_a_remote_machine_are_escaped() -> None:
     said = app.format_error(REMOTE, None, Terminal())
     assert "\x1b" not in said and "\x07" not in said
     assert r"said \x1b[2Jnothing" in said and r"  \x1b[31mred\x1b[0m" + "\n  second\n" in said
@@ -99,7 +99,7 @@ def test_what_a_machine_says_does_not_steer_the_terminal() -> None:
 
 
 @pytest.mark.parametrize("password", ['quo"te\\d', "worker"])
-def test_a_known_password_is_in_no_form_of_an_error(password: str) -> None:
+def test_a_known_password_is_redacted_from_text_and_json_errors(password: str) -> None:
     def act(options: object, emit: events.Emit) -> InitResult:
         emit(Notice("info", f"sudo was given {password}"))
         raise errors.KubebootError(f"sudo: {password}", hint=password, output=password, host="worker-1")
@@ -118,7 +118,7 @@ def test_a_known_password_is_in_no_form_of_an_error(password: str) -> None:
     assert "sudo: ***" in ran.err and "host   worker-1" in ran.err
 
 
-def test_an_error_as_json_is_on_stdout_and_for_people_on_stderr() -> None:
+def test_an_error_is_printed_as_json_on_stdout_and_as_text_on_stderr() -> None:
     with replaced("init", side_effect=ETCD):
         ran = run("init", "-o", "json")
     found = json.loads(ran.out)
@@ -128,7 +128,7 @@ def test_an_error_as_json_is_on_stdout_and_for_people_on_stderr() -> None:
     assert ran.err.startswith("error: etcd member")
 
 
-def test_a_bug_is_one_sentence_and_its_traceback_is_in_the_log() -> None:
+def test_a_bug_is_reported_in_one_sentence_and_its_traceback_is_logged() -> None:
     with replaced("status", side_effect=ZeroDivisionError("division by zero")):
         ran = run("status")
     assert ran.code == 1
@@ -143,26 +143,26 @@ def test_a_bug_is_one_sentence_and_its_traceback_is_in_the_log() -> None:
     "error",
     [OSError(errno.EMFILE, "Too many open files"), MemoryError(), RuntimeError("can't start new thread")],
 )
-def test_a_limit_of_the_system_is_no_bug(error: BaseException) -> None:
+def test_a_system_resource_limit_is_not_reported_as_a_bug(error: BaseException) -> None:
     with replaced("status", side_effect=error):
         ran = run("status")
     assert (ran.code, "ulimit" in ran.err, "KB_LIMIT" in ran.err) == (1, True, True)
 
 
-def test_a_bug_before_any_log_opens_one() -> None:
+def test_a_bug_before_the_log_is_opened_is_still_logged() -> None:
     with mock.patch("kubeboot.config.loader.load", side_effect=ZeroDivisionError):
         ran = run("config", "print")
     assert (ran.code, "Traceback" in (ran.log or "")) == (1, True)
 
 
-def test_a_bug_in_a_dry_run_leaves_no_file() -> None:
+def test_a_bug_in_a_dry_run_leaves_no_log_file() -> None:
     with replaced("init", side_effect=ZeroDivisionError):
         ran = run("init", "--dry-run")
     assert (ran.code, ran.log) == (1, None)
     assert "in the log" not in ran.err
 
 
-def test_debug_shows_the_traceback_of_anything() -> None:
+def test_debug_shows_the_traceback_of_any_error() -> None:
     for error in (ZeroDivisionError("x"), errors.TimedOut("y")):
         with replaced("status", side_effect=error):
             ran = run("status", "--debug")
@@ -172,7 +172,7 @@ def test_debug_shows_the_traceback_of_anything() -> None:
         assert "Traceback (most recent call last)" in before.err
 
 
-def test_ctrl_c_is_130_and_says_how_to_go_on() -> None:
+def test_ctrl_c_exits_with_130_and_explains_how_to_resume() -> None:
     with replaced("init", side_effect=KeyboardInterrupt):
         ran = run("init")
     assert ran.code == 130

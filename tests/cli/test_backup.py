@@ -1,4 +1,4 @@
-"""`kubeboot backup`: what it writes can be read with the right secret, and everything else is refused."""
+"""`kubeboot backup`: a backup can be read with the right secret, and invalid input is refused."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ FILE = "prod.backup"
 
 @pytest.fixture(autouse=True)
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
-    """The local machine is the control plane in memory."""
+    """Use the in-memory control plane as the local machine."""
     site = backups.running_site()
     etcd = mock.Mock(status=lambda _: {"leader": "1"})
     etcd.snapshot.return_value = contextlib.nullcontext([backups.snapshot_of(site)])
@@ -77,7 +77,7 @@ def test_a_backup_shows_its_cluster_and_no_secret() -> None:
     assert Path("etcd.db").stat().st_size == shown["snapshot"]["sizeBytes"]
 
 
-def test_each_secret_opens_it() -> None:
+def test_each_recipient_key_and_the_passphrase_can_decrypt_a_backup() -> None:
     key, openssh = Ed25519PrivateKey.generate(), serialization.PrivateFormat.OpenSSH
     protection = openssh.encryption_builder().kdf_rounds(1).build(b"of the key")
     Path("id").write_bytes(key.private_bytes(serialization.Encoding.PEM, openssh, protection))
@@ -127,7 +127,7 @@ def test_damage_anywhere_is_found_and_not_blamed_on_the_passphrase() -> None:
                 age.decrypt(io.BytesIO(damaged), io.BytesIO(), (), lambda: SECRET["KUBEBOOT_PASSPHRASE"])
 
 
-def test_no_backup_is_written_without_any_one_key(site: Site) -> None:
+def test_no_backup_is_written_if_any_required_file_is_missing(site: Site) -> None:
     files = site.first.host.files
     for path in saved_files.required(contents.examine(backups.archive_of(site)).spec):
         with mock.patch.dict(files):
@@ -136,7 +136,7 @@ def test_no_backup_is_written_without_any_one_key(site: Site) -> None:
         assert ran.code == 1 and f"lacks {path}" in ran.err and not Path(FILE).exists()
 
 
-def test_secrets_need_their_key_which_a_rotation_may_have_retired(site: Site) -> None:
+def test_encrypted_secrets_need_their_current_or_retired_key_in_the_backup(site: Site) -> None:
     content = backups.archive_of(site)
     files = {**content.files, ENCRYPTION_CONFIG: SavedFile(shared_certs.new_encryption_config("new"))}
     assert "encrypted with a key that is not in" in verify(dataclasses.replace(content, files=files)).err
@@ -164,7 +164,7 @@ def test_the_backup_of_an_etcd_machine_finds_the_current_keys_in_its_snapshot(si
         assert step.check(target.view, Values()) == Ok() and from_etcd_machine().code == 0
 
 
-def test_a_failed_last_write_is_not_lost_in_the_library() -> None:
+def test_the_encryption_library_does_not_swallow_a_failed_last_write() -> None:
     with pytest.raises(OSError, match="full"):
         age.encrypt((b"x",), mock.Mock(write=mock.Mock(side_effect=OSError("full"))), (RECIPIENT,))
 

@@ -40,7 +40,7 @@ DNS = StepWaiting("dns/answers", "@cluster", "DNS", 60.0, "no response")
 
 @pytest.fixture(scope="module")
 def recording() -> Recording:
-    """The events and the result of `init` on the in-memory machine."""
+    """Return the events and the result of `init` on the in-memory machine."""
     events: list[Event] = []
     return events, type_init(World("cp-1"), "", events)
 
@@ -133,7 +133,7 @@ def test_a_long_wait_is_reported_less_and_less_often_with_its_latest_state() -> 
 
 
 @pytest.mark.parametrize(("end", "seconds"), [(10, [5, 15]), (3, [6])])
-def test_the_next_wait_is_reported_when_the_oldest_has_ended(end: int, seconds: list[int]) -> None:
+def test_the_next_wait_is_reported_when_the_oldest_has_finished(end: int, seconds: list[int]) -> None:
     found = reported({0: wait("refused"), 1: DNS, end: done("control-plane/ready", "Wait", "ok")}, 30)
     assert list(found) == seconds and "DNS" in found[seconds[-1]]
 

@@ -1,4 +1,4 @@
-"""Commands that hand something out or tell what there is: kubeconfig, token, status, preflight."""
+"""Commands that print credentials or report state: kubeconfig, token, status and preflight."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from tests.cli.actions import LINE, SOON, TOKEN, Actions
 from tests.cli.support import golden, run
 
 
-def test_kubeconfig_is_all_that_is_on_stdout(acts: Actions) -> None:
+def test_kubeconfig_prints_only_the_kubeconfig_on_stdout(acts: Actions) -> None:
     ran = run("kubeconfig", "--server", "https://k8s.example.org:8443/")
     assert (ran.code, ran.out, ran.err) == (0, "apiVersion: v1\nkind: Config\n", "")
     assert acts.asked == ["https://k8s.example.org:8443"]
 
 
 @pytest.mark.parametrize("server", ["k8s:8443", "http://k8s", "https://", "https://a b", "https://k8s:99999"])
-def test_kubeconfig_refuses_what_is_no_server(acts: Actions, server: str) -> None:
+def test_kubeconfig_refuses_an_invalid_server_url(acts: Actions, server: str) -> None:
     assert (run("kubeconfig", "--server", server).code, acts.asked) == (2, [])
 
 
@@ -40,7 +40,9 @@ def test_kubeconfig_refuses_what_is_no_server(acts: Actions, server: str) -> Non
         ("{0}/none:{0}/new", "{0}/new"),  # or else the last
     ],
 )
-def test_the_kubeconfig_that_kubectl_writes_to(variable: str, file: str, tmp_path: Path) -> None:
+def test_the_user_kubeconfig_is_the_file_that_kubectl_writes_to(
+    variable: str, file: str, tmp_path: Path
+) -> None:
     for name in ("a", "b"):
         (tmp_path / name).touch()
     assert kubeconfig.user_kubeconfig(variable.format(tmp_path)) == file.format(tmp_path)
@@ -85,7 +87,7 @@ def test_token_create_prints_the_join_command(acts: Actions) -> None:
         (),
     ],
 )
-def test_bad_token_lines(acts: Actions, line: tuple[str, ...]) -> None:
+def test_invalid_token_command_lines_are_usage_errors(acts: Actions, line: tuple[str, ...]) -> None:
     ran = run("token", *line)
     assert (ran.code, ran.out, acts.asked) == (2, "", [])
     assert "0123456789abcdef" not in ran.err
@@ -108,11 +110,11 @@ def test_token_list(acts: Actions) -> None:
     ]
 
 
-def test_no_tokens_is_no_output(acts: Actions) -> None:
+def test_token_list_prints_nothing_without_tokens(acts: Actions) -> None:
     assert (run("token", "list").out, run("token", "list").code) == ("", 0)
 
 
-def test_token_delete_takes_ids_and_whole_tokens(acts: Actions) -> None:
+def test_token_delete_accepts_ids_and_full_tokens(acts: Actions) -> None:
     assert run("token", "delete", "abcdef", "zzzzzz.0123456789abcdef").code == 0
     assert acts.asked == ["abcdef", "zzzzzz"]
     acts.answers["token delete"] = False
@@ -120,7 +122,7 @@ def test_token_delete_takes_ids_and_whole_tokens(acts: Actions) -> None:
     assert (ran.code, "reason KB_NO_TOKEN" in ran.err) == (1, True)
 
 
-def test_token_generate_asks_nobody(acts: Actions) -> None:
+def test_token_generate_does_not_contact_the_cluster(acts: Actions) -> None:
     first, second = run("token", "generate"), run("token", "generate")
     assert tokens.parse(first.out).text + "\n" == first.out != second.out
     assert acts.asked == []
@@ -150,7 +152,7 @@ def test_status(acts: Actions) -> None:
     )
 
 
-def test_status_where_the_api_does_not_answer(acts: Actions) -> None:
+def test_status_reports_an_unreachable_api_or_a_missing_cluster(acts: Actions) -> None:
     acts.answers["status"] = Status(problem="connection refused")
     ran = run("status")
     assert (ran.code, ran.out) == (1, "cannot reach the API: connection refused\n")
@@ -176,6 +178,6 @@ def test_preflight_prints_every_finding_with_its_fix(acts: Actions) -> None:
     ]
 
 
-def test_preflight_of_a_fit_machine(acts: Actions) -> None:
+def test_preflight_without_findings_prints_a_summary_and_succeeds(acts: Actions) -> None:
     ran = run("preflight")
     assert (ran.code, ran.out, ran.log) == (0, "12 checks: no errors, no warnings\n", None)

@@ -17,7 +17,7 @@ from tests.cli.actions import JOIN, PIN, TOKEN, Actions, cluster_file
 from tests.cli.support import Ran, golden, run
 
 
-def test_config_print_is_a_configuration_file(acts: Actions, tmp_path: pathlib.Path) -> None:
+def test_config_print_outputs_a_valid_configuration_file(acts: Actions, tmp_path: pathlib.Path) -> None:
     printed = run("config", "print", "--defaults")
     golden("cli-config-defaults.yaml", printed.out)
     path = tmp_path / "c.yaml"
@@ -63,7 +63,7 @@ def _options(command: click.Command) -> Iterator[click.Option]:
             yield from _options(inner)
 
 
-def test_every_flag_of_the_configuration_sets_a_field_that_exists() -> None:
+def test_every_configuration_flag_sets_an_existing_field() -> None:
     whole = schema.json_schema()
     fields = {option.field for option in _options(app.cli) if isinstance(option, SpecOption)}
     assert ("networking", "podSubnet") in fields
@@ -75,8 +75,8 @@ def test_every_flag_of_the_configuration_sets_a_field_that_exists() -> None:
             node = (whole["$defs"][named] if named else node)["properties"][name]
 
 
-def test_the_variable_of_an_option_has_its_name() -> None:
-    """Except for the file of `support -o`: KUBEBOOT_OUTPUT is the format of all other commands."""
+def test_the_environment_variable_of_an_option_is_named_after_its_flag() -> None:
+    """`support -o FILE` is the exception: KUBEBOOT_OUTPUT sets the output format of all other commands."""
     others = [
         option.opts
         for option in _options(app.cli)
@@ -85,7 +85,7 @@ def test_the_variable_of_an_option_has_its_name() -> None:
     assert others == [["-o", "--output"]]
 
 
-def test_kubeadm_documents_set_the_run_too(acts: Actions, tmp_path: pathlib.Path) -> None:
+def test_kubeadm_documents_also_set_the_options_of_the_run(acts: Actions, tmp_path: pathlib.Path) -> None:
     path = tmp_path / "kubeadm.yaml"
     path.write_text(
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: JoinConfiguration\ndiscovery:\n  bootstrapToken:\n"
@@ -100,7 +100,9 @@ def test_kubeadm_documents_set_the_run_too(acts: Actions, tmp_path: pathlib.Path
     assert "nodeRegistration.imagePullSerial has no effect" in ran.err
 
 
-def test_a_control_plane_that_kubeadms_document_describes(acts: Actions, tmp_path: pathlib.Path) -> None:
+def test_a_kubeadm_join_configuration_can_describe_a_control_plane(
+    acts: Actions, tmp_path: pathlib.Path
+) -> None:
     path, key = tmp_path / "kubeadm.yaml", "1f" * 32
     path.write_text(
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: JoinConfiguration\ndiscovery:\n  bootstrapToken:\n"
@@ -115,7 +117,7 @@ def test_a_control_plane_that_kubeadms_document_describes(acts: Actions, tmp_pat
 
 
 @pytest.mark.parametrize("upload", [True, False])
-def test_kubeadms_certificate_key_is_for_an_upload(acts: Actions, upload: bool) -> None:
+def test_kubeadms_certificate_key_is_used_only_with_upload_certs(acts: Actions, upload: bool) -> None:
     text = f"apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\ncertificateKey: '{'1f' * 32}'\n"
     ran = run("init", "--config", "-", *(["--upload-certs"] if upload else []), stdin=text)
     (found,) = acts.asked
@@ -123,7 +125,7 @@ def test_kubeadms_certificate_key_is_for_an_upload(acts: Actions, upload: bool) 
     assert ("certificateKey has no effect without --upload-certs" in ran.err) is not upload
 
 
-def test_a_document_for_another_command_is_named_and_not_read(acts: Actions) -> None:
+def test_a_document_for_another_command_is_ignored_with_a_warning(acts: Actions) -> None:
     text = "".join(
         f"---\napiVersion: kubeadm.k8s.io/v1beta4\nkind: {kind}Configuration\n"
         f"nodeRegistration: {{name: {kind.lower()}}}\n"
@@ -135,7 +137,9 @@ def test_a_document_for_another_command_is_named_and_not_read(acts: Actions) -> 
         assert f": {other}Configuration has no effect on this command" in ran.err
 
 
-def test_every_command_that_reads_a_file_takes_it_in_both_ways(acts: Actions, tmp_path: pathlib.Path) -> None:
+def test_config_commands_accept_the_file_as_an_argument_or_with_the_config_flag(
+    acts: Actions, tmp_path: pathlib.Path
+) -> None:
     path = str(cluster_file(tmp_path / "c.yaml", clusterName="prod"))
     for command in ("print", "validate", "migrate"):
         plain = run("config", command, path)
@@ -144,7 +148,7 @@ def test_every_command_that_reads_a_file_takes_it_in_both_ways(acts: Actions, tm
 
 
 @pytest.mark.parametrize("where", [("--config", "missing.yaml"), ("missing.yaml",)])
-def test_the_defaults_are_those_of_no_file(acts: Actions, where: tuple[str, ...]) -> None:
+def test_the_defaults_flag_cannot_be_combined_with_a_file(acts: Actions, where: tuple[str, ...]) -> None:
     ran = run("config", "print", "--defaults", *where)
     assert (ran.code, ran.out) == (2, "")
     assert "--defaults cannot be combined with a configuration file" in ran.err

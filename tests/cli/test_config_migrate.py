@@ -1,4 +1,4 @@
-"""`config migrate` and `config print`: what they print can be used, and what they cannot say is on stderr."""
+"""`config migrate` and `config print` output a usable file, and list on stderr what it cannot express."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ HEAD = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
 
 
 @pytest.mark.parametrize("path", sorted(EXAMPLES.glob("*.yaml")), ids=lambda p: p.stem)
-def test_what_it_prints_means_the_same(path: pathlib.Path, tmp_path: pathlib.Path) -> None:
+def test_the_migrated_file_is_equivalent_to_the_kubeadm_file(
+    path: pathlib.Path, tmp_path: pathlib.Path
+) -> None:
     ran = run("config", "migrate", str(path))
     assert "Traceback" not in ran.err
     if ran.code:
@@ -32,7 +34,7 @@ def test_what_it_prints_means_the_same(path: pathlib.Path, tmp_path: pathlib.Pat
     assert again.warnings == ()
 
 
-def test_what_belongs_to_one_run_is_said_with_its_flag() -> None:
+def test_per_run_settings_are_reported_with_their_flags() -> None:
     ran = run("config", "migrate", str(EXAMPLES / "full-init-supported.yaml"))
     assert ran.code == 0
     for words in (
@@ -47,20 +49,20 @@ def test_what_belongs_to_one_run_is_said_with_its_flag() -> None:
     assert "e6a2eb85" not in ran.err + ran.out, "a certificate key is a secret"
 
 
-def test_it_prints_no_more_than_was_said() -> None:
+def test_migrate_prints_only_the_settings_of_its_input() -> None:
     text = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nclusterName: a\n"
     ran = run("config", "migrate", "-", stdin=text)
     assert (ran.out, ran.err) == (f"{HEAD}clusterName: a\n", "")
 
 
-def test_the_machines_own_file_has_no_part_in_it(tmp_path: pathlib.Path) -> None:
+def test_migrate_ignores_the_default_cluster_file(tmp_path: pathlib.Path) -> None:
     own = tmp_path / "own.yaml"
     own.write_text(f"{HEAD}clusterName: own\n")
     text = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\n"
     assert run("config", "migrate", "-", stdin=text, default_file=own).out == HEAD
 
 
-def test_files_are_named_or_with_effective_read(tmp_path: pathlib.Path) -> None:
+def test_print_shows_file_paths_and_inlines_the_files_with_effective(tmp_path: pathlib.Path) -> None:
     policy, patches = tmp_path / "policy.yaml", tmp_path / "patches"
     policy.write_text(POLICY)
     patches.mkdir()
@@ -77,7 +79,9 @@ def test_files_are_named_or_with_effective_read(tmp_path: pathlib.Path) -> None:
     assert run("config", "print", "--config", "-", stdin=ran.out).out == ran.out
 
 
-def test_problems_of_a_file_are_told_where_it_is_named(tmp_path: pathlib.Path) -> None:
+def test_problems_in_a_referenced_file_are_reported_at_the_line_that_references_it(
+    tmp_path: pathlib.Path,
+) -> None:
     policy = tmp_path / "policy.yaml"
     policy.write_text("apiVersion: v1\nkind: Policy\nrules: []\n")
     ran = run("config", "validate", "-", stdin=f"{HEAD}audit:\n  policyFile: {policy}\n")
@@ -86,7 +90,7 @@ def test_problems_of_a_file_are_told_where_it_is_named(tmp_path: pathlib.Path) -
     assert "<stdin>:4: audit.policyFile: rules: must be a list with at least one item\n" in ran.err
 
 
-def test_every_part_of_a_run_has_its_flag() -> None:
+def test_every_run_setting_has_a_suggested_flag() -> None:
     import dataclasses
 
     from kubeboot.config.layers import RunSettings

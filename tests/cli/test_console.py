@@ -1,4 +1,4 @@
-"""What a terminal can show, judged by the stream, the environment and the user's word."""
+"""Detection of terminal capabilities from the stream, the environment and the user's options."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kubeboot.cli.console import Terminal
 
 @pytest.fixture
 def tty() -> Iterator[TextIO]:
-    """A real terminal, 80 columns wide unless it is told otherwise."""
+    """Yield a real pseudo-terminal, which is 80 columns wide unless configured otherwise."""
     master, slave = pty.openpty()
     with os.fdopen(slave, "w", encoding="utf-8") as stream:
         yield stream
@@ -41,7 +41,9 @@ PLAIN = {"TERM": "xterm-256color", "COLUMNS": "80"}
         ({**PLAIN, "KUBEBOOT_NO_PROGRESS": "1"}, "auto", True, False),
     ],
 )
-def test_a_terminal(tty: TextIO, environ: dict[str, str], choice: Any, color: bool, smart: bool) -> None:
+def test_colour_and_live_display_on_a_terminal_follow_the_environment_and_options(
+    tty: TextIO, environ: dict[str, str], choice: Any, color: bool, smart: bool
+) -> None:
     found = console.detect_terminal(tty, environ, choice)
     assert (found.color, found.supports_live, found.utf8) == (color, smart, True)
 
@@ -56,7 +58,9 @@ def test_a_terminal(tty: TextIO, environ: dict[str, str], choice: Any, color: bo
         ({**PLAIN, "FORCE_COLOR": "1"}, "never", False),
     ],
 )
-def test_a_pipe(environ: dict[str, str], choice: Any, color: bool) -> None:
+def test_a_pipe_has_no_live_display_and_has_colour_only_if_forced(
+    environ: dict[str, str], choice: Any, color: bool
+) -> None:
     stream = io.TextIOWrapper(io.BytesIO(), encoding="utf-8")
     found = console.detect_terminal(stream, environ, choice)
     assert (found.color, found.supports_live, found.width) == (color, False, 0)
@@ -66,13 +70,13 @@ def test_a_pipe(environ: dict[str, str], choice: Any, color: bool) -> None:
     ("encoding", "utf8"),
     [("utf-8", True), ("UTF-8", True), ("utf8", True), ("ascii", False), ("latin-1", False)],
 )
-def test_the_encoding_chooses_the_marks(encoding: str, utf8: bool) -> None:
+def test_the_encoding_selects_unicode_or_ascii_symbols(encoding: str, utf8: bool) -> None:
     found = console.detect_terminal(io.TextIOWrapper(io.BytesIO(), encoding=encoding), PLAIN)
     assert found.utf8 is utf8
     assert found.symbols == (console.UNICODE if utf8 else console.ASCII)
 
 
-def test_no_stream_at_all_and_a_closed_one() -> None:
+def test_a_missing_or_closed_stream_is_not_a_terminal() -> None:
     assert console.detect_terminal(None, PLAIN) == Terminal(utf8=False)
     closed = io.TextIOWrapper(io.BytesIO(), encoding="utf-8")
     closed.close()
@@ -80,23 +84,25 @@ def test_no_stream_at_all_and_a_closed_one() -> None:
 
 
 @pytest.mark.parametrize(("columns", "width"), [("120", 120), ("0", 0), ("x", 0), ("-5", 0), ("²", 0)])
-def test_the_width(tty: TextIO, columns: str, width: int) -> None:
+def test_the_width_comes_from_a_valid_columns_variable_or_the_terminal(
+    tty: TextIO, columns: str, width: int
+) -> None:
     found = console.detect_terminal(tty, {"TERM": "xterm", "COLUMNS": columns}).width
     assert found == (width or os.get_terminal_size(tty.fileno()).columns)
 
 
-def test_ascii_marks_are_ascii() -> None:
+def test_ascii_symbols_contain_only_ascii() -> None:
     assert all(str(getattr(console.ASCII, field)).isascii() for field in console.Symbols.__dataclass_fields__)
 
 
-def test_paint_paints_only_where_there_is_colour() -> None:
+def test_paint_adds_escape_codes_only_if_colour_is_enabled() -> None:
     assert Terminal().paint("bad", "x") == "x"
     assert Terminal(color=True).paint("bad", "x") == "\x1b[31;1mx\x1b[0m"
     assert Terminal(color=True).paint("bad", "") == ""
 
 
 class Broken(io.TextIOWrapper):
-    """A stream whose reader is gone, or whose disk is full."""
+    """A stream that fails every write, like a broken pipe or a file on a full disk."""
 
     def __init__(self, error: OSError) -> None:
         super().__init__(io.BytesIO(), encoding="utf-8")
@@ -107,14 +113,16 @@ class Broken(io.TextIOWrapper):
 
 
 @pytest.mark.parametrize(("error", "kept"), [(BrokenPipeError(), False), (OSError(28, "full"), True)])
-def test_a_stream_that_fails_is_silent_from_then_on(error: OSError, kept: bool) -> None:
+def test_write_errors_are_not_raised_and_are_recorded_except_for_a_broken_pipe(
+    error: OSError, kept: bool
+) -> None:
     stream = console.Stream(Broken(error))
     stream.write("a")
     stream.write("b")
     assert (stream.failed is error) is kept
 
 
-def test_what_a_stream_cannot_encode_is_escaped() -> None:
+def test_characters_that_a_stream_cannot_encode_are_escaped() -> None:
     raw = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
     console.Stream(raw).write("✓ \udcff\n")
     assert raw.buffer.getvalue() == b"\\u2713 \\udcff\n"  # type: ignore[attr-defined]

@@ -1,4 +1,4 @@
-"""A fleet's events: lines in a pipe, rows on a screen, a plan, JSON."""
+"""The output of a run on several machines: plain lines, the live table, a plan and JSON."""
 
 from __future__ import annotations
 
@@ -61,19 +61,19 @@ def board(*events: Event, width: int = 80) -> list[str]:
     return made.rows(width)
 
 
-def test_a_row_for_each_machine_at_work_with_stage_and_step() -> None:
+def test_each_active_machine_has_a_row_with_its_stage_and_step() -> None:
     rows = board(*EVENTS[:3], HostStage("w-1", "looking"), DEAD)
     assert rows[0].split()[:2] == ["cp-1", "changing"] and rows[0].endswith("Run the kubelet")
     assert rows[1].split()[:2] == ["w-1", "looking"]
     assert rows[-1].startswith("2 running, 1 unreachable")
 
 
-def test_many_machines_keep_within_the_screen() -> None:
+def test_the_table_fits_the_screen_with_many_machines() -> None:
     rows = board(*(HostStage(f"machine-{n}", "connecting" * 10) for n in range(50)), width=40)
     assert len(rows) == 18 and "  and 34 more" in rows and all(len(row) <= 40 for row in rows)
 
 
-def test_steps_of_a_fleet_have_no_lines_of_their_own_above_the_table() -> None:
+def test_steps_get_lines_above_the_table_only_if_they_fail() -> None:
     shown = [event for event in EVENTS if live.has_fleet_line(event)]
     assert not any(isinstance(event, StepFinished | StepStarted | HostStage) for event in shown)
     assert live.has_fleet_line(StepFinished("x", "cp-1", "x", "failed", 0.0, 0.0))
@@ -104,7 +104,7 @@ def test_a_plan_shows_each_machine_and_only_what_would_change() -> None:
     assert told[-1] == "dry run: 1 of 2 machines would change"
 
 
-def test_the_verdicts_of_a_plan() -> None:
+def test_the_plan_summary_reports_no_changes_or_unexamined_machines() -> None:
     assert (
         text.format_fleet_plan_summary(RunFinished(3, 0, 0, 0, 1.0))
         == "nothing would change on any of 3 machines"

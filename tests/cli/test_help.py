@@ -1,4 +1,4 @@
-"""Help: what it shows, and that showing it imports next to nothing."""
+"""The content of the help, and that printing it imports no heavy libraries."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.every import every
 
 TOP = pathlib.Path(__file__).parents[2]
 RECORDED = ((), ("token",), ("token", "create"))
-"""Help that shows the whole format: of kubeboot, a group, and a command with all kinds of options."""
+"""Help pages that cover the whole format: kubeboot, a group, and a command with all kinds of options."""
 HEAVY = {"paramiko", "fabric", "pydantic", "lightkube", "rich", "jinja2", "cryptography", "yaml", "logging"}
 
 
 def _paths() -> list[tuple[str, ...]]:
-    """Every command and group."""
+    """Return the path of every command and group."""
     found: list[tuple[str, ...]] = [()]
     root = click.Context(app.cli)
     for name in app.COMMANDS:
@@ -52,7 +52,7 @@ def test_the_format_of_help(path: tuple[str, ...]) -> None:
 
 
 @every("name", app.COMMANDS)
-def test_the_line_in_the_table_is_the_commands_own(name: str) -> None:
+def test_the_summary_in_the_command_table_matches_the_help_of_the_command(name: str) -> None:
     found = app.cli.get_command(click.Context(app.cli), name)
     assert found is not None
     assert (found.help or "").splitlines()[0] == app.COMMANDS[name][1]
@@ -123,7 +123,7 @@ def test_bash_completes_commands_options_choices_and_files(tmp_path: pathlib.Pat
     assert ended.stdout.splitlines() == wanted
 
 
-def test_completion_completes() -> None:
+def test_completion_completes_a_command_name() -> None:
     ended = subprocess.run(
         [sys.executable, "-m", "kubeboot"],
         env={"_KUBEBOOT_COMPLETE": "bash_complete", "COMP_WORDS": "kubeboot jo", "COMP_CWORD": "1"},

@@ -1,4 +1,4 @@
-"""`kubeboot init`: what line, environment and files make of the options, and what is printed at the end."""
+"""`kubeboot init`: options from the command line, the environment and files, and the final output."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.cli.support import Ran, golden, run
 from tests.every import every
 
 
-def test_init_without_options_asks_for_the_defaults(acts: Actions) -> None:
+def test_init_without_options_uses_the_defaults(acts: Actions) -> None:
     assert run("init").code == 0
     assert acts.asked == [InitOptions(spec=ClusterSpec())]
 
@@ -56,7 +56,7 @@ def test_every_flag_of_init_reaches_the_options(acts: Actions, tmp_path: pathlib
     assert (found.dry_run, found.timeout_scale) == (True, 5.0)
 
 
-def test_a_relative_bundle_is_the_one_beside_the_caller(
+def test_a_relative_bundle_path_is_resolved_against_the_working_directory(
     acts: Actions, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -64,7 +64,7 @@ def test_a_relative_bundle_is_the_one_beside_the_caller(
     assert acts.asked[0].spec.artifacts.bundle == str(tmp_path / "k.bundle")
 
 
-def test_flags_over_files_over_environment_over_the_default_file(
+def test_precedence_is_flags_then_files_then_environment_then_the_default_file(
     acts: Actions, tmp_path: pathlib.Path
 ) -> None:
     networking = {"podSubnet": "10.1.0.0/16", "serviceSubnet": "10.91.0.0/16", "dnsDomain": "default.local"}
@@ -81,14 +81,16 @@ def test_flags_over_files_over_environment_over_the_default_file(
     assert spec.networking.pod_subnet == "10.4.0.0/16"
 
 
-def test_later_files_win_and_standard_input_is_one(acts: Actions, tmp_path: pathlib.Path) -> None:
+def test_later_files_take_precedence_and_stdin_counts_as_a_file(
+    acts: Actions, tmp_path: pathlib.Path
+) -> None:
     first = cluster_file(tmp_path / "1.yaml", clusterName="one", loadBalancer={"port": 9443})
     second = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "clusterName": "two"})
     run("init", "--config", str(first), "--config", "-", stdin=second)
     assert (acts.asked[0].spec.cluster_name, acts.asked[0].spec.load_balancer.port) == ("two", 9443)
 
 
-def test_init_ends_with_the_join_command_alone_on_stdout(acts: Actions) -> None:
+def test_init_prints_only_the_join_command_on_stdout(acts: Actions) -> None:
     ran = run("init")
     assert ran.out == f"{LINE}\n"
     golden("cli-init-screen.txt", re.sub(r"\b\d+h(\d+m)?\b", "LEFT", ran.err))
@@ -114,7 +116,7 @@ def test_init_as_json(acts: Actions) -> None:
     assert found["tokenExpires"] == "2099-01-02T03:04:00Z"
 
 
-def test_a_dry_run_prints_no_screen_and_leaves_no_log(acts: Actions) -> None:
+def test_a_dry_run_prints_no_summary_and_leaves_no_log(acts: Actions) -> None:
     assert run("init", "--dry-run") == Ran(0, "", "", None)
 
 
@@ -122,7 +124,7 @@ def test_a_run_leaves_a_log(acts: Actions) -> None:
     assert run("init").log is not None
 
 
-def test_init_says_how_a_balancer_joins(acts: Actions) -> None:
+def test_init_prints_the_join_command_for_a_load_balancer(acts: Actions) -> None:
     line = Secret(f"{LINE} --role lb")
     told = dataclasses.replace(
         acts.answers["init"], load_balancer_join_command=line, endpoint="10.0.0.31:8443"
@@ -134,7 +136,7 @@ def test_init_says_how_a_balancer_joins(acts: Actions) -> None:
     assert acts.asked[0].spec.load_balancer.mode == "machines"
 
 
-def test_a_virtual_address_by_a_flag(acts: Actions) -> None:
+def test_the_virtual_ip_flag_sets_the_virtual_ip_address(acts: Actions) -> None:
     run("init", "--virtual-ip", "10.0.0.100")
     assert acts.asked[0].spec.load_balancer.virtual_ip.address == "10.0.0.100"
 

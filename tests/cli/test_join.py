@@ -1,4 +1,4 @@
-"""`kubeboot join`: the endpoint, the token and the pins of its line, and which lines are refused."""
+"""`kubeboot join`: its endpoint, token and CA certificate hashes, and invalid command lines."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.cli.support import golden, run
 from tests.every import every
 
 
-def test_join_takes_its_parts_from_the_line(acts: Actions) -> None:
+def test_join_reads_its_options_from_the_command_line(acts: Actions) -> None:
     ran = run(*JOIN, "--node-name", "w-1")
     assert (ran.code, ran.out) == (0, "")
     (found,) = acts.asked
@@ -35,12 +35,14 @@ def test_join_takes_its_parts_from_the_line(acts: Actions) -> None:
         (("--role", "lb"), "load_balancer"),
     ],
 )
-def test_what_a_machine_joins_as(acts: Actions, words: tuple[str, ...], role: str) -> None:
+def test_the_flags_select_the_role_of_the_joining_machine(
+    acts: Actions, words: tuple[str, ...], role: str
+) -> None:
     run(*JOIN, *words)
     assert acts.asked[0].role == role
 
 
-def test_a_balancer_that_has_joined_is_not_called_a_node(acts: Actions) -> None:
+def test_a_load_balancer_that_has_joined_is_not_called_a_node(acts: Actions) -> None:
     acts.answers["join"] = JoinResult(4, 0, 2.0, "lb-1", "prod", role="load_balancer")
     said = run(*JOIN, "--role", "lb").err
     assert "lb-1 now balances requests to prod's API servers" in said and "node" not in said
@@ -59,13 +61,13 @@ def test_join_endpoints(acts: Actions, endpoint: str, expected: tuple[str, int])
     assert (acts.asked[0].host, acts.asked[0].port) == expected
 
 
-def test_pins_may_be_given_in_any_case_and_more_than_once(acts: Actions) -> None:
+def test_ca_cert_hashes_are_case_insensitive_and_may_be_repeated(acts: Actions) -> None:
     other = f"sha256:{'AB' * 32}"
     run(*JOIN, "--discovery-token-ca-cert-hash", f"{other},{PIN}")
     assert acts.asked[0].ca_pins == (PIN, other.lower())
 
 
-def test_the_token_from_a_file_from_stdin_and_from_the_environment(
+def test_the_token_can_come_from_a_file_stdin_or_the_environment(
     acts: Actions, tmp_path: pathlib.Path
 ) -> None:
     path = tmp_path / "token"
@@ -78,7 +80,7 @@ def test_the_token_from_a_file_from_stdin_and_from_the_environment(
     assert [found.token for found in acts.asked] == [Secret(TOKEN)] * 4
 
 
-def test_the_token_is_gone_from_the_environment_of_what_kubeboot_starts(acts: Actions) -> None:
+def test_the_token_is_removed_from_the_environment_of_child_processes(acts: Actions) -> None:
     import os
 
     seen: list[bool] = []
@@ -162,7 +164,7 @@ def test_a_bad_join_is_refused_before_anything_happens(
     assert "0123456789abcdef" not in ran.err
 
 
-def test_an_errors_exit_code_reason_and_hint_come_through(acts: Actions) -> None:
+def test_the_exit_code_reason_and_hint_of_an_error_are_reported(acts: Actions) -> None:
     acts.answers["join"] = errors.Unreachable("10.0.0.11:8443 does not answer", hint="is it up?", host="cp-1")
     ran = run(*JOIN)
     assert ran.code == 5

@@ -1,4 +1,4 @@
-"""Events as JSON lines, and plans: what a run says to programs, and what it would do."""
+"""Machine-readable events as JSON lines, and the plan that a dry run prints."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_json_lines() -> None:
     golden("cli-events.jsonl", paper.text)
 
 
-def test_json_says_what_the_style_guide_says() -> None:
+def test_a_step_event_has_the_json_fields_that_the_style_guide_specifies() -> None:
     paper = Paper()
     reporter = json_lines.JsonReporter(paper)  # type: ignore[arg-type]
     reporter.show(RunStarted("init", "x", 7, ("cp-2",)))
@@ -47,7 +47,7 @@ def _planned(events: tuple[Event, ...], *, diffs: bool, terminal: Terminal = Ter
     return paper.text
 
 
-def test_a_plan() -> None:
+def test_a_plan_is_printed_with_and_without_diffs() -> None:
     golden("cli-plan.txt", _planned(PLAN, diffs=False))
     golden("cli-plan-diffs.txt", _planned(PLAN, diffs=True))
     assert "diffs" not in _planned(PLAN, diffs=False)
@@ -68,6 +68,6 @@ def test_a_plan_of_several_machines_has_a_heading_for_each() -> None:
     ]
 
 
-def test_a_plan_that_has_nothing_to_do() -> None:
+def test_an_empty_plan_reports_that_nothing_would_change() -> None:
     events = (RunStarted("init", "x", 1, ("cp-1",)), done("a", "A", "ok"), RunFinished(1, 0, 0, 0, 0.1))
     assert _planned(events, diffs=False).endswith("nothing would change: all 1 steps are already done\n")

@@ -1,4 +1,4 @@
-"""The live reporter: it ends with the words of the plain one, and its board fits the terminal."""
+"""The live reporter leaves the same lines as the plain reporter, and its board fits the terminal."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _screen(width: int = 80, **more: Any) -> RichConsole:
 
 
 def _live(events: tuple[Event, ...], terminal: Terminal, screen: RichConsole) -> str:
-    """What stays on the screen: with the refreshing thread off, and the board's own rows left out."""
+    """Return the text that stays on the screen, without the refresh thread and the rows of the board."""
     with mock.patch.object(live.RichLive, "start"):
         reporter = live.LiveReporter(terminal, clock=Clock(), screen=screen)
         for event in events:
@@ -38,7 +38,7 @@ def _live(events: tuple[Event, ...], terminal: Terminal, screen: RichConsole) ->
 
 
 @pytest.mark.parametrize("events", [GOOD, BAD], ids=["good", "bad"])
-def test_live_ends_with_the_lines_of_plain(events: tuple[Event, ...]) -> None:
+def test_the_live_reporter_leaves_the_same_lines_as_the_plain_reporter(events: tuple[Event, ...]) -> None:
     terminal = Terminal(color=True, supports_live=True, width=100)
     shown = [line.rstrip() for line in _live(events, terminal, _screen(100)).splitlines()]
     plain = re.sub(r"\x1b\[[\d;]*m", "", plain_text(events, terminal)).splitlines()
@@ -89,7 +89,7 @@ def test_no_row_is_wider_than_the_terminal(title: str, width: int) -> None:
     assert all(cell_len(row) <= width for row in shown.split("\n"))
 
 
-def test_the_live_display_leaves_the_cursor_and_nothing_behind() -> None:
+def test_the_live_display_restores_the_cursor_when_it_closes() -> None:
     screen = _screen()
     reporter = live.LiveReporter(Terminal(supports_live=True, width=80), clock=Clock(), screen=screen)
     reporter.show(GOOD[0])

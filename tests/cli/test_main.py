@@ -1,4 +1,4 @@
-"""kubeboot as a process: its streams, its locale, and what others see of its arguments."""
+"""kubeboot as a process: its streams, its locale, and the arguments that other processes can see."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ def _spawn(code: str) -> subprocess.CompletedProcess[str]:
 KUBEBOOT = f"{sys.executable} -m kubeboot"
 
 
-def test_a_reader_that_leaves_is_no_error() -> None:
+def test_a_broken_pipe_is_not_an_error() -> None:
     ended = _spawn(f"set -o pipefail; {KUBEBOOT} config schema | head -c 1 >/dev/null")
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
-def test_closed_streams_are_no_traceback() -> None:
+def test_closed_streams_cause_no_traceback() -> None:
     for redirect in (">&-", "2>&-", ">&- 2>&-", "<&-", "<&- >&- 2>&-"):
         ended = _spawn(f"{KUBEBOOT} version {redirect}; {KUBEBOOT} nonsense {redirect}; true")
         assert "Traceback" not in ended.stderr + ended.stdout
@@ -40,7 +40,7 @@ def test_output_that_cannot_be_written_is_an_error(line: str) -> None:
 
 
 @pytest.mark.parametrize("locale", ["C", "POSIX"])
-def test_a_locale_without_utf_8(locale: str, tmp_path: pathlib.Path) -> None:
+def test_errors_are_ascii_in_a_locale_without_utf_8(locale: str, tmp_path: pathlib.Path) -> None:
     path = tmp_path / "c.yaml"
     path.write_text("clusterName: кластер")
     ended = subprocess.run(
@@ -53,7 +53,7 @@ def test_a_locale_without_utf_8(locale: str, tmp_path: pathlib.Path) -> None:
     assert ended.stderr.isascii()
 
 
-def test_bytes_that_are_no_text_on_the_command_line() -> None:
+def test_undecodable_bytes_on_the_command_line_are_a_usage_error() -> None:
     ended = subprocess.run([sys.executable, "-m", "kubeboot", b"\xff\xfe"], capture_output=True, check=False)
     assert ended.returncode == 2
     assert b"Traceback" not in ended.stderr
@@ -70,7 +70,9 @@ print(blanked, sys.argv[1:], os.environ["KUBEBOOT_TOKEN"])
 
 
 @pytest.mark.skipif(not pathlib.Path("/proc/self/mem").exists(), reason="Linux only")
-def test_a_token_leaves_the_process_list_and_stays_with_the_process(tmp_path: pathlib.Path) -> None:
+def test_secrets_are_hidden_from_the_process_list_but_stay_available_to_the_process(
+    tmp_path: pathlib.Path,
+) -> None:
     script = tmp_path / "show.py"
     script.write_text(SHOW)
     token, key = "abcdef.0123456789abcdef", "f" * 64
@@ -102,6 +104,6 @@ def test_a_token_leaves_the_process_list_and_stays_with_the_process(tmp_path: pa
     assert rest.decode() == f"True {line!r} {token}\n"
 
 
-def test_nothing_is_lost_where_the_memory_cannot_be_written() -> None:
+def test_hiding_arguments_returns_false_if_process_memory_cannot_be_written() -> None:
     with mock.patch("builtins.open", side_effect=PermissionError):
         assert hide_arguments.blank() is False

@@ -1,4 +1,4 @@
-"""The plain reporter in every kind of terminal, which reporter a run gets, and events one at a time."""
+"""The plain reporter on each kind of terminal, the choice of reporter, and serialized event delivery."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_colour_is_never_the_only_signal() -> None:
     assert re.sub(r"\x1b\[[\d;]*m", "", painted) == plain_text(GOOD + BAD, Terminal())
 
 
-def test_ascii_terminals_get_ascii_marks() -> None:
+def test_ascii_terminals_get_ascii_symbols() -> None:
     said = plain_text(GOOD[1:], Terminal(utf8=False), verbose=True)
     assert said.isascii()
     assert "* " in said
@@ -59,7 +59,7 @@ def test_verbose_output_reports_a_wait_every_five_seconds() -> None:
     assert told == [1, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1, 0]
 
 
-def test_a_run_that_changes_nothing_says_so() -> None:
+def test_the_summary_reports_a_run_without_changes() -> None:
     assert (
         output_text.format_summary(RunFinished(84, 0, 0, 0, 1.24))
         == "nothing changed: all 84 steps were already done, in 1.2s"
@@ -99,13 +99,13 @@ def test_seconds(value: float, text: str) -> None:
         ({"output": "json", "quiet": True}, json_lines.JsonReporter),
     ],
 )
-def test_the_reporter_fits_the_settings(change: dict[str, Any], expected: type) -> None:
+def test_the_settings_select_the_reporter(change: dict[str, Any], expected: type) -> None:
     runtime = Runtime()
     runtime.settings = dataclasses.replace(runtime.settings, **change)
     assert type(reporters.choose_reporter(runtime)) is expected
 
 
-def test_a_smart_terminal_gets_the_live_display_but_not_with_the_log_on_it() -> None:
+def test_a_capable_terminal_gets_the_live_display_except_for_a_dry_run_or_log_output() -> None:
     runtime = Runtime()
     with mock.patch.object(Runtime, "stderr", Terminal(supports_live=True, width=80)):
         assert type(reporters.choose_reporter(runtime)) is live.LiveReporter
@@ -114,7 +114,7 @@ def test_a_smart_terminal_gets_the_live_display_but_not_with_the_log_on_it() -> 
         assert type(reporters.choose_reporter(runtime)) is plain.PlainReporter
 
 
-def test_events_of_many_threads_come_one_at_a_time() -> None:
+def test_events_from_many_threads_are_delivered_one_at_a_time() -> None:
     inside: list[int] = []
     most: list[int] = []
 
@@ -133,7 +133,7 @@ def test_events_of_many_threads_come_one_at_a_time() -> None:
     assert (len(most), max(most)) == (200, 1)
 
 
-def test_a_signal_handler_may_speak_while_its_own_thread_does() -> None:
+def test_a_signal_handler_can_emit_an_event_while_its_thread_is_emitting_one() -> None:
     said: list[Event] = []
 
     class Interrupted(reporters.SilentReporter):

@@ -1,4 +1,4 @@
-"""`kubeboot reset`: whom it asks, what it takes for a yes, and what it says about the rest."""
+"""`kubeboot reset`: the confirmation prompt, the accepted answers, and the report of what remains."""
 
 from __future__ import annotations
 
@@ -16,38 +16,38 @@ from tests.cli.actions import Actions, replaced
 from tests.cli.support import run
 
 
-def test_reset_asks_and_takes_no_for_an_answer(acts: Actions) -> None:
+def test_reset_changes_nothing_if_the_answer_is_no(acts: Actions) -> None:
     ran = run("reset", stdin="no\n", tty=True)
     assert (ran.code, ran.out) == (0, "")
     assert [found.dry_run for found in acts.asked] == [True]
     assert ran.err.endswith("type `yes`: nothing was changed\n")
 
 
-def test_reset_goes_on_after_a_yes(acts: Actions) -> None:
+def test_reset_proceeds_if_the_answer_is_yes(acts: Actions) -> None:
     ran = run("reset", stdin="yes\n", tty=True)
     assert (ran.code, [found.dry_run for found in acts.asked]) == (0, [True, False])
     assert "has been reset\n" in ran.err
 
 
 @pytest.mark.parametrize("answer", ["", "\n", "y e s\n", "yesyes\n"])
-def test_reset_takes_nothing_else_for_a_yes(acts: Actions, answer: str) -> None:
+def test_reset_accepts_no_other_answer_as_yes(acts: Actions, answer: str) -> None:
     run("reset", stdin=answer, tty=True)
     assert [found.dry_run for found in acts.asked] == [True]
 
 
 @pytest.mark.parametrize("flag", ["-y", "--yes", "-f", "--force"])
-def test_reset_does_not_ask_when_it_was_told(acts: Actions, flag: str) -> None:
+def test_reset_does_not_prompt_with_yes_or_force(acts: Actions, flag: str) -> None:
     assert run("reset", flag).code == 0
     assert [found.dry_run for found in acts.asked] == [False]
 
 
-def test_reset_without_a_terminal_is_an_error_and_never_a_hang(acts: Actions) -> None:
+def test_reset_without_a_terminal_fails_instead_of_hanging(acts: Actions) -> None:
     ran = run("reset")
     assert (ran.code, acts.asked) == (2, [])
     assert "hint: pass --yes" in ran.err
 
 
-def test_what_reset_could_not_remove_makes_it_fail(acts: Actions) -> None:
+def test_reset_fails_and_lists_what_it_could_not_remove(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(5, 0, 3.0, ("/var/lib/kubelet/pods/x: busy (pid 7)",))
     ran = run("reset", "--yes")
     assert ran.code == 1
@@ -57,7 +57,7 @@ def test_what_reset_could_not_remove_makes_it_fail(acts: Actions) -> None:
     ]
 
 
-def test_reset_on_a_clean_machine_is_happy(acts: Actions) -> None:
+def test_reset_on_a_clean_machine_succeeds(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(0, 0, 0.1)
     ran = run("reset", "--yes")
     assert (ran.code, ran.err) == (0, "nothing to reset: kubeboot has not set up anything on this machine\n")
@@ -66,14 +66,14 @@ def test_reset_on_a_clean_machine_is_happy(acts: Actions) -> None:
 KEPT = "containerd stays for Docker"
 
 
-def test_the_result_of_reset_names_what_stays(acts: Actions) -> None:
+def test_the_result_of_reset_lists_what_is_kept(acts: Actions) -> None:
     acts.answers["reset"] = ResetResult(5, 0, 3.0, kept=(KEPT,))
     ran = run("reset", "--yes")
     assert ran.code == 0 and KEPT in ran.err and "has been reset\n" not in ran.err
     assert json.loads(run("reset", "--yes", "-o", "json").out)["kept"] == [KEPT]
 
 
-def test_down_names_what_stays_before_its_question_and_in_its_result(tmp_path: Path) -> None:
+def test_down_lists_what_is_kept_before_the_prompt_and_in_its_result(tmp_path: Path) -> None:
     inventory = tmp_path / "hosts.ini"
     inventory.write_text("[kube_control_plane]\ncp-1\n")
     with (

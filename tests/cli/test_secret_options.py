@@ -1,4 +1,4 @@
-"""What is given as a token or key, in whichever way, or made: in no log, no error, no repr."""
+"""Tokens and keys, whether supplied in any way or generated, appear in no log, error or repr."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ WAYS: dict[str, tuple[tuple[str, ...], dict[str, str]]] = {
 
 
 def place(tmp_path: pathlib.Path, words: tuple[str, ...]) -> list[str]:
-    """The words, with files that hold the secrets for those that stand for them."""
+    """Return the words with the placeholders TOKEN and KEY replaced by files that contain the secrets."""
     held = {"TOKEN": TOKEN, "KEY": KEY}
     for name, text in held.items():
         (tmp_path / name).write_text(f"{text}\n")
@@ -41,7 +41,9 @@ def place(tmp_path: pathlib.Path, words: tuple[str, ...]) -> list[str]:
 
 @pytest.mark.parametrize("failing", [False, True])
 @pytest.mark.parametrize("way", WAYS)
-def test_what_is_given_is_told_nobody(way: str, failing: bool, acts: Actions, tmp_path: pathlib.Path) -> None:
+def test_a_supplied_secret_is_never_disclosed(
+    way: str, failing: bool, acts: Actions, tmp_path: pathlib.Path
+) -> None:
     words, variables = WAYS[way]
     told = f"somebody says {TOKEN} and {KEY} and {SECRET} aloud"
     if failing:
@@ -57,7 +59,7 @@ def test_what_is_given_is_told_nobody(way: str, failing: bool, acts: Actions, tm
 
 
 @pytest.mark.parametrize("more", [(), ("-o", "json"), ("--print-join-command",)])
-def test_what_is_made_is_on_standard_output_alone(acts: Actions, more: tuple[str, ...]) -> None:
+def test_a_generated_token_is_printed_only_on_stdout(acts: Actions, more: tuple[str, ...]) -> None:
     line = Secret(f"kubeboot join 10.0.0.11:8443 --token {TOKEN}")
     acts.answers["token create"] = TokenCreateResult(Secret(TOKEN), SOON, line)
     ran = run("token", "create", *more, "-vv")

@@ -107,7 +107,7 @@ def test_sudo_finds_the_program_of_every_message(
     assert SudoPaths({}).complete(completed) == completed
 
 
-def test_a_kubeboot_that_is_installed_elsewhere_names_itself(
+def test_a_kubeboot_that_is_installed_elsewhere_prints_its_own_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sudo_paths, "ROOT", machine(tmp_path, {**ROCKY, "opt/venv/bin/kubeboot": ""}))
@@ -115,8 +115,8 @@ def test_a_kubeboot_that_is_installed_elsewhere_names_itself(
     assert SudoPaths({}).complete("sudo kubeboot status") == "sudo /opt/venv/bin/kubeboot status"
 
 
-def test_every_script_that_runs_an_installed_program_has_its_own_path() -> None:
-    """It sets PATH, or its unit does: systemd's default can be changed."""
+def test_every_script_that_runs_an_installed_program_has_an_explicit_path_variable() -> None:
+    """The script or its unit must set PATH, because systemd's default can be changed."""
     templates = Path(kubeboot.__file__).parents[1] / "templates"
     units = {"firewall.sh.j2": "kubeboot-firewall-addons", "snapshot.sh.j2": "kubeboot-etcd-snapshot"}
     scripts = [p for p in templates.rglob("*.sh*") if re.search(r"\b(kubectl|ctr)\b", p.read_text())]

@@ -23,7 +23,7 @@ OPTIONS = dict(options_below(cli, "kubeboot"))
 
 
 @pytest.mark.parametrize("command", OPTIONS)
-def test_it_applies_until_the_command_ends(command: str) -> None:
+def test_the_timeout_scale_applies_until_the_command_exits(command: str) -> None:
     probe = click.Command(command, params=[OPTIONS[command]], callback=lambda **_: timeouts.scale())
     assert probe.main(["--timeout-scale", "7"], standalone_mode=False) == 7
     assert probe.main(["--timeout-scale", "0.2"], standalone_mode=False) == 1

@@ -1,4 +1,4 @@
-"""A wrong command line: told with the nearest right one, before anything is looked at."""
+"""An invalid command line is reported, with the closest valid spelling, before the machine is examined."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_did_you_mean(line: tuple[str, ...], hint: str) -> None:
     assert not first.endswith(".")
 
 
-def test_a_file_that_cannot_be_read_is_told_with_what_to_do() -> None:
+def test_an_unreadable_file_is_reported_with_a_hint() -> None:
     ran = run("init", "--token-file", "/nonexistent/token")
     assert ran.code == 2
     assert "--token-file /nonexistent/token cannot be read: no such file" in ran.err.splitlines()[0]
@@ -59,7 +59,7 @@ PINNED = ("--discovery-token-ca-cert-hash", f"sha256:{'0f' * 32}")
 
 @pytest.mark.parametrize("line", [("init",), ("etcd", "init"), (*JOIN, *PINNED)], ids=" ".join)
 @pytest.mark.parametrize("dry", [(), ("--dry-run",)], ids=["", "dry"])
-def test_a_bundle_that_is_not_there_is_told_before_any_look(
+def test_a_missing_bundle_is_reported_before_the_machine_is_examined(
     line: tuple[str, ...], dry: tuple[str, ...]
 ) -> None:
     with mock.patch.object(LocalView, "facts", side_effect=AssertionError("looked at")):

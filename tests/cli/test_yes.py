@@ -35,7 +35,7 @@ def test_an_unknown_option_is_refused_even_with_help() -> None:
 
 
 @pytest.mark.parametrize("flag", ["--yes", "-y"])
-def test_yes_changes_nothing_where_there_is_no_question(flag: str) -> None:
+def test_yes_has_no_effect_on_a_command_without_a_prompt(flag: str) -> None:
     assert run("config", "schema", flag).out == run("config", "schema").out
 
 

@@ -1,4 +1,4 @@
-"""Configurations that a test has as text: loaded, or made of kubeadm's documents."""
+"""Helpers to load a configuration from text and to build kubeadm documents."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from kubeboot.config.layers import Setting
 
 
 def load(text: str | bytes, flags: Sequence[Setting] = ()) -> loader.LoadedConfig:
-    """What the text is, read from standard input."""
+    """Load the text as a configuration that is read from standard input."""
     stdin = io.BytesIO(text.encode() if isinstance(text, str) else text)
     return loader.load(loader.Sources(files=["-"], flags=flags, stdin=stdin))
 
 
 def kubeadm_document(kind: str, **fields: Any) -> str:
-    """One document of a kind of kubeadm's, or of what kubeadm takes beside its own."""
+    """Return the YAML of a kubeadm document, or of a kubelet or kube-proxy configuration."""
     version = {
         "KubeletConfiguration": "kubelet.config.k8s.io/v1beta1",
         "KubeProxyConfiguration": "kubeproxy.config.k8s.io/v1alpha1",

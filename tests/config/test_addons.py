@@ -1,4 +1,4 @@
-"""Descriptions of addons."""
+"""Addon definitions: image names, dependencies and aliases."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def parse(**fields: object) -> addons.Addon:
         (f"quay.io/team/web@{DIGEST}", f"quay.io/team/web@{DIGEST}"),
     ],
 )
-def test_an_image_has_the_name_by_which_containerd_finds_it(written: str, stored: str) -> None:
-    """As distribution/reference normalizes it (ParseDockerRef)."""
+def test_an_image_name_is_normalized_as_containerd_normalizes_it(written: str, stored: str) -> None:
+    """The expected names follow ParseDockerRef in distribution/reference."""
     assert parse(images={"web": written}).images == {"addon-mine-web": stored}
 
 
@@ -36,7 +36,7 @@ def test_an_image_has_the_name_by_which_containerd_finds_it(written: str, stored
     ("options", "needs"),
     [({}, ["local-path"]), ({"storageClass": ""}, ["local-path"]), ({"storageClass": "ceph"}, [])],
 )
-def test_a_store_with_a_class_of_its_own_needs_no_local_volumes(
+def test_an_addon_with_its_own_storage_class_does_not_need_local_path(
     options: dict[str, str], needs: list[str]
 ) -> None:
     problems = all_rules.check(ClusterSpec(addons={"victoria-logs": options}))

@@ -1,4 +1,4 @@
-"""Descriptions as editors, web pages and terminals leave them: read, or refused with line and cause."""
+"""Cluster files altered by editors, web pages or terminals are read, or refused with the line and cause."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ QUOTES = 'has typographic quotes, which YAML treats as ordinary text (write `"` 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_encodings_and_line_ends_of_every_system_are_read(encoding: str, end: str) -> None:
+def test_common_encodings_and_line_endings_are_accepted(encoding: str, end: str) -> None:
     text = f"{HEAD}clusterName: prod\n".replace("\n", end)
     assert load(text.encode(encoding)).spec.cluster_name == "prod"
 
@@ -56,19 +56,21 @@ def test_encodings_and_line_ends_of_every_system_are_read(encoding: str, end: st
         ),
     ],
 )
-def test_what_nobody_sees_is_named_with_its_line_and_nothing_else_is(text: str, problem: str) -> None:
+def test_an_easily_overlooked_character_is_reported_as_one_problem_with_its_line(
+    text: str, problem: str
+) -> None:
     with pytest.raises(ConfigProblems) as caught:
         load(text)
     assert caught.value.output == problem
 
 
-def test_a_windows_code_page_is_named_with_its_line() -> None:
+def test_a_windows_code_page_is_reported_with_the_line_number() -> None:
     with pytest.raises(ConfigProblems) as caught:
         load(f"{HEAD}clusterName: büro\n".encode("cp1252"))
     assert caught.value.output == "<stdin>:3: is not UTF-8 (save it as UTF-8)"
 
 
-def test_what_is_quoted_or_a_comment_is_meant() -> None:
+def test_special_characters_in_quotes_or_comments_are_accepted() -> None:
     text = f"{HEAD}# \u00a0“a”\napiServer:\n  extraEnvs:\n  - {{name: A, value: '“a\u00a0b”\u00a0'}}\n"
     assert load(text).spec.api_server.extra_envs[0].value == "“a\u00a0b”\u00a0"
 

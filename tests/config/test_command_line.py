@@ -1,4 +1,4 @@
-"""Command lines as the components themselves read them."""
+"""Command lines are parsed as the Kubernetes components parse them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ TYPES = {"v": "Level", "node-ip": "string", "feature-gates": "mapStringBool", "f
         (["word", "-", "--v=2", "--", "--node-ip=10.0.0.1"], [("v", "2")]),
     ],
 )
-def test_flags_as_the_components_read_them(words: list[str], flags: list[tuple[str, str]]) -> None:
+def test_flags_are_parsed_as_the_components_parse_them(
+    words: list[str], flags: list[tuple[str, str]]
+) -> None:
     assert list(command_line.read_flags(words, TYPES)) == flags
 
 
@@ -41,5 +43,7 @@ def test_flags_as_the_components_read_them(words: list[str], flags: list[tuple[s
         ("KUBELET_EXTRA_ARGS='--v=2\n", []),
     ],
 )  # fmt: skip
-def test_words_of_an_environment_file(text: str, words: list[str] | None) -> None:
+def test_a_variable_in_an_environment_file_is_split_into_arguments(
+    text: str, words: list[str] | None
+) -> None:
     assert command_line.read_variable(text, "KUBELET_EXTRA_ARGS") == words

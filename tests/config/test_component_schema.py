@@ -1,4 +1,4 @@
-"""What Kubernetes' components refuse is refused first, and what they accept is accepted."""
+"""Validation refuses the settings that Kubernetes components would refuse, and accepts those they accept."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ KUBELET = [
 
 
 @every(("settings", "words"), KUBELET, ids=lambda text: text.split("\n")[0][:40])
-def test_what_ends_a_kubelet_is_refused(settings: str, words: str) -> None:
+def test_settings_that_make_the_kubelet_exit_are_refused(settings: str, words: str) -> None:
     (found,) = problems(f"kubelet:\n  {settings}\n")
     assert found.startswith("kubelet.") and words in found
 
@@ -110,7 +110,7 @@ ACCEPTED = """\
 
 @pytest.mark.parametrize("minor", versions.RELEASES)
 @every("settings", yaml.safe_load(ACCEPTED), ids=str)
-def test_what_a_kubelet_takes_is_accepted(minor: int, settings: dict[str, Any]) -> None:
+def test_valid_kubelet_settings_are_accepted(minor: int, settings: dict[str, Any]) -> None:
     assert problems(yaml.safe_dump({"kubernetesVersion": f"v1.{minor}.0", "kubelet": settings})) == []
 
 
@@ -163,7 +163,7 @@ OTHERS = [
 
 
 @every(("text", "words"), OTHERS, ids=lambda text: text.split("\n")[0][:60])
-def test_what_ends_another_component_is_refused(text: str, words: str) -> None:
+def test_invalid_settings_of_other_components_are_refused(text: str, words: str) -> None:
     (found,) = problems(text)
     assert words in found
 
@@ -190,12 +190,12 @@ def test_what_ends_another_component_is_refused(text: str, words: str) -> None:
         "plugins: [{name: PodSecurity, path: /srv/p/podsecurity.yaml}]}}",
     ],
 )
-def test_what_other_components_take_is_accepted(text: str) -> None:
+def test_valid_settings_of_other_components_are_accepted(text: str) -> None:
     assert problems(text) == []
 
 
 @pytest.mark.parametrize("minor", versions.RELEASES)
-def test_the_rules_name_what_each_version_has(minor: int) -> None:
+def test_the_flags_and_controllers_in_the_rules_exist_in_every_version(minor: int) -> None:
     schema = component_schema.for_minor(minor)
     assert schema.version.startswith(f"v1.{minor}.")
     assert set(control_plane.REQUIRED_CONTROLLERS) <= set(schema.controllers)

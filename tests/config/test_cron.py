@@ -1,4 +1,4 @@
-"""Schedules: what cron's five fields mean, as systemd is told."""
+"""Cron schedules: parsing of the five fields, and conversion to systemd calendar events."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ from kubeboot.config import cron
         ("0 0 1 * 1", 0, ["*-*-01 00:00:00 UTC", "Mon *-*-* 00:00:00 UTC"]),
     ],
 )
-def test_a_schedule_is_told_to_systemd(text: str, offset: int, calendar: list[str]) -> None:
+def test_a_schedule_is_converted_to_systemd_calendar_events(
+    text: str, offset: int, calendar: list[str]
+) -> None:
     assert list(cron.to_calendar(cron.parse(text), offset)) == calendar
 
 
@@ -46,7 +48,7 @@ def test_a_schedule_is_told_to_systemd(text: str, offset: int, calendar: list[st
         ("0 0 29 2 *", datetime.timedelta(days=1461)),
     ],
 )
-def test_the_longest_pause_is_known(text: str, pause: datetime.timedelta) -> None:
+def test_the_longest_interval_between_runs_is_calculated(text: str, pause: datetime.timedelta) -> None:
     assert cron.longest_pause(cron.parse(text)) == pause
 
 
@@ -66,7 +68,7 @@ def test_the_longest_pause_is_known(text: str, pause: datetime.timedelta) -> Non
         ("0 0 31 2 *", "never occurs"),
     ],
 )
-def test_what_is_no_schedule_is_said(text: str, wrong: str) -> None:
+def test_an_invalid_schedule_is_refused_with_the_reason(text: str, wrong: str) -> None:
     with pytest.raises(ValueError, match=wrong):
         cron.parse(text)
 

@@ -1,4 +1,4 @@
-"""What follows from the description: flags, volumes, files and settings, where they arrive."""
+"""The flags, volumes, files and settings that each component derives from the cluster configuration."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def words(found: ClusterSpec, name: str) -> tuple[str, ...]:
     return made[name].command
 
 
-def test_gates_are_shared_and_each_components_own() -> None:
+def test_shared_feature_gates_are_merged_with_those_of_each_component() -> None:
     found = spec(
         featureGates={"B": True, "A": False},
         scheduler={"featureGates": {"A": True, "C": True}},
@@ -67,7 +67,7 @@ def test_without_gates_there_is_no_flag() -> None:
     assert "featureGates" not in config.kubelet_config(spec())
 
 
-def test_audit_and_admission_are_flags_volumes_and_files() -> None:
+def test_audit_and_admission_settings_produce_flags_volumes_and_files() -> None:
     found = spec(audit={"policy": POLICY, "log": {"maxAgeDays": 7}}, admission={"config": PLUGINS})
     pod = control_plane_pods.api_server_pod(found, NODE, "i")
     assert {
@@ -109,7 +109,7 @@ def test_an_audit_log_on_standard_output_has_no_directory() -> None:
     ]
 
 
-def test_nothing_follows_from_nothing() -> None:
+def test_the_default_configuration_derives_no_extra_settings() -> None:
     assert derived.api_server(spec()) == spec().api_server
     assert derived.etcd(spec()) == spec().etcd
     assert control_plane_pods.api_server_file_steps(spec(), NODE) == ()
@@ -131,7 +131,7 @@ def test_the_kubelets_settings_are_merged() -> None:
     assert made["authentication"]["webhook"]["enabled"] is True
 
 
-def test_what_all_machines_share_is_not_decided_by_each_again() -> None:
+def test_node_defaults_do_not_override_shared_kubelet_settings() -> None:
     node = dataclasses.replace(NODE, cgroup_v2=False)
     assert config.node_config(node)["failCgroupV1"] is False
     shared = {"resolvConf": "/r", "failCgroupV1": True}
@@ -139,12 +139,12 @@ def test_what_all_machines_share_is_not_decided_by_each_again() -> None:
 
 
 def own_of_control_plane(arguments: tuple[tuple[str, str], ...] = (), **shared: Any) -> dict[str, Any]:
-    """What a control plane's kubelet has over the shared settings, which are made for these of the user's."""
+    """Return a control plane's node-specific kubelet settings, given the user's `shared` settings."""
     node = dataclasses.replace(NODE, kubelet_arguments=arguments)
     return config.node_config(node, config.kubelet_config(spec(kubelet=shared)))
 
 
-def test_a_control_planes_kubelet_looks_at_its_pods_often() -> None:
+def test_a_control_plane_kubelet_syncs_every_ten_seconds_by_default() -> None:
     assert own_of_control_plane()["syncFrequency"] == "10s"
     assert "syncFrequency" not in own_of_control_plane(syncFrequency="30s")
 
@@ -159,14 +159,14 @@ def test_a_control_planes_kubelet_looks_at_its_pods_often() -> None:
         ({}, "AllAlpha=false,KubeletCrashLoopBackOffMax=false", None),
     ],
 )
-def test_restarts_are_capped_where_the_kubelet_knows_how(
+def test_the_restart_backoff_is_capped_if_the_feature_gate_is_enabled(
     gates: dict[str, bool], flag: str, period: str | None
 ) -> None:
     made = own_of_control_plane((("feature-gates", flag),) if flag else (), featureGates=gates)
     assert made.get("crashLoopBackOff", {}).get("maxContainerRestartPeriod") == period
 
 
-def test_images_are_pulled_one_by_one_or_several_at_once() -> None:
+def test_max_parallel_image_pulls_is_set_only_if_pulls_are_not_serialized() -> None:
     one, many = (config.kubelet_config(spec(kubelet={"serializeImagePulls": one})) for one in (True, False))
     assert "maxParallelImagePulls" not in one and many["maxParallelImagePulls"] == 3
 
@@ -182,7 +182,7 @@ def test_a_kubelet_has_the_clusters_settings_and_its_patches() -> None:
     assert config.data == b"kind: K\nmaxPods: 5\n", "byte for byte as the cluster has it"
 
 
-def test_the_kubelets_own_flags_come_last() -> None:
+def test_extra_kubelet_flags_come_last() -> None:
     node = dataclasses.replace(NODE, kubelet_arguments=(("v", "4"),))
     assert config.flags_env(node).rstrip().endswith(' --v=4"')
 
@@ -199,7 +199,7 @@ def test_kube_proxys_settings_are_merged() -> None:
     assert proxy_config(spec())["nodePortAddresses"] == ["primary"]
 
 
-def test_coredns() -> None:
+def test_coredns_gets_its_replicas_upstream_extra_corefile_and_patches() -> None:
     more = "corp.example.org:53 {\n    forward . 10.9.9.9\n}\n"
     found = spec(
         dns={"replicas": 3, "upstream": ["10.0.0.53"], "extraCorefile": more},
@@ -213,7 +213,7 @@ def test_coredns() -> None:
     assert "forward . 10.0.0.53 {" in corefile and corefile.endswith(f"}}\n{more}")
 
 
-def test_a_patch_that_does_not_fit_is_refused_before_anything_is_changed() -> None:
+def test_a_patch_that_cannot_be_applied_is_refused_before_anything_is_changed() -> None:
     found = spec(
         patches={"inline": [{"target": "etcd", "type": "json", "patch": "[{op: remove, path: /no}]"}]}
     )
@@ -221,7 +221,7 @@ def test_a_patch_that_does_not_fit_is_refused_before_anything_is_changed() -> No
         stacked_etcd.steps(found, NODE, FakeSource().catalog())
 
 
-def test_containerds_proxies_are_in_its_unit_and_its_digest() -> None:
+def test_containerds_proxy_variables_are_in_its_unit() -> None:
     found = spec(containerd={"httpsProxy": "http://p:3128", "noProxy": ["r.example.org"]})
     catalog = FakeSource().catalog()
     node = dataclasses.replace(NODE, proxy_variables=derived.proxy_variables(found, NODE.address))
@@ -236,7 +236,7 @@ def test_containerds_proxies_are_in_its_unit_and_its_digest() -> None:
     assert "Environment" not in containerd.unit(NODE, catalog)
 
 
-def test_what_kubeboot_sets_is_what_it_owns_or_what_a_user_may_change() -> None:
+def test_kubeboots_kubelet_settings_are_valid_and_its_managed_fields_exist() -> None:
     ours = config.kubelet_config(spec())
     settings = {k: v for k, v in ours.items() if k not in ("apiVersion", "kind")}
     assert not list(kubelet_and_proxy.check_kubelet(spec(kubelet=settings))), "our own settings break no rule"

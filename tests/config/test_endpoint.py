@@ -1,4 +1,4 @@
-"""Where the API is reached: the balancer's modes and the virtual address, from description to plans."""
+"""The API endpoint: load balancer modes and the virtual IP, from the configuration to the plans."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def every_plan(wanted: ClusterSpec) -> dict[str, Plan]:
 
 
 @pytest.mark.parametrize("wanted", [ClusterSpec(), EXTERNAL, MACHINES, VIRTUAL])
-def test_every_plan_is_in_order(wanted: ClusterSpec) -> None:
+def test_every_plan_has_a_topological_order(wanted: ClusterSpec) -> None:
     for plan in every_plan(wanted).values():
         assert engine_plan.topological_order(engine_plan.predecessors(plan))
 
@@ -89,7 +89,7 @@ HAPROXY = ("load-balancer/", "images/haproxy")
         (VIRTUAL, {"init", "worker", "control plane"}),
     ],
 )
-def test_haproxy_runs_where_the_mode_says(wanted: ClusterSpec, where: set[str]) -> None:
+def test_the_load_balancer_mode_decides_where_haproxy_runs(wanted: ClusterSpec, where: set[str]) -> None:
     assert {name for name, plan in every_plan(wanted).items() if ids(plan, *HAPROXY)} == where
 
 
@@ -106,7 +106,7 @@ def test_keepalived_runs_where_haproxy_listens_on_all_addresses(wanted: ClusterS
     assert {name for name, plan in plans_.items() if ids(plan, "virtual-ip/", "images/keepalived")} == where
 
 
-def test_a_balancer_has_nothing_of_a_node() -> None:
+def test_the_plan_of_a_load_balancer_has_no_node_steps() -> None:
     found = every_plan(MACHINES)["balancer"]
     assert not ids(found, "node/", "kubelet/client-certificate", "kubeconfig/kubelet", "images/coredns")
     assert {"kubelet/service", "load-balancer/serves", "kubeconfig/load-balancer-token"} <= ids(
@@ -125,18 +125,20 @@ def test_a_balancer_has_nothing_of_a_node() -> None:
         (spec("machines", address="192.0.2.100"), "192.0.2.100:8443", "https://192.0.2.100:8443"),
     ],
 )
-def test_the_endpoint_and_what_workers_go_by(wanted: ClusterSpec, endpoint: str, server: str) -> None:
+def test_the_endpoint_and_the_api_url_of_workers_follow_the_mode(
+    wanted: ClusterSpec, endpoint: str, server: str
+) -> None:
     assert config_endpoint.control_plane_endpoint(wanted, CP.address) == endpoint
     assert config_endpoint.worker_api_url(wanted) == server
 
 
-def test_before_there_is_a_balancer_administrators_go_to_their_own_api_server() -> None:
+def test_the_admin_endpoint_is_the_local_api_server_before_load_balancer_machines_exist() -> None:
     assert config_endpoint.admin_endpoint(MACHINES, "192.0.2.11") == "192.0.2.11:6443"
     assert config_endpoint.admin_endpoint(EXTERNAL, "192.0.2.11") == "k8s.example.org:6443"
 
 
 @pytest.mark.parametrize(("node", "server"), [(CP, "192.0.2.11:6443"), (WORKER, "k8s.example.org:6443")])
-def test_without_haproxy_each_machine_says_how_its_network_reaches_the_api(
+def test_without_haproxy_each_machine_gets_a_kubeconfig_for_its_network_pods(
     node: NodeSettings, server: str
 ) -> None:
     plan = every_plan(EXTERNAL)["init" if node is CP else "worker"]
@@ -148,7 +150,7 @@ def test_without_haproxy_each_machine_says_how_its_network_reaches_the_api(
     ]
 
 
-def test_its_pods_mount_it_and_only_then() -> None:
+def test_kube_proxy_and_flannel_mount_the_network_kubeconfig_only_without_haproxy() -> None:
     for wanted, mounted in ((EXTERNAL, True), (ClusterSpec(), False)):
         for made in (addon_objects("kube-proxy", wanted), addon_objects("flannel", wanted)):
             (pods,) = (obj["spec"]["template"]["spec"] for obj in made if obj["kind"] == "DaemonSet")
@@ -156,31 +158,31 @@ def test_its_pods_mount_it_and_only_then() -> None:
             assert ("/etc/kubernetes/network.conf" in paths) == mounted
 
 
-def test_nodes_without_haproxy_do_not_say_that_they_have_it() -> None:
+def test_runs_haproxy_is_false_with_an_external_load_balancer() -> None:
     machine = Facts(hostname="w-1", default_source="192.0.2.21")
     assert node_settings.derive(ClusterSpec(), machine, "worker").runs_haproxy
     assert not node_settings.derive(EXTERNAL, machine, "worker").runs_haproxy
 
 
-def test_a_machine_that_has_the_virtual_address_at_the_moment_is_not_known_by_it() -> None:
+def test_the_virtual_ip_is_not_used_as_the_address_of_the_node_that_holds_it() -> None:
     nic = Nic("eth1", ("192.0.2.11/24", "192.0.2.100/32"))
     machine = Facts(hostname="cp-1", nics=(nic,), default_source="192.0.2.11")
     assert node_settings.derive(VIRTUAL, machine, "control_plane", "192.0.2.100").address == "192.0.2.11"
 
 
-def test_the_virtual_address_is_in_certificates_and_in_the_clusters_records() -> None:
+def test_the_virtual_ip_is_in_the_certificates_and_the_stored_configuration() -> None:
     assert "192.0.2.100" in certificates.site(VIRTUAL, CP).cert_sans
     text = configmaps.kubeboot_config(VIRTUAL, "192.0.2.100:8443")["data"][configmaps.KUBEBOOT_KEY]
     assert render.load(text)["loadBalancer"]["virtualIP"]["address"] == "192.0.2.100"
 
 
-def test_router_ids_differ_for_addresses_of_a_network() -> None:
+def test_router_ids_differ_for_all_addresses_of_a_subnet() -> None:
     found = {config_endpoint.router_id(spec(address=f"192.0.2.{n}")) for n in range(1, 255)}
     assert len(found) == 254 and min(found) >= 1 and max(found) <= 255
     assert config_endpoint.router_id(spec(address="192.0.2.1", router_id=7)) == 7
 
 
-def test_keepalived_hears_everybody_or_all_who_are_named() -> None:
+def test_keepalived_uses_unicast_only_if_peers_are_configured() -> None:
     assert "unicast" not in keepalived.config(VIRTUAL, CP)
     named = spec(address="192.0.2.100", peers=("192.0.2.11", "192.0.2.12", "192.0.2.13"))
     words = keepalived.config(named, CP).split()
@@ -189,7 +191,7 @@ def test_keepalived_hears_everybody_or_all_who_are_named() -> None:
     assert peers[:4] == ["{", "192.0.2.12", "192.0.2.13", "}"]
 
 
-def test_keepalived_takes_the_address_from_nobody_and_asks_haproxy() -> None:
+def test_keepalived_does_not_preempt_and_checks_haproxy() -> None:
     made = keepalived.config(VIRTUAL, CP)
     assert "nopreempt" in made and "state BACKUP" in made and "vrrp_version 3" in made
     assert "http://127.0.0.1:8444/serving" in made
@@ -197,15 +199,15 @@ def test_keepalived_takes_the_address_from_nobody_and_asks_haproxy() -> None:
     assert "path /serving" not in haproxy.config(VIRTUAL, WORKER) + haproxy.config(MACHINES, LB)
 
 
-def test_what_asks_haproxy_wants_no_option_that_a_busybox_may_lack() -> None:
-    """Debian's crashes on -T; keepalived itself ends a check that takes too long."""
+def test_the_haproxy_check_uses_no_wget_option_that_busybox_may_lack() -> None:
+    """Debian's BusyBox crashes on `wget -T`, and keepalived itself stops a check that takes too long."""
     script = next(line for line in keepalived.config(VIRTUAL, CP).splitlines() if " script " in line)
     shell, _, options = script.partition("/usr/bin/wget")
     assert shell.split()[1:3] == ['"/bin/sh', "-c"]
     assert {word for word in options.split() if word.startswith("-")} == {"-q", "-O"}
 
 
-def test_a_virtual_address_that_nobody_takes_is_explained_by_keepalived() -> None:
+def test_a_virtual_ip_that_no_machine_claims_is_explained_with_the_keepalived_log() -> None:
     host = FakeHost("cp-1")
     log = "/var/log/pods/kube-system_keepalived-cp-1_1/keepalived/0.log"
     host.write(log, b"2026-11-21T08:40:52Z stderr F VRRP_Script(serving) failed (due to signal 11)\n")
@@ -227,7 +229,7 @@ def test_keepalived_is_not_privileged() -> None:
     assert pod["hostNetwork"] and "ports" not in pod["containers"][0]
 
 
-def test_a_source_without_keepalived_is_told_before_anything_is_changed() -> None:
+def test_a_missing_keepalived_image_is_reported_before_anything_is_changed() -> None:
     source = FakeSource()
     catalog = source.catalog()
     short = dataclasses.replace(
@@ -255,7 +257,7 @@ def test_a_source_without_keepalived_is_told_before_anything_is_changed() -> Non
         (spec(address="192.0.2.100", peers=("cp-1",)), "peers"),
     ],
 )
-def test_what_does_not_fit_is_refused(wanted: ClusterSpec, field: str) -> None:
+def test_invalid_load_balancer_settings_are_refused(wanted: ClusterSpec, field: str) -> None:
     found = all_rules.check(wanted)
     assert [field in problem.path for problem in found] == [True], found
     assert found[0].fix
@@ -275,11 +277,11 @@ def test_what_does_not_fit_is_refused(wanted: ClusterSpec, field: str) -> None:
         ),
     ],
 )
-def test_what_fits_is_not(wanted: ClusterSpec) -> None:
+def test_valid_load_balancer_settings_are_accepted(wanted: ClusterSpec) -> None:
     assert all_rules.check(wanted) == []
 
 
-def test_a_kubelet_by_itself_needs_no_file_that_nobody_writes() -> None:
+def test_a_standalone_kubelet_uses_the_host_resolv_conf_and_has_no_server() -> None:
     node = dataclasses.replace(LB, resolv_conf=node_settings.OWN_RESOLV_CONF, nameservers=("192.0.2.53",))
     made = standalone.config(node)
     assert made["resolvConf"] == "/etc/resolv.conf"

@@ -1,4 +1,4 @@
-"""An etcd that runs elsewhere: what is said of it, what API servers are told, and what plans leave out."""
+"""External etcd: its configuration, the API server's flags, and the steps that plans leave out."""
 
 from __future__ import annotations
 
@@ -52,14 +52,14 @@ def command(spec: ClusterSpec) -> dict[str, str]:
     return dict(word.removeprefix("--").partition("=")[::2] for word in pod.command)
 
 
-def test_the_api_server_is_told_of_it() -> None:
+def test_the_api_server_gets_the_flags_for_the_external_etcd() -> None:
     said = command(APART)
     assert said["etcd-servers"] == ",".join(ENDPOINTS)
     assert (said["etcd-cafile"], said["etcd-keyfile"]) == ("/srv/etcd/ca.crt", "/root/a.key")
     assert command(ClusterSpec())["etcd-servers"] == "https://127.0.0.1:2379"
 
 
-def test_its_files_are_in_the_container_once_and_restart_it() -> None:
+def test_etcd_certificates_are_mounted_once_and_a_change_restarts_the_api_server() -> None:
     pod = control_plane_pods.api_server_pod(APART, NODE, "i")
     own = [v for v in pod.volumes if v.name.startswith("etcd-certs")]
     assert [(v.name, v.path, v.read_only) for v in own] == [
@@ -71,7 +71,7 @@ def test_its_files_are_in_the_container_once_and_restart_it() -> None:
 
 
 @pytest.mark.parametrize("spec", [external(), APART], ids=["usual", "apart"])
-def test_what_a_machine_uses_is_read_back_from_its_manifest(spec: ClusterSpec) -> None:
+def test_external_etcd_settings_are_read_back_from_the_api_server_manifest(spec: ClusterSpec) -> None:
     host = FakeHost()
     host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(
         control_plane_pods.api_server_pod(spec, NODE, "i").render("x").encode()
@@ -79,7 +79,7 @@ def test_what_a_machine_uses_is_read_back_from_its_manifest(spec: ClusterSpec) -
     assert external_etcd.read_manifest(host) == spec.etcd.external
 
 
-def test_an_etcd_beside_the_api_server_is_none_elsewhere() -> None:
+def test_stacked_etcd_is_not_read_as_external_etcd() -> None:
     host = FakeHost()
     assert external_etcd.read_manifest(host) is None
     text = control_plane_pods.api_server_pod(ClusterSpec(), NODE, "i").render("x")
@@ -87,8 +87,8 @@ def test_an_etcd_beside_the_api_server_is_none_elsewhere() -> None:
     assert external_etcd.read_manifest(host) is None
 
 
-def test_an_api_server_that_learns_other_addresses_has_the_manifest_of_a_later_run() -> None:
-    """So that it does not restart once more."""
+def test_updating_the_etcd_servers_writes_the_manifest_that_a_later_run_expects() -> None:
+    """Otherwise the later run would restart the API server a second time."""
     host, moved = FakeHost("cp-1"), ("https://192.0.2.41:2379", ENDPOINTS[1])
     for path in control_plane_pods.api_server_pod(external(), NODE, "i").inputs:
         host.write(path, path.encode())
@@ -106,7 +106,7 @@ def test_an_api_server_that_learns_other_addresses_has_the_manifest_of_a_later_r
     assert step.check(target.view, Values()) == after.check(target.view, Values()) == Ok()
 
 
-def test_kubeadms_record_has_it_as_kubeadm_writes_it() -> None:
+def test_kubeadm_config_stores_external_etcd_in_kubeadms_format() -> None:
     found = configmaps.cluster_configuration(external(), "192.0.2.11:8443")["etcd"]
     assert found == {
         "external": {
@@ -123,13 +123,13 @@ def ids(plan: Plan) -> set[str]:
     return {step.id for step in plan.steps}
 
 
-def test_init_makes_no_etcd_and_none_of_its_certificates() -> None:
+def test_init_creates_neither_etcd_nor_its_certificates() -> None:
     found = ids(init.plan(external(), NODE, FakeSource(), ()))
     assert not [step for step in found if step.startswith(NO_ETCD)]
     assert {"pki/ca", "pki/front-proxy-ca", "control-plane/ready", "cluster/kubeadm-config"} & found
 
 
-def test_init_installs_what_was_handed_over() -> None:
+def test_init_installs_the_supplied_etcd_credentials() -> None:
     given = {name: name.encode() for name in sealed.EXTERNAL_ETCD_FILES}
     plan = init.plan(APART, NODE, FakeSource(), (), given)
     assert "pki/external-etcd-key" in plans_before(plan, "control-plane/kube-apiserver")
@@ -142,14 +142,14 @@ def plans_before(plan: Plan, step: str) -> set[str]:
     return {name for _, name in edges[next(n for n in edges if n[1] == step)]}
 
 
-def test_a_further_control_plane_joins_no_etcd() -> None:
+def test_an_additional_control_plane_does_not_join_etcd() -> None:
     cluster = ClusterFacts(b"", external(), render.dump({"kind": "K"}), (("192.0.2.12", 6443),), "v1.37.3")
     found = ids(join.plan_control_plane(external(), NODE, FakeSource(), cluster, GIVEN))
     assert not [step for step in found if step.startswith(NO_ETCD)]
     assert {"pki/external-etcd-ca-crt", "pki/external-etcd-crt", "pki/external-etcd-key"} <= found
 
 
-def test_a_control_plane_leaves_no_etcd_and_is_reset_all_the_same() -> None:
+def test_a_control_plane_leaves_without_an_etcd_step_and_its_reset_does_not_need_the_api() -> None:
     leave = leave_plan.leave_steps(
         "leave", leave_plan.LeavingMachine("cp-1", MachineIdentity("cp-1"), "192.0.2.12", b"", stacked=False)
     )
@@ -161,7 +161,7 @@ def test_a_control_plane_leaves_no_etcd_and_is_reset_all_the_same() -> None:
     assert not any(n[0] == "@cluster" for name, before in hard.items() if name[0] == "cp-1" for n in before)
 
 
-def test_a_machine_that_is_removed_had_no_member() -> None:
+def test_removing_a_machine_removes_no_etcd_member() -> None:
     plan = leave_plan.plan_removal(
         "cp-1",
         leave_plan.LeavingMachine("cp-2", MachineIdentity("cp-2"), "192.0.2.11", b"", stacked=False),
@@ -203,12 +203,12 @@ PROBLEMS: list[tuple[ClusterSpec, str, str]] = [
 
 
 @pytest.mark.parametrize(("spec", "field", "why"), PROBLEMS, ids=[f"{f}-{w}" for _, f, w in PROBLEMS])
-def test_what_cannot_be_meant_is_refused(spec: ClusterSpec, field: str, why: str) -> None:
+def test_invalid_external_etcd_settings_are_refused(spec: ClusterSpec, field: str, why: str) -> None:
     [found] = [str(problem) for problem in all_rules.check(spec)]
     assert f"{field}: " in found and why in found
 
 
-def test_a_good_one_is_not() -> None:
+def test_valid_external_etcd_settings_are_accepted() -> None:
     assert all_rules.check(APART) == all_rules.check(external()) == []
 
 
@@ -216,7 +216,7 @@ ACCESS = EtcdAccess(ENDPOINTS, b"CA\n", b"CRT\n", b"KEY\n")
 INVITATION = EtcdInvitation(ENDPOINTS, b"CA\n", b"KEY\n", ClusterSpec(etcd=Etcd(data_dir="/data/etcd")))
 
 
-def test_what_is_handed_out_is_read_again_and_never_shown() -> None:
+def test_exported_files_can_be_loaded_again_and_their_keys_are_not_in_a_repr() -> None:
     assert etcd_access.load_access(etcd_access.encode(ACCESS), "f") == ACCESS
     assert etcd_access.load_invitation(etcd_access.encode(INVITATION), "f") == INVITATION
     assert "KEY" not in repr(ACCESS) + repr(INVITATION)
@@ -228,18 +228,18 @@ def test_what_is_handed_out_is_read_again_and_never_shown() -> None:
      etcd_access.encode(ACCESS).replace(b"key:", b"kay:"),
      etcd_access.encode(ACCESS).replace(b"endpoints:", b"x:")],
 )  # fmt: skip
-def test_another_file_is_refused_with_what_to_do(data: bytes) -> None:
+def test_an_invalid_access_file_is_refused_with_a_hint(data: bytes) -> None:
     with pytest.raises(errors.ConfigInvalid) as raised:
         etcd_access.load_access(data, "f")
     assert raised.value.reason == "KB_ETCD_FILE" and "--for control-planes" in str(raised.value.hint)
 
 
-def test_an_invitation_that_is_not_valid_is_exported_again_for_members() -> None:
+def test_the_hint_for_an_invalid_invitation_is_to_export_it_again_for_members() -> None:
     with pytest.raises(errors.ConfigInvalid, match="its CA is not a readable certificate") as raised:
         etcd_access.require_valid(INVITATION, "f", datetime.datetime.now(datetime.UTC))
     assert "--for members" in str(raised.value.hint)
 
 
-def test_a_machine_that_is_invited_keeps_what_is_its_own() -> None:
+def test_an_invited_machine_gets_the_etcd_data_directory_from_the_invitation() -> None:
     here = ClusterSpec(cluster_name="x", single=True)
     assert etcd_access.with_machine_settings(here, INVITATION.spec).etcd.data_dir == "/data/etcd"

@@ -1,4 +1,4 @@
-"""Which ranges an existing cluster can get."""
+"""The changes to pod and service subnets that an existing cluster allows."""
 
 from __future__ import annotations
 
@@ -33,6 +33,6 @@ def test_ipv6_can_be_added_to_an_ipv4_cluster() -> None:
         (PODS, SERVICES),
     ],
 )
-def test_its_own_ranges_stay(pods: str, services: str) -> None:
+def test_any_other_change_keeps_the_existing_subnets(pods: str, services: str) -> None:
     existing = spec(PODS, SERVICES)
     assert existing_cluster.with_added_ipv6(existing, spec(pods, services)) is existing

@@ -1,4 +1,4 @@
-"""Feature gates of a cluster that gets another version."""
+"""Feature gates when the Kubernetes version of a cluster changes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def spec(text: str) -> ClusterSpec:
     return ClusterSpec.model_validate_json(json.dumps(render.load(text)))
 
 
-def test_a_gate_that_is_gone_and_had_its_default_needs_no_word() -> None:
+def test_a_removed_gate_with_its_default_value_is_dropped() -> None:
     upgraded = feature_gates.drop_obsolete(spec(TEXT), "v1.37.3")
     assert upgraded.feature_gates == {"NodeSwap": True}
     assert (upgraded.scheduler.feature_gates, upgraded.kubelet["featureGates"]) == ({}, {})
@@ -28,14 +28,14 @@ def test_a_gate_that_is_gone_and_had_its_default_needs_no_word() -> None:
     assert all_rules.check(upgraded) == []
 
 
-def test_a_gate_that_is_gone_and_was_chosen_stays_to_be_found() -> None:
+def test_a_removed_gate_with_a_non_default_value_is_kept_so_that_it_is_reported() -> None:
     upgraded = feature_gates.drop_obsolete(
         spec(TEXT.replace("GangScheduling: false", "GangScheduling: true")), "v1.37.3"
     )
     assert upgraded.feature_gates == {"NodeSwap": True, "GangScheduling": True}
 
 
-def test_a_spec_without_such_gates_changes_its_version_alone() -> None:
+def test_a_spec_without_removed_gates_changes_only_its_version() -> None:
     before = spec("kubernetesVersion: v1.36.8\nkubelet: {maxPods: 60}")
     assert feature_gates.drop_obsolete(before, "v1.37.3") == before.model_copy(
         update={"kubernetes_version": "v1.37.3"}

@@ -1,4 +1,4 @@
-"""kubeadm's documents as input: every field that means something here is taken."""
+"""kubeadm documents as input: every field that has a meaning in kubeboot is translated."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_init_configuration() -> None:
     assert found.warnings == ()
 
 
-def test_an_empty_list_of_taints_means_no_taints_and_null_means_the_usual_ones() -> None:
+def test_an_empty_list_of_taints_means_no_taints_and_null_means_the_defaults() -> None:
     assert load(kubeadm_document("InitConfiguration", nodeRegistration={"taints": []})).spec.node.taints == ()
     assert (
         load(kubeadm_document("InitConfiguration", nodeRegistration={"taints": None})).spec.node.taints
@@ -143,7 +143,7 @@ def test_node_ip_may_have_an_address_of_each_family() -> None:
     assert (found.spec.networking.pod_subnet, found.warnings) == (ranges["podSubnet"], ())
 
 
-def test_a_token_that_does_not_expire() -> None:
+def test_a_token_ttl_of_zero_is_accepted() -> None:
     for ttl in ("0", "0s"):
         found = load(
             kubeadm_document(
@@ -175,7 +175,7 @@ def test_join_configuration() -> None:
     assert found.run.token.value == "abcdef.0123456789abcdef"
 
 
-def test_kubelet_and_proxy_documents_become_sections_of_ours() -> None:
+def test_kubelet_and_proxy_documents_become_sections_of_the_cluster_configuration() -> None:
     found = load(
         "---\n".join(
             [
@@ -203,7 +203,7 @@ def test_kubelet_and_proxy_documents_become_sections_of_ours() -> None:
     assert load(kubeadm_document("KubeProxyConfiguration", mode="nftables")).warnings == ()
 
 
-def test_what_is_to_be_left_out_adds_up_over_documents() -> None:
+def test_skipped_phases_accumulate_across_documents() -> None:
     found = load(
         kubeadm_document("InitConfiguration", skipPhases=["preflight"])
         + "---\n"
@@ -212,7 +212,7 @@ def test_what_is_to_be_left_out_adds_up_over_documents() -> None:
     assert found.run.skip_phases == ("preflight", "dns")
 
 
-def test_a_control_plane_that_joins() -> None:
+def test_a_join_configuration_can_describe_a_control_plane() -> None:
     found = load(
         kubeadm_document(
             "JoinConfiguration",
@@ -228,13 +228,13 @@ def test_a_control_plane_that_joins() -> None:
     assert not load(kubeadm_document("JoinConfiguration")).run.control_plane
 
 
-def test_addons_that_are_disabled_are_phases_that_are_skipped() -> None:
+def test_disabled_addons_become_skipped_phases() -> None:
     found = load(kubeadm_document("ClusterConfiguration", dns={"disabled": True}, proxy={"disabled": True}))
     assert found.run.skip_phases == ("dns", "proxy")
     assert load(kubeadm_document("ClusterConfiguration", dns={"disabled": False})).run.skip_phases == ()
 
 
-def test_origins_follow_the_value() -> None:
+def test_a_translated_value_keeps_its_file_line_and_field() -> None:
     version = kubeadm_documents.API_VERSION
     text = f"apiVersion: {version}\nkind: ClusterConfiguration\nnetworking:\n\n  podSubnet: x\n"
     (doc,), _ = yaml_document.parse(text.encode(), "c.yaml")
@@ -245,7 +245,9 @@ def test_origins_follow_the_value() -> None:
 
 
 @pytest.mark.parametrize(("port", "endpoint"), [({}, 6443), ({"bindPort": 7443}, 7443)])
-def test_an_endpoint_without_a_port_has_the_api_servers(port: Mapping[str, int], endpoint: int) -> None:
+def test_a_kubeadm_endpoint_without_a_port_gets_the_api_server_port(
+    port: Mapping[str, int], endpoint: int
+) -> None:
     cluster = kubeadm_document("ClusterConfiguration", controlPlaneEndpoint="lb.example.org")
     init = kubeadm_document("InitConfiguration", localAPIEndpoint=dict(port))
     assert load(f"{cluster}---\n{init}").spec.control_plane_endpoint == f"lb.example.org:{endpoint}"
@@ -253,8 +255,8 @@ def test_an_endpoint_without_a_port_has_the_api_servers(port: Mapping[str, int],
     assert load(own).spec.control_plane_endpoint == "lb.example.org"
 
 
-def test_kubeadms_phases_are_steps_of_the_plans() -> None:
-    """Each of its names takes something out of init's plan, or nothing here is done by itself."""
+def test_kubeadm_phases_map_to_steps_of_the_init_plan() -> None:
+    """The steps that kubeadm's phase names stand for exist in the init plan, and can be skipped."""
     node = NodeSettings("cp-1", "192.0.2.11", "control_plane")
     whole = init.plan(ClusterSpec(), node, FakeSource(), ())
     steps = {step.id for step in whole.steps} | {"token/bootstrap"}

@@ -105,14 +105,14 @@ def test_a_file_is_migrated_without_a_warning(head: str, text: str, wanted: Mapp
     assert {field: derived.value_at(render.load(ran.out), field) for field in wanted} == wanted
 
 
-def test_flannel_is_announced_unless_the_pod_network_is_chosen() -> None:
+def test_migrate_warns_about_flannel_unless_the_pod_network_is_chosen() -> None:
     text = CLUSTER + "proxy: {disabled: true}"
     assert "installs flannel" in run("config", "migrate", "-", stdin=text).err
     own = "\n---\n{apiVersion: kubeboot.io/v1alpha1, kind: Cluster, networking: {podNetwork: none}}"
     assert run("config", "migrate", "-", stdin=text + own).err == ""
 
 
-def test_an_existing_cluster_only_skips_a_disabled_part() -> None:
+def test_on_an_existing_cluster_a_disabled_addon_only_skips_its_phase() -> None:
     texts = [("file", f"{CLUSTER}proxy: {{disabled: true}}\ndns: {{disabled: true}}".encode())]
     loaded = loader.load(loader.Sources(texts=texts), layers.CREATE)
     assert loaded.spec.model_fields_set.isdisjoint({"networking", "dns"})

@@ -1,4 +1,4 @@
-"""kubeadm's documents as input: what is not taken is refused or warned of, never dropped silently."""
+"""kubeadm documents as input: an unsupported field gives an error or a warning, and is never just dropped."""
 
 from __future__ import annotations
 
@@ -71,7 +71,9 @@ REFUSED: list[tuple[str, Mapping[str, Any], str]] = [
 
 
 @every(("kind", "fields", "message"), REFUSED, ids=lambda v: str(v)[:40])
-def test_refused(kind: str, fields: Mapping[str, Any], message: str) -> None:
+def test_an_invalid_or_unsupported_field_is_refused(
+    kind: str, fields: Mapping[str, Any], message: str
+) -> None:
     problems = _problems(kubeadm_document(kind, **fields))
     assert any(message in problem for problem in problems), problems
     assert all(problem.startswith("<stdin>:") for problem in problems)
@@ -95,7 +97,7 @@ NOTED: list[tuple[str, Mapping[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("kind", "fields", "field"), NOTED, ids=lambda v: str(v)[:40])
-def test_warned_of(kind: str, fields: Mapping[str, Any], field: str) -> None:
+def test_a_field_without_effect_gives_a_warning(kind: str, fields: Mapping[str, Any], field: str) -> None:
     (warning,) = load(kubeadm_document(kind, **fields)).warnings
     assert f": {field} has no effect: " in warning
     assert "ff" * 32 not in warning
@@ -103,7 +105,7 @@ def test_warned_of(kind: str, fields: Mapping[str, Any], field: str) -> None:
 
 @every("path", sorted(EXAMPLES.glob("*.yaml")), ids=lambda p: p.stem)
 def test_kubeadms_own_examples_are_understood(path: pathlib.Path) -> None:
-    """Each is accepted, or refused for what kubeboot does not do; no field of kubeadm's is unknown."""
+    """Each example is accepted, or refused for an unsupported feature. No kubeadm field is unknown."""
     try:
         loader.load(Sources(files=[str(path)]), PRINT)
     except ConfigProblems as error:
@@ -120,7 +122,7 @@ HONEST_REFUSALS = (
 )
 
 
-def test_there_are_ten_examples() -> None:
+def test_there_are_at_least_ten_examples() -> None:
     assert len(list(EXAMPLES.glob("*.yaml"))) >= 10
 
 
@@ -137,7 +139,9 @@ FIELDS = [
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner, max_size=3),
     max_leaves=6,
 ))  # fmt: skip
-def test_any_value_in_any_field_is_taken_warned_of_or_refused(where: tuple[str, str], value: Any) -> None:
+def test_any_value_in_any_field_is_accepted_or_refused_without_a_crash(
+    where: tuple[str, str], value: Any
+) -> None:
     kind, field = where
     data: Any = value
     for part in reversed(field.split(".")):

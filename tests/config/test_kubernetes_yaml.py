@@ -18,7 +18,7 @@ PIECES = (
 
 
 def plain_scalars(seed: int, count: int) -> list[str]:
-    """Texts that can stand without quotes, and are or resemble other types."""
+    """Return strings that are valid unquoted YAML scalars and that are, or resemble, other types."""
     draw = random.Random(seed)  # noqa: S311
     texts = ("".join(draw.choices(PIECES, k=draw.randint(1, 4))) for _ in range(count))
     return [text for text in dict.fromkeys(texts) if text != "-" and not text.endswith((":", ".Inf"))]
@@ -35,11 +35,11 @@ def plain_scalars(seed: int, count: int) -> list[str]:
         ("\ufeffa: 1\r\na: 2\r\n", {"a": 2}),
     ],
 )
-def test_values(text: str, value: Any) -> None:
+def test_values_are_parsed_as_kubernetes_parses_them(text: str, value: Any) -> None:
     assert repr(list(load_all(text))) == repr([value])
 
 
-def test_what_is_written_means_the_same_to_every_reader() -> None:
+def test_dumped_yaml_means_the_same_to_every_parser() -> None:
     texts = plain_scalars(1, 2000)
     document = {
         "values": next(load_all("".join(f"- {text}\n" for text in texts))),
@@ -67,6 +67,6 @@ ALIASES = "- &a0 text\n" + "".join(f"- &a{n + 1} [*a{n}, *a{n}]\n" for n in rang
         ("~: 1", "a key is null"),
     ],
 )
-def test_errors(text: str, words: str) -> None:
+def test_invalid_or_excessive_yaml_is_refused(text: str, words: str) -> None:
     with pytest.raises(ValueError, match=words):
         list(load_all(text))

@@ -1,4 +1,4 @@
-"""Files, directories, flags and defaults as one configuration: the last word wins and is named."""
+"""Files, directories, flags and defaults are merged: the last value wins, and its origin is recorded."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_the_defaults_break_no_rule() -> None:
     assert all_rules.check(ClusterSpec()) == []
 
 
-def test_arguments_that_say_what_is_so_anyway_or_more_are_taken() -> None:
+def test_extra_args_that_repeat_or_extend_the_required_values_are_accepted() -> None:
     same = {
         "apiServer": {
             "anonymous-auth": "true",
@@ -52,7 +52,7 @@ def test_arguments_that_say_what_is_so_anyway_or_more_are_taken() -> None:
     assert all_rules.check(load("\n".join((HEAD, *lines))).spec) == []
 
 
-def test_a_file_that_says_everything() -> None:
+def test_a_comprehensive_file_is_loaded_and_survives_a_round_trip() -> None:
     text = f"""{HEAD}
 clusterName: prod
 kubernetesVersion: "1.37"
@@ -91,7 +91,7 @@ def test_json_is_read_too(tmp_path: pathlib.Path) -> None:
     assert loader.load(Sources(files=[str(path)])).spec.cluster_name == "j"
 
 
-def test_a_directory_is_its_files_in_order(tmp_path: pathlib.Path) -> None:
+def test_the_files_of_a_directory_are_loaded_in_name_order(tmp_path: pathlib.Path) -> None:
     for name, cluster in (("20-b.yaml", "b"), ("10-a.yml", "a"), (".hidden.yaml", "h"), ("c.txt", "t")):
         (tmp_path / name).write_text(f"{HEAD}clusterName: {cluster}\n")
     found = loader.load(Sources(files=[str(tmp_path)]))
@@ -99,14 +99,14 @@ def test_a_directory_is_its_files_in_order(tmp_path: pathlib.Path) -> None:
     assert [pathlib.Path(s).name for s in found.sources] == ["10-a.yml", "20-b.yaml"]
 
 
-def test_documents_of_one_file_are_laid_over_each_other() -> None:
+def test_the_documents_of_one_file_are_merged() -> None:
     text = f"{HEAD}networking: {{podSubnet: 10.1.0.0/16}}\n---\n{HEAD}networking: {{dnsDomain: a.local}}\n"
     spec = load(text).spec
     assert (spec.networking.pod_subnet, spec.networking.dns_domain) == ("10.1.0.0/16", "a.local")
 
 
-def test_each_of_many_documents_takes_the_same_time() -> None:
-    """Function calls are counted: a document must not look at what all those before it have said."""
+def test_loading_takes_linear_time_in_the_number_of_documents() -> None:
+    """Count function calls: merging a document must not revisit the settings of all earlier documents."""
     calls = 0
 
     def count(frame: FrameType, event: str, argument: object) -> None:
@@ -122,7 +122,7 @@ def test_each_of_many_documents_takes_the_same_time() -> None:
     assert len(spec.node.labels) == 200 and calls < 200 * 50
 
 
-def test_problems_are_of_the_file_and_line_that_won(tmp_path: pathlib.Path) -> None:
+def test_a_problem_names_the_file_and_line_of_the_effective_value(tmp_path: pathlib.Path) -> None:
     first, second = tmp_path / "1.yaml", tmp_path / "2.yaml"
     first.write_text(f"{HEAD}clusterName: A\nnetworking: {{dnsDomain: B}}\n")
     second.write_text(f"{HEAD}\n\nclusterName: C\n")
@@ -132,20 +132,20 @@ def test_problems_are_of_the_file_and_line_that_won(tmp_path: pathlib.Path) -> N
 
 
 @pytest.mark.parametrize("server", ["10.0.0.53:", "10.0.0.53:²", f"10.0.0.53:{'9' * 5000}"], ids=range(3))
-def test_a_name_server_with_a_port_that_is_none_is_refused(server: str) -> None:
+def test_a_name_server_with_an_invalid_port_is_refused(server: str) -> None:
     with pytest.raises(ConfigProblems) as caught:
         load(f"{HEAD}dns: {{upstream: ['{server}']}}\n")
     assert "is not a name server's address" in str(caught.value.problems[0])
 
 
-def test_the_default_file_may_be_absent_and_counts_when_it_is_there(tmp_path: pathlib.Path) -> None:
+def test_the_default_file_is_optional_and_is_loaded_if_it_exists(tmp_path: pathlib.Path) -> None:
     default = tmp_path / "cluster.yaml"
     assert loader.load(Sources(default=default)).spec == ClusterSpec()
     default.write_text(f"{HEAD}clusterName: d\n")
     assert loader.load(Sources(default=default)).sources == (str(default),)
 
 
-def test_flags_alone_are_a_matter_of_usage_and_files_of_configuration() -> None:
+def test_problems_only_in_flags_are_usage_errors_and_others_are_configuration_errors() -> None:
     flag = Setting(("clusterName",), "A_B", Origin("--x", field="--x", command_line=True))
     with pytest.raises(ConfigProblems) as caught:
         loader.load(Sources(flags=[flag]))
@@ -183,7 +183,7 @@ TREES = st.recursive(
 
 
 @given(TREES, TREES)
-def test_the_upper_layer_wins_and_laying_it_over_again_changes_nothing(
+def test_merging_is_idempotent_and_an_empty_layer_changes_nothing(
     a: dict[str, Any], b: dict[str, Any]
 ) -> None:
     lower, upper = _layer(a, "a"), _layer(b, "b")
@@ -194,9 +194,7 @@ def test_the_upper_layer_wins_and_laying_it_over_again_changes_nothing(
 
 
 @given(TREES, TREES)
-def test_every_value_that_is_left_has_the_origin_that_it_came_from(
-    a: dict[str, Any], b: dict[str, Any]
-) -> None:
+def test_every_merged_value_has_the_origin_of_its_layer(a: dict[str, Any], b: dict[str, Any]) -> None:
     merged = layers.merge(_layer(a, "a"), _layer(b, "b"))
 
     def look(value: Any, at: tuple[str | int, ...]) -> None:

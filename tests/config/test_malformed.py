@@ -1,4 +1,4 @@
-"""Malformed configurations: no traceback, every problem at once, where it is and what to write instead."""
+"""Malformed configurations cause no traceback. All problems are reported at once, with location and fix."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_a_malformed_configuration_is_refused(text: bytes) -> None:
     )
 
 
-def test_what_is_said_of_each() -> None:
+def test_the_messages_for_all_cases_match_the_golden_file() -> None:
     said = []
     for n, text in enumerate(CASES):
         shown = text.removeprefix(HEAD.encode()).decode("utf-8", "backslashreplace")[:160]
@@ -41,8 +41,8 @@ def test_what_is_said_of_each() -> None:
     golden("cli-malformed.txt", "\n\n".join(said) + "\n")
 
 
-def test_everything_wrong_in_a_long_file_is_said_in_one_go() -> None:
-    """One problem of each kind in one file: no kind keeps another from being found."""
+def test_all_problems_in_a_long_file_are_reported_at_once() -> None:
+    """The file has one problem of each kind, and no problem may hide another."""
     text = f"""{HEAD}
 clusterNmae: a
 clusterName: A_B

@@ -1,4 +1,4 @@
-"""`saveMemory` is for new clusters, and the user's own variables win."""
+"""`saveMemory` is a default only for new clusters, and the user's environment variables take precedence."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def variables(spec: ClusterSpec) -> tuple[tuple[str, str], ...]:
     ).variables
 
 
-def test_only_a_new_cluster_gets_it() -> None:
+def test_only_a_new_cluster_gets_save_memory_by_default() -> None:
     assert variables(new_cluster.with_defaults(ClusterSpec())) == (
         ("GODEBUG", "disablethp=1"),
         ("GOGC", "50"),
@@ -24,6 +24,6 @@ def test_only_a_new_cluster_gets_it() -> None:
     assert variables(existing) == () and "saveMemory" not in configmaps.cluster_document(existing, "a:1")
 
 
-def test_a_variable_of_the_user_replaces_kubeboots() -> None:
+def test_a_user_variable_overrides_the_one_that_kubeboot_sets() -> None:
     own = ApiServer(extra_envs=(Variable(name="GOGC", value="200"),))
     assert variables(ClusterSpec(save_memory=True, api_server=own))[1:] == (("GOGC", "200"),)

@@ -1,4 +1,4 @@
-"""Ranges, ports and name servers of a description: what the components can go by, and nothing else."""
+"""Subnets, ports and name servers in the configuration are accepted only if the components can use them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HEAD = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
 
 
 def problems(text: str) -> list[str]:
-    """The fields that are refused, each with the beginning of the reason."""
+    """Return each refused field with its error message."""
     try:
         load(HEAD + text)
     except ConfigProblems as refused:
@@ -49,7 +49,7 @@ def spec(text: str) -> config_spec.ClusterSpec:
         (masks("10.244.0.0/16", node_cidr_mask_size_ipv6="64"), "--node-cidr-mask-size-ipv6: "),
     ],
 )
-def test_ranges_that_the_controller_manager_refuses(text: str, first: str) -> None:
+def test_mask_sizes_that_the_controller_manager_refuses_are_refused(text: str, first: str) -> None:
     (problem,) = problems(text)
     assert first in problem
 
@@ -64,7 +64,7 @@ def test_ranges_that_the_controller_manager_refuses(text: str, first: str) -> No
         (masks("10.244.0.0/20", node_cidr_mask_size="0", node_cidr_mask_size_ipv4="25"), 25, 32),
     ],
 )
-def test_a_node_s_part_of_the_range_follows_its_flags(text: str, prefix: int, nodes: int) -> None:
+def test_the_node_cidr_size_follows_the_controller_manager_flags(text: str, prefix: int, nodes: int) -> None:
     found = spec(text)
     assert node_cidrs.node_prefix_length(found, 4) == prefix
     pods = ipaddress.ip_network(found.networking.pod_subnet)
@@ -91,7 +91,7 @@ def test_a_node_s_part_of_the_range_follows_its_flags(text: str, prefix: int, no
         ),
     ],
 )
-def test_ports_that_something_else_has(text: str, problem: str) -> None:
+def test_a_conflicting_or_invalid_port_is_refused(text: str, problem: str) -> None:
     (found,) = problems(text)
     assert found.startswith(problem)
 
@@ -106,7 +106,7 @@ def test_ports_that_something_else_has(text: str, problem: str) -> None:
         "controlPlaneEndpoint: a.b\nloadBalancer: {mode: external, port: 30443}",
     ],
 )
-def test_ports_of_one_s_own(text: str) -> None:
+def test_a_custom_port_without_a_conflict_is_accepted(text: str) -> None:
     assert problems(text) == []
 
 
@@ -122,12 +122,12 @@ def test_ports_of_one_s_own(text: str) -> None:
         "fe80::1",
     ],
 )
-def test_name_servers_that_are_none_for_a_pod(server: str) -> None:
+def test_a_name_server_that_pods_cannot_use_is_refused(server: str) -> None:
     (problem,) = problems(f"dns: {{upstream: ['{server}']}}")
     assert problem.startswith(f"dns.upstream.0: `{server}` ")
 
 
-def test_a_name_server_in_another_cluster_s_range_is_one() -> None:
+def test_a_name_server_outside_the_clusters_service_subnet_is_accepted() -> None:
     servers = "dns: {upstream: [10.96.0.10, '10.0.0.53:5353', 'fd00::1']}\n"
     text = f"{servers}networking: {{serviceSubnet: 10.97.0.0/16}}"
     assert problems(text) == []
@@ -144,12 +144,12 @@ def test_a_name_server_in_another_cluster_s_range_is_one() -> None:
         ("} a.b {", False),
     ],
 )
-def test_braces_count_as_coredns_counts_them(corefile: str, fits: bool) -> None:
+def test_corefile_braces_are_matched_as_coredns_matches_them(corefile: str, fits: bool) -> None:
     indented = "".join(f"    {line}\n" for line in corefile.splitlines())
     assert (problems(f"dns:\n  extraCorefile: |\n{indented}") == []) is fits
 
 
 @pytest.mark.parametrize("host", ["index.docker.io", "registry-1.docker.io"])
-def test_docker_hub_has_one_name(host: str) -> None:
+def test_aliases_of_docker_hub_are_refused_as_registry_hosts(host: str) -> None:
     (problem,) = problems(f"registries: [{{host: {host}, mirrors: ['https://a.b']}}]")
     assert problem.startswith(f"registries.0.host: `{host}` is Docker Hub")

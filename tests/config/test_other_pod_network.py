@@ -1,4 +1,4 @@
-"""Clusters whose pod network, or whose kube-proxy, is somebody else's: what a configuration may say of it."""
+"""The configuration of clusters whose pod network or kube-proxy is not installed by kubeboot."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ def test_only_flannel_has_a_pod_subnet_by_default() -> None:
     assert "`calico` is not one of `flannel` or `none`" in problem(HEAD + "networking: {podNetwork: calico}")
 
 
-def test_a_new_cluster_leaves_policies_to_the_other_network_unless_somebody_wants_them() -> None:
+def test_a_new_cluster_with_another_pod_network_enforces_policies_only_on_request() -> None:
     assert not new_cluster.with_defaults(load(OWN).spec).network_policies.enforced
     wanted = load(OWN + "networkPolicies: {enforced: true}").spec
     assert new_cluster.with_defaults(wanted).network_policies.enforced
     assert new_cluster.with_defaults(ClusterSpec()).network_policies.enforced
 
 
-def test_a_phase_of_kubeadm_that_is_skipped_at_first_is_recorded() -> None:
+def test_skipping_the_proxy_phase_on_a_new_cluster_is_recorded_in_the_configuration() -> None:
     document = kubeadm_document("ClusterConfiguration", proxy={"disabled": True})
     loaded = load(document)
     assert loaded.run.skip_phases == ("proxy",)
@@ -47,7 +47,7 @@ def test_a_phase_of_kubeadm_that_is_skipped_at_first_is_recorded() -> None:
     assert new_cluster.with_defaults(said, {"proxy"}).networking.kube_proxy
 
 
-def test_the_mode_of_kube_proxy_in_kubeadm_s_document_counts() -> None:
+def test_the_kube_proxy_mode_in_a_kubeadm_document_is_used() -> None:
     document = kubeadm_document("KubeProxyConfiguration", mode="iptables")
     loaded = load(f"{OWN}---\n{document}")
     assert (loaded.spec.kube_proxy, loaded.warnings) == ({"mode": "iptables"}, ())
@@ -68,9 +68,7 @@ def test_the_mode_of_kube_proxy_in_kubeadm_s_document_counts() -> None:
         ("nodePortAddresses: [localhost], iptables: {localhostNodePorts: false}", True),
     ],
 )
-def test_kube_proxy_may_not_set_what_node_ports_on_loopback_addresses_need(
-    settings: str, is_valid: bool
-) -> None:
+def test_kube_proxy_settings_that_need_route_localnet_are_refused(settings: str, is_valid: bool) -> None:
     text = f"{OWN}kubeProxy: {{mode: iptables, {settings}}}"
     if is_valid:
         load(text)
@@ -78,7 +76,7 @@ def test_kube_proxy_may_not_set_what_node_ports_on_loopback_addresses_need(
         assert "route_localnet" in problem(text)
 
 
-def test_both_are_fixed_once_the_cluster_exists() -> None:
+def test_pod_network_and_kube_proxy_cannot_be_changed_in_an_existing_cluster() -> None:
     existing = load(HEAD + "networking: {podNetwork: none, kubeProxy: false}").spec
     assert existing_cluster.apply_changes(existing, ClusterSpec()).networking == existing.networking
     for said in (Networking(pod_network="flannel"), Networking(kube_proxy=True)):
@@ -89,7 +87,7 @@ def test_both_are_fixed_once_the_cluster_exists() -> None:
         existing_cluster.apply_changes(existing, ClusterSpec(networking=Networking(pod_subnet="10.9.0.0/16")))
 
 
-def test_the_stored_document_is_the_earlier_one_unless_a_cluster_is_other() -> None:
+def test_pod_network_and_kube_proxy_are_stored_only_if_they_differ_from_the_defaults() -> None:
     stored = configmaps.cluster_document(ClusterSpec(), "k8s.example.org:8443")["networking"]
     assert set(stored) == {"podSubnet", "serviceSubnet", "dnsDomain"}
     other = load(HEAD + "networking: {podNetwork: none, kubeProxy: false}").spec
@@ -99,7 +97,7 @@ def test_the_stored_document_is_the_earlier_one_unless_a_cluster_is_other() -> N
     assert kubeadm == {"serviceSubnet": "10.96.0.0/12", "dnsDomain": "cluster.local"}
 
 
-def test_what_is_not_installed_needs_no_image() -> None:
+def test_components_that_are_not_installed_need_no_image() -> None:
     other = ClusterSpec(
         networking=Networking(pod_network="none", kube_proxy=False),
         network_policies=NetworkPolicies(enforced=False),

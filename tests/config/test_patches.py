@@ -1,4 +1,4 @@
-"""Patches: the three kinds, what each cannot do, the files that they come from."""
+"""Patches: the three types, the errors of each, and the files that they are read from."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ STRATEGIC: list[tuple[str, str, object]] = [
 
 
 @pytest.mark.parametrize(("text", "path", "wanted"), STRATEGIC, ids=lambda v: str(v)[:50])
-def test_strategic(text: str, path: str, wanted: object) -> None:
+def test_strategic_merge_patch(text: str, path: str, wanted: object) -> None:
     found: Any = patched(text)
     for part in path.split("."):
         found = found.get(part)
@@ -132,7 +132,9 @@ REFUSED = [
 
 
 @every(("kind", "text", "message"), REFUSED, ids=lambda v: str(v)[:40])
-def test_what_cannot_be_done_is_said(kind: str, text: str, message: str) -> None:
+def test_a_patch_that_cannot_be_applied_is_refused_with_the_reason(
+    kind: str, text: str, message: str
+) -> None:
     with pytest.raises(errors.ConfigInvalid) as caught:
         patched(text, kind)
     assert message in caught.value.message
@@ -140,7 +142,7 @@ def test_what_cannot_be_done_is_said(kind: str, text: str, message: str) -> None
     assert caught.value.reason == "KB_PATCH"
 
 
-def test_ports_of_two_protocols_are_not_guessed_at() -> None:
+def test_an_ambiguous_port_with_two_protocols_is_refused() -> None:
     ports = [{"containerPort": 53, "protocol": "UDP"}, {"containerPort": 53, "protocol": "TCP"}]
     with pytest.raises(ValueError, match="2 items have `containerPort: 53`; use a patch of type json"):
         strategic.merge({"ports": ports}, {"ports": [{"containerPort": 53}]}, strategic.POD)
@@ -152,7 +154,7 @@ def test_lists_in_the_kubelets_settings_are_replaced() -> None:
     assert made["env"] == [{"name": "b"}] and made["allowedUnsafeSysctls"] == ["x"]
 
 
-def test_several_documents_are_several_patches() -> None:
+def test_each_yaml_document_is_a_separate_patch() -> None:
     made = patched("metadata: {labels: {a: c}}\n---\nmetadata: {labels: {d: e}}\n", "merge")
     assert made["metadata"]["labels"] == {"a": "c", "d": "e"}
 
@@ -190,7 +192,7 @@ RFC_7386 = [
     ([1, 2], {"a": "b", "c": None}, {"a": "b"}),
     ({}, {"a": {"bb": {"ccc": None}}}, {"a": {"bb": {}}}),
 ]
-"""The RFC's own table."""
+"""The examples from RFC 7386."""
 
 
 @pytest.mark.parametrize(("target", "changes", "wanted"), RFC_7386, ids=range(len(RFC_7386)))
@@ -209,7 +211,7 @@ json_values = st.recursive(
 
 
 @given(json_values, st.sampled_from(["strategic", "merge", "json"]))
-def test_any_patch_is_applied_or_refused_in_words(change: object, kind: str) -> None:
+def test_any_patch_is_applied_or_refused_with_a_patch_error(change: object, kind: str) -> None:
     try:
         user_patches.apply(
             POD, [patch(render.dump({"spec": change}) if kind != "json" else str([change]), kind)]
@@ -224,7 +226,7 @@ def files(tmp_path: pathlib.Path, **texts: str) -> ClusterSpec:
     return ClusterSpec.model_validate({"patches": {"directory": str(tmp_path)}})
 
 
-def test_a_directory_as_kubeadm_has_it(tmp_path: pathlib.Path) -> None:
+def test_a_patch_directory_in_kubeadms_layout_is_read(tmp_path: pathlib.Path) -> None:
     spec = files(
         tmp_path,
         etcd_yaml="a: b", etcd1__json_json="[]", README_md="x", corednsdeployment__merge_yaml="spec: {}",
@@ -248,12 +250,14 @@ def test_a_directory_as_kubeadm_has_it(tmp_path: pathlib.Path) -> None:
         ("etcd_yaml", "a: 2026-11-21", "etcd.yaml: is a date in YAML"),
     ],
 )
-def test_files_that_are_no_patches(tmp_path: pathlib.Path, name: str, text: str, message: str) -> None:
+def test_an_invalid_patch_file_is_reported(
+    tmp_path: pathlib.Path, name: str, text: str, message: str
+) -> None:
     _, problems, _ = included_files.read(files(tmp_path, **{name: text}))
     assert [str(p) for p in problems if message in str(p)], problems
 
 
-def test_a_directory_that_is_not_there() -> None:
+def test_a_missing_patch_directory_is_reported() -> None:
     spec = ClusterSpec.model_validate({"patches": {"directory": "/nonexistent"}})
     (problem,) = included_files.read(spec)[1]
     assert str(problem) == "patches.directory: /nonexistent cannot be read: no such file or directory"

@@ -1,4 +1,4 @@
-"""Problems in words, and what the description says of the fields."""
+"""The formatting of configuration problems, and the field names that the schema provides."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ from tests.malformed.curated import HEAD
         (("node", "taints", 3), "effect"),
     ],
 )
-def test_fields_of_a_path(path: tuple[str | int, ...], expected: str) -> None:
+def test_field_names_lists_the_fields_at_a_path(path: tuple[str | int, ...], expected: str) -> None:
     assert expected in field_names(path)
 
 
 @pytest.mark.parametrize(
     "path", [("node", "labels"), ("clusterName",), ("nonsense", "x"), ("apiServer", "extraArgs")]
 )
-def test_where_no_fields_are(path: tuple[str | int, ...]) -> None:
+def test_field_names_is_empty_for_a_path_without_fields(path: tuple[str | int, ...]) -> None:
     assert field_names(path) == []
 
 
-def test_problems_in_words() -> None:
+def test_a_problem_is_formatted_with_its_origin_path_and_fix() -> None:
     problem = Problem(("a", 0, "b"), "is wrong", "write c", Origin("f.yaml", 3))
     assert str(problem) == "f.yaml:3: a[0].b: is wrong (write c)"
     assert str(Problem(("a",), "is wrong", None, Origin("--a", field="--a"))) == "--a: is wrong"
@@ -60,8 +60,8 @@ def test_problems_in_words() -> None:
     ],
     ids=["fields", "feature gates", "flags"],
 )
-def test_of_many_problems_the_first_fifty_are_explained(lines: list[str]) -> None:
-    """To look for a similar name takes a millisecond, and nobody reads ten thousand lines."""
+def test_only_the_first_fifty_problems_are_explained(lines: list[str]) -> None:
+    """Searching for a similar name takes a millisecond, and ten thousand lines are too many to read."""
     look = mock.Mock(wraps=difflib.get_close_matches)
     with mock.patch.object(difflib, "get_close_matches", look), pytest.raises(ConfigProblems) as caught:
         load("\n".join([HEAD, *lines]))
@@ -94,11 +94,11 @@ def test_a_file_that_was_pasted_into_a_field_is_not_printed(line: str) -> None:
         ("zzz", None),
     ],
 )
-def test_meant(word: str, found: str | None) -> None:
+def test_did_you_mean_suggests_a_similar_name(word: str, found: str | None) -> None:
     assert did_you_mean(word, ["clusterName", "networking"]) == found
 
 
-def test_the_schema_takes_what_the_loader_takes() -> None:
+def test_the_json_schema_has_every_top_level_field_of_the_configuration() -> None:
     schema = config_schema.json_schema()
     assert schema["$schema"] == "https://json-schema.org/draft/2020-12/schema"
     assert set(config_schema.to_full_document(ClusterSpec())) <= set(schema["properties"])

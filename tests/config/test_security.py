@@ -1,4 +1,4 @@
-"""The security profiles: what they set, and that everything a user says wins."""
+"""The security profiles: their settings, and the precedence of the user's settings over them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def api_flags(found: ClusterSpec) -> dict[str, str]:
     return {argument.name: argument.value for argument in arguments}
 
 
-def test_a_new_cluster_gets_the_defaults_that_nobody_set_otherwise() -> None:
+def test_a_new_cluster_gets_the_security_defaults_unless_they_are_overridden() -> None:
     made = new_cluster.with_defaults(ClusterSpec())
     assert (made.profile, made.api_server.encrypt_secrets) == ("default", True)
     assert made.api_server.verify_kubelets
@@ -47,11 +47,13 @@ def test_a_new_cluster_gets_the_defaults_that_nobody_set_otherwise() -> None:
         {"node": {"kubeletExtraArgs": [{"name": "cloud-provider", "value": "external"}]}},
     ],
 )
-def test_kubelets_that_sign_for_themselves_are_not_verified(own: dict[str, Any]) -> None:
+def test_kubelets_without_cluster_signed_serving_certificates_are_not_verified_by_default(
+    own: dict[str, Any],
+) -> None:
     assert new_cluster.with_defaults(spec("default", **own)).api_server.verify_kubelets is None
 
 
-def test_whoever_brings_an_encryption_configuration_gets_no_second_one() -> None:
+def test_a_users_encryption_configuration_disables_the_default_one() -> None:
     made = new_cluster.with_defaults(with_flag("encryption-provider-config", "/etc/kubernetes/pki/own.yaml"))
     assert not made.api_server.encrypt_secrets
     assert all_rules.check(made) == []
@@ -59,8 +61,8 @@ def test_whoever_brings_an_encryption_configuration_gets_no_second_one() -> None
 
 @pytest.mark.parametrize("minor", RELEASES)
 @pytest.mark.parametrize("profile", PROFILES)
-def test_every_version_knows_the_flags_and_fields(profile: str, minor: int) -> None:
-    """The rules for what users write hold for the profiles' own settings too."""
+def test_every_version_supports_the_flags_and_fields_of_the_profiles(profile: str, minor: int) -> None:
+    """The validation rules for user settings also apply to the settings of the profiles."""
     found = spec(profile)
     written = spec(
         "kubeadm",
@@ -80,31 +82,31 @@ def test_every_version_knows_the_flags_and_fields(profile: str, minor: int) -> N
 
 
 @pytest.mark.parametrize("name", ["profiling", "tls-cipher-suites", "audit-log-maxage"])
-def test_a_users_flag_stands_alone(name: str) -> None:
+def test_a_users_flag_replaces_the_profiles_flag(name: str) -> None:
     assert api_flags(with_flag(name, "7"))[name] == "7"
 
 
 @pytest.mark.parametrize("name", ["audit-policy-file", "audit-log-path"])
-def test_a_users_own_audit_is_left_alone(name: str) -> None:
+def test_a_users_audit_flag_disables_the_profiles_audit_settings(name: str) -> None:
     found = with_flag(name)
     assert [flag for flag in api_flags(found) if flag.startswith("audit-")] == [name]
     assert derived.audit_directory(found) is None
 
 
 @pytest.mark.parametrize("path", ["audit.log", "/audit.log"])
-def test_the_log_of_the_profiles_policy_needs_a_place_too(path: str) -> None:
+def test_the_audit_log_path_is_also_validated_with_the_profiles_policy(path: str) -> None:
     [problem] = all_rules.check(ClusterSpec.model_validate({"audit": {"log": {"path": path}}}))
     assert problem.path == ("audit", "log", "path")
 
 
 @pytest.mark.parametrize("name", ["authentication-config", "anonymous-auth", "oidc-issuer-url"])
-def test_the_api_server_gets_no_second_way_of_authentication(name: str) -> None:
+def test_a_users_authentication_flag_disables_the_profiles_authentication_config(name: str) -> None:
     found = with_flag(name)
     assert security.authentication_config(found) == {}
     assert set(api_flags(found)) & {"authentication-config", name} == {name}
 
 
-def test_a_users_policy_replaces_the_profiles_and_its_plugins_are_added_to() -> None:
+def test_a_users_audit_policy_replaces_the_profiles_and_admission_plugins_are_merged() -> None:
     own = {"name": "ImagePolicyWebhook", "configuration": {"imagePolicy": {}}}
     config = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration", "plugins": [own]}
     found = spec("hardened", audit={"policy": POLICY}, admission={"config": config})
@@ -120,15 +122,17 @@ def test_a_users_policy_replaces_the_profiles_and_its_plugins_are_added_to() -> 
 @pytest.mark.parametrize(
     ("profile", "levels"), [("default", ("privileged", "baseline")), ("hardened", ("baseline", "restricted"))]
 )
-def test_only_the_hardened_profile_enforces_a_level(profile: str, levels: tuple[str, str]) -> None:
+def test_only_the_hardened_profile_enforces_a_pod_security_level(
+    profile: str, levels: tuple[str, str]
+) -> None:
     [pod_security, *_] = security.admission_config(spec(profile))["plugins"]
     defaults = pod_security["configuration"]["defaults"]
     assert (defaults["enforce"], defaults["warn"]) == levels
     assert defaults["audit"] == defaults["warn"]
 
 
-def test_nobody_elses_kubelet_demands_sysctls_that_nobody_sets() -> None:
-    """Machines that kubeadm joined use the shared configuration too."""
+def test_protect_kernel_defaults_is_set_per_node_and_not_in_the_shared_configuration() -> None:
+    """Machines that kubeadm joined also use the shared configuration, and may lack the sysctls."""
     shared = config.kubelet_config(spec("hardened"))
     node = NodeSettings("w-1", "192.0.2.21", "worker", protects_kernel_defaults=True)
     assert "protectKernelDefaults" not in shared

@@ -1,4 +1,4 @@
-"""Settings of etcd's snapshots by schedule that make no sense are refused, each with its field."""
+"""Invalid settings for scheduled etcd snapshots are refused, and each error names its field."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ S3 = "s3: {endpoint: 'https://s3.example.org:9000', bucket: backup"
         (S3 + ", caFile: ca.crt}", "s3.caFile", "not an absolute path"),
     ],
 )
-def test_it_is_refused(given: str, field: str, says: str) -> None:
+def test_an_invalid_snapshot_setting_is_refused(given: str, field: str, says: str) -> None:
     with pytest.raises(ConfigProblems) as raised:
         load(f"{HEAD}{{{given}}}}}\n")
     (problem,) = raised.value.problems
@@ -48,11 +48,11 @@ def test_it_is_refused(given: str, field: str, says: str) -> None:
         S3 + ", folder: clusters/prod, region: eu-1, caFile: /etc/ssl/minio.crt}",
     ],
 )
-def test_it_is_accepted(given: str) -> None:
+def test_valid_snapshot_settings_are_accepted(given: str) -> None:
     load(f"{HEAD}{{{given}}}}}\n")
 
 
-def test_they_have_no_effect_on_an_external_etcd() -> None:
+def test_snapshot_settings_are_refused_with_an_external_etcd() -> None:
     external = "external: {endpoints: ['https://10.0.0.6:2379']}"
     with pytest.raises(ConfigProblems) as raised:
         load(f"{HEAD}{{keep: 7}}, {external}}}\n")

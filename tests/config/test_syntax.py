@@ -1,4 +1,4 @@
-"""Names, endpoints, ranges and phases: whatever the text, it is taken apart or refused with a fix."""
+"""Names, endpoints, CIDRs and phases: any text is either parsed or refused with a suggested fix."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_endpoints(text: str, found: tuple[str, int]) -> None:
 
 
 @given(st.text(max_size=40))
-def test_an_endpoint_is_taken_apart_or_refused(text: str) -> None:
+def test_any_endpoint_is_parsed_or_refused(text: str) -> None:
     try:
         host, port = syntax.split_endpoint(text)
     except ValueError as wrong:
@@ -38,7 +38,7 @@ def test_an_endpoint_is_taken_apart_or_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("port", ["0", "65536", "²", "9" * 5000, "+1", " 1", "", "1\n"])
-def test_what_is_no_port(port: str) -> None:
+def test_an_invalid_port_is_refused(port: str) -> None:
     assert not syntax.is_port(port)
     with pytest.raises(ValueError):
         syntax.split_endpoint(f"10.0.0.1:{port}")
@@ -46,7 +46,7 @@ def test_what_is_no_port(port: str) -> None:
 
 
 @given(st.text(max_size=30))
-def test_no_text_breaks_a_name_rule(text: str) -> None:
+def test_no_text_makes_a_syntax_check_raise_an_exception(text: str) -> None:
     rules_ = (
         syntax.check_label, syntax.check_subdomain, syntax.check_label_key, syntax.check_label_value,
         syntax.check_variable_name, syntax.check_host, syntax.check_san, syntax.check_absolute_path,
@@ -57,7 +57,7 @@ def test_no_text_breaks_a_name_rule(text: str) -> None:
 
 
 @given(st.ip_addresses(v=4), st.integers(0, 32))
-def test_a_range_is_taken_when_it_is_canonical_and_its_fix_always_is(address: Any, prefix: int) -> None:
+def test_a_cidr_is_accepted_or_has_a_suggested_fix_that_is_valid(address: Any, prefix: int) -> None:
     _, wrong, fix = syntax.parse_cidr(f"{address}/{prefix}")
     if wrong is not None:
         assert fix is not None
@@ -85,8 +85,8 @@ def test_unknown_phases_are_all_named() -> None:
     assert len(wrong) == 2
 
 
-def test_the_groups_are_those_of_the_steps() -> None:
-    """Every group can be skipped by name; `kubeadm init`'s phases each have an answer."""
+def test_every_kubeadm_init_phase_is_recognized() -> None:
+    """Every top-level phase of `kubeadm init` can be skipped by name."""
     known = (
         "preflight", "certs", "kubeconfig", "etcd", "control-plane", "kubelet-start", "wait-control-plane",
         "upload-config", "upload-certs", "mark-control-plane", "bootstrap-token", "kubelet-finalize",

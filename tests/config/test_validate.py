@@ -1,4 +1,4 @@
-"""Whatever is generated as a configuration: a valid one, or problems that say where."""
+"""Any generated configuration is either valid or refused with problems that name their location."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ YAML_VALUES = st.recursive(
 
 
 def _paths(at: tuple[str, ...] = ()) -> list[str]:
-    """Every field of the description, and those of the programs in it."""
+    """Return the path of every field of the cluster configuration, including the component sections."""
     found = []
     for name in field_names(at):
         found += [".".join((*at, name)), *_paths((*at, name))]
@@ -41,7 +41,7 @@ PATHS = st.sampled_from(
 
 
 def _refused_or_valid(text: str | bytes) -> None:
-    """The loader ends in a spec or in problems, each of which names where it is."""
+    """Assert that the loader returns a valid spec, or reports problems that each have an origin."""
     try:
         found = load(text)
     except ConfigProblems as error:
@@ -53,7 +53,7 @@ def _refused_or_valid(text: str | bytes) -> None:
 
 
 @given(st.lists(st.tuples(PATHS, YAML_VALUES), max_size=3))
-def test_any_values_in_any_fields(values: list[tuple[str, Any]]) -> None:
+def test_any_values_in_any_fields_are_valid_or_refused(values: list[tuple[str, Any]]) -> None:
     data: dict[str, Any] = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster"}
     for path, value in values:
         inner = data
@@ -67,13 +67,13 @@ def test_any_values_in_any_fields(values: list[tuple[str, Any]]) -> None:
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes(data: bytes) -> None:
+def test_any_bytes_are_valid_or_refused(data: bytes) -> None:
     _refused_or_valid(data)
     _refused_or_valid(HEAD.encode() + data)
 
 
 @given(st.text("abc:-[]{}&*!|>'\"%@`#?,\n\t 01~=<", max_size=60))
-def test_any_punctuation(text: str) -> None:
+def test_any_punctuation_is_valid_or_refused(text: str) -> None:
     _refused_or_valid(text)
     _refused_or_valid(HEAD + text)
 
@@ -89,7 +89,7 @@ LONG = HEAD + "\n".join(
 
 
 @given(st.integers(0, len(LONG)), st.integers(0, 6), st.text("ab:-[]{}&*'\"\n 0~", max_size=4))
-def test_a_valid_file_that_was_damaged(at: int, gone: int, instead: str) -> None:
+def test_a_damaged_file_is_valid_or_refused(at: int, gone: int, instead: str) -> None:
     _refused_or_valid(LONG[:at] + instead + LONG[at + gone :])
 
 

@@ -1,4 +1,4 @@
-"""Versions and durations: which texts are one, and which versions of Kubernetes go together."""
+"""Parsing of versions and durations, and the Kubernetes version skew rules."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_canonical_versions(text: str, version: str) -> None:
     assert versions.normalize(text) == version
 
 
-def test_every_supported_minor_has_a_newest_patch_of_its_own() -> None:
+def test_the_newest_patch_of_every_supported_minor_version_belongs_to_that_minor() -> None:
     for minor, release in versions.RELEASES.items():
         found = versions.parse(release.version)
         assert found is not None
@@ -97,12 +97,12 @@ def test_durations(text: str, seconds: float) -> None:
 @pytest.mark.parametrize(
     "text", ["", "1", "h", "1 h", "-1h", "1h-", "1y", "\u0661h", "1e3s", "99999999999h", "1h\n"]
 )
-def test_what_is_no_duration(text: str) -> None:
+def test_an_invalid_duration_is_refused(text: str) -> None:
     assert syntax.parse_duration(text) is None
 
 
 @given(st.integers(0, 10**8))
-def test_durations_in_words_are_durations(seconds: int) -> None:
+def test_a_formatted_duration_can_be_parsed_again(seconds: int) -> None:
     import datetime
 
     length = datetime.timedelta(seconds=seconds)

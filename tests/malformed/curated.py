@@ -1,4 +1,4 @@
-"""Configurations that are wrong, a line or a few each: fields after HEAD, and whole documents."""
+"""Short invalid configurations: fields to append to HEAD, and complete documents."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ KUBEADM = (
     ("JoinConfiguration", "controlPlane: {localAPIEndpoint: []}"),
     ("JoinConfiguration", "caCertPath: ca.crt"),
 )
-"""kubeadm's own documents (v1beta4) with something that is wrong there too, or that has no meaning here."""
+"""kubeadm v1beta4 documents with a field that is also invalid for kubeadm, or that kubeboot cannot use."""
 
 BYTES = (
     b"\xff\xfe\xfd",

@@ -1,4 +1,4 @@
-"""Files that nobody would give a program on purpose, by name: what a curated case calls `@name`."""
+"""Malformed and unusual input files. The cases in files.txt refer to them by name."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def _etcd(kind: str = "EtcdAccess", **changes: object) -> bytes:
 
 
 def _bbolt() -> bytes:
-    """A first page with a right sum whose tree leads to itself."""
+    """Return a bbolt database with a valid meta page checksum and a branch page that points to itself."""
     meta = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, 4096, 0, 1, 0, 0, 2, 1)
     total = 0xCBF29CE484222325
     for byte in meta:
@@ -85,7 +85,7 @@ def _bomb(inner: str, outer: str) -> bytes:
 
 
 CONTENTS: Mapping[str, bytes] = {
-    # no text, or not the text that is meant
+    # binary data, or text of the wrong kind
     "empty": b"",
     "blank": b"\n \n",
     "nul": b"\0",
@@ -227,7 +227,7 @@ CONTENTS: Mapping[str, bytes] = {
     "kc-sni-bad": _cluster(**{"tls-server-name": "a b\0"}),
     "kc-sni-list": _cluster(**{"tls-server-name": ["a"]}),
     "kc-sni-unicode": _cluster(**{"tls-server-name": "é" * 80}),
-    # files of etcd's machines
+    # etcd access and invitation files
     "etcd-kind": _etcd("EtcdThing"),
     "etcd-other-kind": _etcd("EtcdInvitation"),
     "etcd-no-key": _etcd(key=None),
@@ -245,7 +245,7 @@ CONTENTS: Mapping[str, bytes] = {
     "inv-cluster-field": _etcd("EtcdInvitation", cluster={"future": 1}),
     "inv-cluster-wrong": _etcd("EtcdInvitation", cluster={"etcd": {"dataDir": 1}}),
     "inv-access": _etcd("EtcdAccess"),
-    # etcd's snapshots
+    # etcd snapshots
     "snapshot-sum-only": _sealed(bytes(8192)),
     "snapshot-loop": _sealed(_bbolt()),
     "snapshot-flipped": _sealed(_bbolt())[:-1] + b"\0",
@@ -319,7 +319,7 @@ NAMES: Mapping[str, bytes] = {
 
 
 def make(directory: Path) -> Mapping[str, bytes]:
-    """All of them in this directory: the path of each by its name, in bytes, because some are no text."""
+    """Create all files in `directory` and return their paths by name, as bytes because some are not text."""
     for name, data in CONTENTS.items():
         (directory / name).write_bytes(data)
     for name, act in ODD.items():

@@ -1,4 +1,4 @@
-"""Inventories that are wrong: what Ansible makes of them (LISTED), and files that it reads itself (FILES)."""
+"""Invalid inventories: output of ansible-inventory (LISTED), and files for Ansible to read (FILES)."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ GOOD: Mapping[str, Any] = {"_meta": {"hostvars": HOSTS}, **GROUPS}
 
 
 def worker(**given: Any) -> dict[str, Any]:
-    """The good one, with these variables of its worker."""
+    """Return the valid inventory with these variables set on its worker."""
     return {"_meta": {"hostvars": {**HOSTS, "worker-1": {**HOSTS["worker-1"], **given}}}, **GROUPS}
 
 
 def groups(**given: Any) -> dict[str, Any]:
-    """The good one, with these groups."""
+    """Return the valid inventory with these groups added or replaced."""
     return {**GOOD, **given}
 
 
@@ -135,9 +135,12 @@ FILES: Mapping[str, Mapping[str, str]] = {
     },
     "script-interpreter": {"hosts.sh": "#!/nonexistent/python\n"},
 }
-"""The first file's name tells its format; `.sh` is executable. With more files the directory is given."""
+"""The name of the first file determines the format, and `.sh` files are executable.
+
+If a case has several files, their directory is passed as the inventory.
+"""
 REALLY_READ = ("ini-section", "yaml-hosts", "vars-cluster", "script-cut")
-"""Those that every run reads with Ansible itself, which takes a second for each."""
+"""The cases that every test run reads with the real Ansible, which takes a second for each."""
 
 _VALUES: tuple[Any, ...] = (
     None, True, 0, -1, 2.5, 10**30, "", " ", "a b", "\n", "\0", "{{ a }}", "{{", "$(x)", "-o", "::1",
@@ -147,7 +150,7 @@ _VALUES: tuple[Any, ...] = (
 
 
 def spoilt(draw: random.Random, tree: Any) -> Any:
-    """A copy of a listing in which one value, somewhere, is another, gone, or under another name."""
+    """Return a copy of the inventory listing with one random value replaced, removed or renamed."""
     if not isinstance(tree, dict | list) or not tree or draw.random() < 0.15:
         return draw.choice(_VALUES)
     if isinstance(tree, list):

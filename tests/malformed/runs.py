@@ -1,4 +1,4 @@
-"""Runs command lines as they are, where nothing can be reached and nothing may be changed."""
+"""Run real command lines in an environment where nothing is reachable and nothing may be changed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ REACHING = (
     "init", "join", "reset", "preflight", "doctor", "support", "status", "up", "plan", "down", "exec",
     "etcd member", "etcd recover", "etcd status", "etcd export", "etcd remove",
 )  # fmt: skip
-"""Actions that ask this machine before anything else: they end where a machine is not there."""
+"""Actions that begin by examining a machine. They are replaced by a fake that raises Unreachable."""
 HOW: Mapping[str, str] = {
     "validate": "config validate @",
     "migrate": "config migrate @",
@@ -42,7 +42,7 @@ HOW: Mapping[str, str] = {
     "admission": "config print --effective --config -",
     "patches": "config print --effective --config -",
 }
-"""The command that is given a file, `@`; the last three by a description that names it."""
+"""The command for each kind of file. `@` is the file; the last three get it from a cluster file."""
 FIELDS: Mapping[str, str] = {
     "policy": "audit: {policyFile: %s}",
     "admission": "admission: {configFile: %s}",
@@ -51,7 +51,7 @@ FIELDS: Mapping[str, str] = {
 
 
 def _gone(options: object = None, *_: object, **__: object) -> NoReturn:
-    """There is no cluster, whose word would count more than a default, and no machine."""
+    """Fail as if there were no reachable machine, and no cluster whose settings override the defaults."""
     existing_cluster.require_no_default_conflicts(getattr(options, "default_conflicts", ()))
     raise errors.Unreachable("nobody there")
 
@@ -61,11 +61,11 @@ def _refused(*_: object, **__: object) -> NoReturn:
 
 
 class Changed(AssertionError):
-    """A command changed something, started something or talked to somebody."""
+    """A command changed a file, started a process or opened a connection."""
 
 
 def given(how: str, name: bytes) -> Ran:
-    """Give a command a file."""
+    """Run the command HOW[how] with the file `name`."""
     path = os.fsdecode(name)
     words = [path if word == "@" else word for word in HOW[how].split()]
     text = zoo.HEAD + (FIELDS[how] % f'"{path}"').encode(errors="surrogateescape") if how in FIELDS else b""
@@ -73,7 +73,7 @@ def given(how: str, name: bytes) -> Ran:
 
 
 def untouched(words: Sequence[str], stdin: bytes = b"", env: Mapping[str, str] | None = None) -> Ran:
-    """Run a command line; Changed if it did more than look."""
+    """Run a command line, and raise Changed if it has any side effect."""
     ours = Path(tempfile.gettempdir()) / "tmp"  # the log's directory
     with contextlib.ExitStack() as stack:
         for name in REACHING:
@@ -88,25 +88,25 @@ def untouched(words: Sequence[str], stdin: bytes = b"", env: Mapping[str, str] |
 
 
 def reason(ran: Ran) -> str:
-    """The reason id that was told; `-` where there is none."""
+    """Return the reason ID that the command printed, or `-` if it printed none."""
     found = re.findall(r"reason (KB_\w+)", ran.err)
     return found[-1] if found else "-"
 
 
 def is_traceback(ran: Ran) -> bool:
-    """Whether a person saw one, or was told of a bug."""
+    """Return whether the command printed a traceback or reported a bug."""
     return "Traceback (most" in ran.err + ran.out or "KB_BUG" in ran.err
 
 
 @contextlib.contextmanager
 def files() -> Iterator[Mapping[str, bytes]]:
-    """The zoo, in a directory of its own."""
+    """Create the malformed files in a temporary directory, and yield their paths by name."""
     with tempfile.TemporaryDirectory(prefix="zoo-") as directory:
         yield zoo.make(Path(directory))
 
 
 def picture(*roots: str) -> dict[str, tuple[int, ...]]:
-    """Every file below some directories: mode, owner, size and times."""
+    """Return the mode, owner, size and timestamps of every file under `roots`."""
     found: dict[str, tuple[int, ...]] = {}
     for root in roots:
         for folder, folders, names in os.walk(root):

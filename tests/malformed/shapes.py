@@ -1,4 +1,4 @@
-"""Fields of a configuration that are not of the shape that they must have; a line or two each."""
+"""Configuration fields with the wrong structure or type, one or two lines each."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ SHAPES = (
 )
 
 READINGS = (
-    # what YAML 1.1 makes of innocent text
+    # ordinary-looking text that YAML 1.1 parses as another type
     "apiServer: {bindPort: 06443}",
     "loadBalancer: {port: 0644}",
     "loadBalancer: {port: 2:22}",
@@ -95,7 +95,7 @@ READINGS = (
     "? [a]\n: b",
     "? {a: b}\n: c",
     "'': a",
-    # tags, aliases, merge keys, doubles
+    # tags, aliases, merge keys, duplicate keys
     "clusterName: !vault secret",
     "clusterName: !!binary aGVsbG8=",
     "clusterName: !!int abc",
@@ -111,4 +111,4 @@ READINGS = (
     "node: &a [*a]",
     "apiServer: &c {bindPort: 7000}\nscheduler:\n  <<: *c",
 )
-"""Where YAML reads something else than what people wrote."""
+"""Cases that YAML parses differently from what the author meant."""

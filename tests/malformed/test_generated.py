@@ -1,7 +1,7 @@
-"""What nobody thought of: configurations, command lines, files and variables, mutated.
+"""Randomly mutated configurations, command lines, files and environment variables.
 
-No traceback, a documented exit code, nothing changed. A thousand in every run; a hundred thousand with
---chaos, the count printed. KUBEBOOT_SEED draws others.
+Each case must exit with a documented code, print no traceback and change nothing. Every run tries a thousand
+cases, and --chaos tries a hundred thousand and prints the count. Set KUBEBOOT_SEED to draw other cases.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 
 SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 DOCUMENTED = {0, 1, 2, 3, 4, 5, 6, 7, 130}
-"""Exit codes; those of a configuration are 0 and 4."""
+"""The documented exit codes. Validating a configuration exits with 0 or 4."""
 PIECES = (
     b"\0", b"\xff", b"\r", b"\t", b"\n---\n", b": ", b"- ", b"{", b"}", b"[", b"]", b"&a ", b"*a", b"<<: *a",
     b"!!binary ", b"!!python/object:os.system ", b"'", b'"', b"|\n", b"null", b"~", b"1e999", b"-1", b"0x10",
@@ -58,7 +58,7 @@ INVITED = etcd_access.EtcdInvitation(("https://192.0.2.11:2379",), CA.certificat
 
 
 def whole() -> dict[str, list[bytes]]:
-    """For each way of giving a file some that are right, or nearly so."""
+    """Return valid or almost valid file contents for each command that reads a file."""
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "bundle"
         bundle_writer.write(path, bundle_support.CONTENTS)
@@ -84,7 +84,7 @@ NEAR = {
 
 
 def mutated(draw: random.Random, data: bytes, most: int = 5000) -> bytes:
-    """One to four cuts, repetitions, foreign pieces or changed bytes."""
+    """Apply one to four mutations: a deletion, a repetition, an inserted fragment or random bytes."""
     for _ in range(draw.randint(1, 4)):
         at, to = sorted(draw.randint(0, len(data)) for _ in range(2))
         middle = draw.choice((b"", data[at:to] * 2, draw.choice(PIECES), draw.randbytes(draw.randint(1, 3))))
@@ -93,7 +93,7 @@ def mutated(draw: random.Random, data: bytes, most: int = 5000) -> bytes:
 
 
 def spoilt(draw: random.Random, word: str) -> str:
-    """A word of a command line, or of the environment."""
+    """Return a mutated command-line argument or environment value."""
     return mutated(draw, word.encode()).replace(b"\0", b"").decode("utf-8", "surrogateescape")
 
 
@@ -136,7 +136,7 @@ KINDS = {
     "variables": (variables, DOCUMENTED, 150, 10_000),
     "files": (files, {0, 1, 2, 4, 5}, 350, 25_000),
 }
-"""What makes them, with which exit codes, how many of them in every run and in a long one."""
+"""For each kind: the generator, the allowed exit codes, and the case counts without and with --chaos."""
 
 
 def tried(kind: str, count: int) -> None:
@@ -151,7 +151,7 @@ def tried(kind: str, count: int) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_no_mutation_is_a_traceback(kind: str) -> None:
+def test_no_mutation_causes_a_traceback(kind: str) -> None:
     tried(kind, KINDS[kind][2])
 
 
@@ -163,5 +163,5 @@ def test_a_hundred_thousand_mutations(kind: str, tally: Callable[[int, int], Non
     tally(many, many)
 
 
-def test_a_hundred_thousand_are_that_many() -> None:
+def test_the_chaos_counts_add_up_to_more_than_a_hundred_thousand() -> None:
     assert sum(many for _, _, _, many in KINDS.values()) > 100_000

@@ -1,6 +1,7 @@
-"""Command lines and files that are wrong, a line each: the exit code, the reason, and nothing changed.
+"""Malformed command lines and files give the expected exit code and reason, and change nothing.
 
-lines.txt and files.txt are the tables, zoo.py has the files, untouched.py the measure.
+lines.txt and files.txt list the cases, one per line. files.py creates the files, and untouched.py detects
+changes.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ HERE = Path(__file__).parent
 
 
 def table(name: str) -> list[tuple[str, str, str]]:
-    """Exit code, reason and the rest of each line."""
+    """Return the exit code, the reason and the rest of each line of a table."""
     lines = (HERE / name).read_text().splitlines()
     parts = (line.split(maxsplit=2) for line in lines if not line.startswith("#"))
     return [(code, reason, rest[0] if rest else "") for code, reason, *rest in parts]
@@ -42,7 +43,7 @@ def files() -> Iterator[Mapping[str, bytes]]:
 
 
 def words(text: str) -> tuple[dict[str, str], list[str]]:
-    """A line's variables and its words, without a leading `kubeboot`."""
+    """Return the environment variables and the arguments of a line, without a leading `kubeboot`."""
     for name, value in (("$TOKEN", TOKEN), ("$HASH", HASH), ("$KEY", KEY)):
         text = text.replace(name, value)
     split = shlex.split(text)
@@ -52,7 +53,9 @@ def words(text: str) -> tuple[dict[str, str], list[str]]:
 
 
 @every(("code", "reason", "text"), LINES, ids=range(len(LINES)), parts=4)
-def test_a_malformed_command_line(code: str, reason: str, text: str) -> None:
+def test_a_malformed_command_line_gives_the_expected_exit_code_and_reason(
+    code: str, reason: str, text: str
+) -> None:
     env, line = words(text)
     ran = malformed_runs.untouched(line, env=env)
     assert (str(ran.code), malformed_runs.reason(ran)) == (code, reason), ascii(ran.err)
@@ -60,7 +63,9 @@ def test_a_malformed_command_line(code: str, reason: str, text: str) -> None:
 
 
 @every(("code", "reason", "text"), FILES, ids=range(len(FILES)), parts=8)
-def test_a_malformed_file(code: str, reason: str, text: str, files: Mapping[str, bytes]) -> None:
+def test_a_malformed_file_gives_the_expected_exit_code_and_reason(
+    code: str, reason: str, text: str, files: Mapping[str, bytes]
+) -> None:
     how, thing = text.split()
     ran = malformed_runs.given(how, files[thing])
     assert (str(ran.code), malformed_runs.reason(ran)) == (code, reason), ascii(ran.err)
@@ -68,14 +73,14 @@ def test_a_malformed_file(code: str, reason: str, text: str, files: Mapping[str,
     assert code == "0" or "hint: " in ran.err, ascii(ran.err)
 
 
-def test_there_are_enough_of_them_and_none_twice() -> None:
+def test_there_are_enough_cases_and_no_duplicates() -> None:
     every = [*LINES, *FILES]
     assert len(set(every)) == len(every)
     assert len(every) + len(malformed.CASES) >= 1500
     assert {how for _, _, text in FILES for how in text.split()[:1]} == set(malformed_runs.HOW)
 
 
-def test_a_pipe_that_somebody_writes_into_is_a_file_like_any_other() -> None:
+def test_a_pipe_with_a_writer_is_read_like_a_regular_file() -> None:
     done = subprocess.run(
         ["bash", "-c", f"{sys.executable} -m kubeboot config validate <(sleep 0.3; echo 'a: b')"],
         capture_output=True,
@@ -85,8 +90,8 @@ def test_a_pipe_that_somebody_writes_into_is_a_file_like_any_other() -> None:
     assert done.returncode == 4 and "apiVersion" in done.stderr
 
 
-def test_real_processes_leave_every_directory_as_it_was(files: Mapping[str, bytes], tmp_path: Path) -> None:
-    """A sample of both tables in processes of their own, between two pictures of what a run would change."""
+def test_real_processes_leave_every_directory_unchanged(files: Mapping[str, bytes], tmp_path: Path) -> None:
+    """Run a sample of both tables as processes, and compare the directories that a run would change."""
     roots = ("/etc", "/opt", "/usr/local", "/var/lib/kubeboot", "/run/systemd/system", str(tmp_path))
     home = {"HOME": str(tmp_path), "XDG_STATE_HOME": "/nonexistent", "PATH": os.environ["PATH"]}
     sample = [

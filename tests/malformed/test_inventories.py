@@ -1,4 +1,4 @@
-"""`kubeboot plan -i` with inventories that are wrong: the right exit code, no traceback, nothing changed."""
+"""`kubeboot plan -i` with invalid inventories: the right exit code, no traceback and no changes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ REFUSED = {"KB_INVENTORY", "KB_CONFIG", "KB_CONFIG_INVALID", "KB_NODE_NAME"}
 
 
 def planned(listed: Any, path: Path) -> Ran:
-    """With an inventory that Ansible would list so; `path` is there."""
+    """Run `kubeboot plan` with `listed` as the output of ansible-inventory. `path` must exist."""
     with mock.patch.object(ansible, "_run_ansible_inventory", lambda _: listed):
         return malformed_runs.untouched(("plan", "-i", str(path)))
 
@@ -37,12 +37,12 @@ def here(tmp_path: Path) -> Path:
     return tmp_path / "hosts"
 
 
-def test_the_good_one_is_good(here: Path) -> None:
+def test_the_valid_inventory_is_accepted(here: Path) -> None:
     assert planned(wrong.GOOD, here).code == 5, "nobody is there to be asked"
 
 
 @every("name", wrong.LISTED)
-def test_what_ansible_lists_may_be_wrong(name: str, here: Path) -> None:
+def test_an_invalid_ansible_listing_is_refused(name: str, here: Path) -> None:
     ran = planned(wrong.LISTED[name], here)
     assert ran.code == 4, ascii(ran.err)
     assert not malformed_runs.is_traceback(ran), ascii(ran.err)
@@ -63,7 +63,7 @@ def tried(count: int, here: Path) -> None:
         assert not malformed_runs.is_traceback(ran), where
 
 
-def test_no_mutated_inventory_is_a_traceback(here: Path) -> None:
+def test_no_mutated_inventory_causes_a_traceback(here: Path) -> None:
     tried(250, here)
 
 
@@ -74,7 +74,7 @@ def test_ten_thousand_mutated_inventories(here: Path, tally: Callable[[int, int]
 
 
 def written(files: Mapping[str, str], home: Path) -> Path:
-    """The files; the path that names them."""
+    """Write the files and return the inventory path: the file if there is one, or else the directory."""
     for name, text in files.items():
         path = home / name
         path.parent.mkdir(exist_ok=True)
@@ -84,7 +84,7 @@ def written(files: Mapping[str, str], home: Path) -> Path:
 
 
 def really(name: str, home: Path) -> None:
-    """Read by Ansible itself."""
+    """Assert that the inventory is refused, and left unchanged, when the real Ansible reads it."""
     path = written(wrong.FILES[name], home)
     before = malformed_runs.picture(str(home))
     with replaced("plan", side_effect=errors.Unreachable("nobody there")):
@@ -95,11 +95,11 @@ def really(name: str, home: Path) -> None:
 
 
 @pytest.mark.parametrize("name", wrong.REALLY_READ)
-def test_a_file_that_ansible_reads(name: str, tmp_path: Path) -> None:
+def test_a_sample_of_invalid_files_is_refused_with_the_real_ansible(name: str, tmp_path: Path) -> None:
     really(name, tmp_path)
 
 
 @pytest.mark.chaos
 @pytest.mark.parametrize("name", sorted(set(wrong.FILES) - set(wrong.REALLY_READ)))
-def test_every_file_that_ansible_reads(name: str, tmp_path: Path) -> None:
+def test_the_remaining_invalid_files_are_refused_with_the_real_ansible(name: str, tmp_path: Path) -> None:
     really(name, tmp_path)

@@ -1,4 +1,4 @@
-"""Measures that nothing on this machine is changed: what Python's audit events say while a command runs."""
+"""Detect changes to this machine by watching Python's audit events while a command runs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _ACTS = frozenset({"subprocess.Popen", "os.exec", "os.posix_spawn", "os.system",
 
 
 class _Watch:
-    """An audit hook stays for ever, so there is one, which looks only while it is asked to."""
+    """An audit hook cannot be removed, so there is only one, which records only inside `watched`."""
 
     def __init__(self) -> None:
         self.seen: list[str] | None = None
@@ -39,7 +39,7 @@ class _Watch:
             self.seen.append(f"{event} {args[1] if event == 'subprocess.Popen' else args[-1]}")
 
     def _note(self, event: str, path: object, *folder: int) -> None:
-        if isinstance(path, int):  # a descriptor: its opening was seen
+        if isinstance(path, int):  # a file descriptor: the open() call was already checked
             return
         above = str(Path(f"/proc/self/fd/{folder[0]}").resolve()) if folder else str(Path.cwd())
         text = os.path.normpath(os.path.join(above, os.fsdecode(path)))  # type: ignore[arg-type]  # noqa: PTH118
@@ -52,10 +52,11 @@ _watch = _Watch()
 
 @contextlib.contextmanager
 def watched(*allowed: Path) -> Iterator[list[str]]:
-    """What was changed outside of these directories, which processes were started, who was connected to.
+    """Yield a list of the changes outside `allowed`, the started processes and the connections.
 
-    Python keeps no bytecode meanwhile: that is its own doing, at the first import of a module. Threads that
-    were there before are other tests' servers, which end in their own time.
+    Bytecode caching is disabled meanwhile, because Python itself writes those files when it first imports a
+    module. Threads that already exist are ignored: they are servers of other tests, which exit on their own
+    schedule.
     """
     found: list[str] = []
     _watch.others = frozenset(each.ident for each in threading.enumerate()) - {threading.get_ident()}

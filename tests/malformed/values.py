@@ -1,4 +1,4 @@
-"""Fields of a configuration that are well-formed and mean nothing that works; a line or two each."""
+"""Configuration fields that are well-formed but have unusable values, one or two lines each."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ SETTINGS = (
     "node: {kubeletExtraArgs: [{name: config, value: /c}, {name: node-ip, value: 10.0.0.1}]}",
     "node: {kubeletExtraArgs: [{name: v, value: '4 5'}]}",
 )
-"""What is handed on to other programs."""
+"""Invalid settings that kubeboot would pass on to other programs."""
 
 ARGUMENTS = (
     "apiServer: {extraArgs: [{name: anonymous-auth, value: 'false'}]}",
@@ -70,7 +70,7 @@ ARGUMENTS = (
     "controllerManager: {extraArgs: [{name: secure-port, value: '1'}]}",
     "scheduler: {extraArgs: [{name: secure-port, value: '0'}]}",
 )
-"""With which no cluster comes up."""
+"""Extra arguments that prevent a cluster from starting."""
 
 VALUES = (
     # names

@@ -1,4 +1,4 @@
-"""Objects of a cluster before its upgrade."""
+"""Kubernetes objects of a cluster before an upgrade."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def pod(
 
 
 def context(*objects: Any, etcd: FakeEtcd | None = None, **changed: Any) -> UpgradeContext:
-    """A control plane and a worker of 1.36, which get 1.37."""
+    """Return the context for upgrading one control plane and one worker from 1.36 to 1.37."""
     api = changed.pop("api", None) or FakeApi()
     for each in (node("cp-1", control_plane=True), node("w-1"), *objects):
         api.put(each)

@@ -1,4 +1,4 @@
-"""Faults seeded in another way, or of an administrator's hardening and another installer."""
+"""Faults caused by system hardening or another installer, and other ways to cause the same faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults of joining: the cluster that is there, and the way to it."""
+"""Faults that affect a join: the state of the existing cluster, and connectivity to it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults of a runtime that was there, and of what others left."""
+"""Faults caused by an existing container runtime, or by leftovers of other installations."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _container(stage: Stage) -> None:
 
 
 def _edited(stage: Stage) -> None:
-    """The scheduler's manifest of a cluster of kubeboot's, with one more flag."""
+    """Write the scheduler manifest of a kubeboot cluster, and add one flag as a manual edit would."""
     stage.touched = True
     settings = node_settings.derive(stage.spec, stage.facts, "control_plane")
     steps = control_plane_pods.steps(stage.spec, settings, SOURCE.catalog())
@@ -44,7 +44,7 @@ OWN = tls.intermediate("Example Kubernetes", ROOT)
 
 
 def authority(pair: KeyPair, issuers: bytes = b"") -> Seed:
-    """An administrator has brought it."""
+    """Return a seed that installs a CA supplied by an administrator."""
     return all_of(
         put("/etc/kubernetes/pki/ca.crt", (pair.certificate + issuers).decode()),
         put("/etc/kubernetes/pki/ca.key", pair.key.decode()),
@@ -52,7 +52,7 @@ def authority(pair: KeyPair, issuers: bytes = b"") -> Seed:
 
 
 FAULTS = (
-    # a runtime that was there
+    # an existing container runtime
     Fault(
         "38",
         "Old-containerd",
@@ -92,7 +92,7 @@ FAULTS = (
         ),
     ),
     Fault("-", "EditedManifest", "warning", "the manifests, and the digests in them", _edited),
-    # what others left
+    # leftovers of other installations
     Fault(
         "14",
         "FileAvailable--etc-kubernetes-manifests-x.yaml.bak",

@@ -1,4 +1,4 @@
-"""Faults of the network, and ranges that are taken."""
+"""Network faults and conflicting address ranges."""
 
 from __future__ import annotations
 

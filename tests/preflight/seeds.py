@@ -1,4 +1,4 @@
-"""A machine in memory that is fit, and what makes it unfit."""
+"""An in-memory machine that passes preflight, and seeds: functions that inject faults into it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ UNITS = "systemd's active units"
 
 
 def fit(host: FakeHost | None = None) -> FakeHost:
-    """A Debian machine as it is after its installation."""
+    """Return a freshly installed Debian machine."""
     host = host or FakeHost()
     names = ("fs/overlayfs/overlay", "net/bridge/br_netfilter", "net/netfilter/nf_conntrack")
     names += ("drivers/net/vxlan/vxlan", "net/netfilter/nf_tables", "net/netfilter/nft_queue")
@@ -65,7 +65,7 @@ def fit(host: FakeHost | None = None) -> FakeHost:
 
 @dataclasses.dataclass
 class Stage:
-    """A machine, its facts and what it is to become; seeds change it."""
+    """A machine with its facts, configuration and intended role. Seeds modify these."""
 
     host: FakeHost
     facts: Facts = FIT
@@ -88,7 +88,7 @@ Seed = Callable[[Stage], None]
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """`catalog` is its number in the catalog of failures, or `-` for one that kubeadm checks as well."""
+    """A host fault. `catalog` is its number in the failure catalog, or `-` if kubeadm also checks it."""
 
     catalog: str
     finding: str
@@ -175,5 +175,5 @@ class _Socket:
 
 
 def a_socket() -> Any:
-    """What a connection that somebody takes looks like."""
+    """Return a fake socket that stands for an accepted connection."""
     return _Socket()

@@ -1,4 +1,4 @@
-"""Webhooks are judged by pods that are created with a dry run, and not by their own pods."""
+"""Admission webhooks are checked by creating pods with a dry run, not by the state of the webhook's pods."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ QUOTA = "the API server says: pods is forbidden: exceeded quota: pods (403)"
 
 
 class _Api(FakeApi):
-    """Refuses new pods with a text."""
+    """A fake API server that refuses new pods with the given message."""
 
     def __init__(self, refusal: str = "") -> None:
         super().__init__()
@@ -64,7 +64,7 @@ def findings(api: _Api, *objects: Any, **changed: Any) -> list[Finding]:
     ],
 )
 def test_a_webhook_that_refuses_a_copy_of_a_pod_is_named(refusal: str, name: str, words: str) -> None:
-    """Its own pods are Ready."""
+    """The webhook's own pods are Ready."""
     (finding,) = findings(_Api(refusal), pod("a"), webhook(), backends(2))
     assert (finding.name, finding.level) == (name, "error")
     assert words in finding.message
@@ -74,11 +74,11 @@ def test_a_webhook_without_ready_pods_is_no_problem_if_pods_can_be_created() -> 
     assert findings(_Api(), pod("a"), webhook()) == []
 
 
-def test_a_quota_is_no_business_of_webhooks() -> None:
+def test_an_exceeded_quota_is_not_reported_as_a_webhook_problem() -> None:
     assert findings(_Api(QUOTA), pod("a"), webhook(), backends(2)) == []
 
 
-def test_the_copy_is_a_new_pod_for_any_node() -> None:
+def test_the_dry_run_copy_is_a_new_pod_without_a_node_name() -> None:
     api = _Api()
     findings(api, pod("a", containers=[{"name": "main", "image": "httpd"}]), webhook())
     (copy,) = api.tried
@@ -98,20 +98,20 @@ def test_the_copy_is_a_new_pod_for_any_node() -> None:
         ((webhook("*"),), 1),
     ],
 )  # fmt: skip
-def test_only_pods_about_which_a_webhook_is_asked_are_tried(objects: tuple[Any, ...], tried: int) -> None:
+def test_only_pods_that_match_a_webhook_are_tried(objects: tuple[Any, ...], tried: int) -> None:
     api = _Api()
     findings(api, pod("a"), pod("b"), *objects)
     assert len(api.tried) == tried
 
 
-def test_the_clusters_own_pods_are_replaced_by_a_patch_too() -> None:
+def test_system_pods_are_checked_for_a_patch_upgrade_too() -> None:
     proxy = pod("kube-proxy-x", owner="DaemonSet", namespace="kube-system")
     patch = {"source": "v1.36.4", "target": "v1.36.8"}
     (finding,) = findings(_Api(DOWN), namespace("kube-system"), proxy, webhook(), **patch)
     assert "kube-system/kube-proxy-x" in finding.message
 
 
-def test_a_webhook_with_one_pod_is_away_while_that_moves() -> None:
+def test_a_webhook_with_one_replica_gives_a_warning_if_its_pod_will_be_evicted() -> None:
     api = _Api()
     (finding,) = findings(api, pod("a"), webhook(), backends(1))
     assert (finding.name, finding.level) == ("SingleWebhook", "warning")

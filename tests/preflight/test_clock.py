@@ -1,4 +1,4 @@
-"""What shows that a machine's clock is wrong: the release, the authorities, and other control planes."""
+"""A wrong clock is detected by comparing it with the release, the CAs and other control planes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ OWN, OTHER = "192.0.2.11", "192.0.2.12"
 
 
 def found(host: FakeHost, ahead: float, cluster: bool = False) -> list[str]:
-    """What is said of a clock that is so many seconds ahead."""
+    """Return the messages of the Clock findings for a clock that is `ahead` seconds ahead."""
     now = build.utc_now().timestamp() + ahead
     stage = seeds.Stage(host, dataclasses.replace(seeds.FIT, clock=now))
     stage.cluster = ClusterToJoin() if cluster else None
@@ -40,7 +40,7 @@ def with_authority(age: float) -> FakeHost:
     return host
 
 
-def test_no_clock_is_right_before_the_clusters_authority_was_made() -> None:
+def test_a_clock_earlier_than_the_cluster_ca_is_reported() -> None:
     host = with_authority(10 * DAY)
     assert found(host, 0) == found(host, -9 * DAY) == []
     [message] = found(host, -11 * DAY)
@@ -49,7 +49,10 @@ def test_no_clock_is_right_before_the_clusters_authority_was_made() -> None:
 
 @contextlib.contextmanager
 def control_planes(host: FakeHost) -> Iterator[None]:
-    """This machine and another one, whose certificate nobody can verify; its clock is right."""
+    """Configure haproxy for this and other control planes, and serve one of the others.
+
+    That server has a correct clock and a certificate that cannot be verified.
+    """
     lines = "".join(f"    server {address}:6443 {address}:6443\n" for address in (OWN, OTHER, "192.0.2.13"))
     host.write(haproxy.CONFIG, lines.encode())
     with tls.serving(lambda _: tls.failure(401, "Unauthorized")) as server:
@@ -57,7 +60,7 @@ def control_planes(host: FakeHost) -> Iterator[None]:
         yield
 
 
-def test_a_clock_that_no_other_control_plane_has_is_wrong() -> None:
+def test_a_clock_that_differs_from_the_other_control_planes_is_reported() -> None:
     host = with_authority(1000 * DAY)
     with control_planes(host):
         assert found(host, 0) == found(host, 500) == []

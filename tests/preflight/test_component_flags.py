@@ -1,4 +1,4 @@
-"""Flags, gates and settings that another version of a component refuses, wherever a machine has them."""
+"""Flags, feature gates and settings that the target version refuses, wherever they are configured."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def spec(text: str) -> ClusterSpec:
         ("kubelet", ["--Root=/x"], None),
     ],
 )
-def test_flags_with_which_a_component_of_the_new_version_does_not_start(
+def test_flags_that_prevent_the_new_version_from_starting_are_reported(
     component: str, words: list[str], name: str | None
 ) -> None:
     found = [finding.name for finding in component_flags.find_flag_problems(component, words, UP, HERE)]
@@ -47,7 +47,7 @@ def test_flags_with_which_a_component_of_the_new_version_does_not_start(
     assert not list(component_flags.find_flag_problems(component, words, PATCH, HERE))
 
 
-def test_a_flag_that_has_a_new_name_is_found_with_it() -> None:
+def test_the_hint_for_a_renamed_flag_has_its_new_name() -> None:
     (finding,) = component_flags.find_flag_problems(
         "etcd", ["--experimental-corrupt-check-time=5h"], UP, HERE
     )
@@ -69,7 +69,7 @@ def test_a_flag_that_has_a_new_name_is_found_with_it() -> None:
         ("node: {kubeletExtraArgs: [{name: containerd, value: /x}]}", UP, None, ""),
     ],
 )  # fmt: skip
-def test_what_the_new_version_refuses_in_the_configuration(
+def test_configuration_settings_that_the_new_version_refuses_are_reported(
     text: str, change: Change, name: str | None, hint: str
 ) -> None:
     found = list(component_flags.find_configuration_problems(spec(text), change, Correction()))
@@ -81,7 +81,7 @@ def test_what_the_new_version_refuses_in_the_configuration(
 def kubelet_findings(
     planned: dict[str, str], files: dict[str, str], text: str = "{}", change: Change = UP
 ) -> list[tuple[str, str]]:
-    """The name of each finding, and its hint."""
+    """Return the name and the hint of each finding."""
     host = FakeHost()
     for path, content in files.items():
         host.write(path, content.encode())
@@ -103,7 +103,7 @@ def kubelet_findings(
     ],
     ids=["patch", "drop-in", "own flags", "flags", "events"],
 )  # fmt: skip
-def test_the_kubelets_settings_from_all_its_files(
+def test_kubelet_settings_are_checked_in_all_its_files(
     planned: dict[str, str], files: dict[str, str], expected: tuple[str, str]
 ) -> None:
     ((name, hint),) = kubelet_findings(planned, files)
@@ -121,15 +121,15 @@ def test_the_kubelets_settings_from_all_its_files(
     ],
     ids=["not a drop-in", "the last file counts", "damaged"],
 )  # fmt: skip
-def test_what_the_kubelet_does_not_read_is_no_problem(files: dict[str, str]) -> None:
+def test_files_that_the_kubelet_does_not_use_cause_no_findings(files: dict[str, str]) -> None:
     assert kubelet_findings({}, files) == []
 
 
-def test_a_later_file_decides() -> None:
+def test_a_later_kubelet_configuration_file_takes_precedence() -> None:
     assert (
         kubelet_findings({kubelet_service.CONFIG: "eventRecordQPS: 0\n"}, {OWN: "eventRecordQPS: 5\n"}) == []
     )
 
 
-def test_gates_of_the_configuration_are_found_once_for_all_machines() -> None:
+def test_gates_from_the_cluster_configuration_are_not_reported_again_per_machine() -> None:
     assert kubelet_findings({kubelet_service.CONFIG: GATES}, {}, text=GATES) == []

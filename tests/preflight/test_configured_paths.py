@@ -29,7 +29,7 @@ NOT_ON_MACHINES = re.compile(
     r"|etcd\.dataDir|etcd\.snapshots\.directory|audit\.log\.path"
     r"|kubelet\.(podLogs|volumePlugin)Dir"  # created
     r"|kubelet\.staticPodPath"  # cannot be changed
-    r"|profile|dns\..*orefile|.*\.mountPath"  # no paths of a machine
+    r"|profile|dns\..*orefile|.*\.mountPath"  # not paths on a machine
 )
 NOT_READ = re.compile(
     r"audit-log-path|cert-dir|debug-socket-path|lock-file|write-config-to|.*volume-plugin-dir"  # written
@@ -47,7 +47,7 @@ VOLUME = {"name": "own", "hostPath": "/srv/own", "mountPath": "/inside", "pathTy
 
 
 def documents(schema: dict[str, Any], field: str = "") -> Iterator[tuple[str, Any]]:
-    """For each field that is named like a path, the smallest document that sets it."""
+    """Yield each field whose name suggests a path, with the smallest document that sets it."""
     if "$ref" in schema:
         schema = SCHEMA["$defs"][schema["$ref"].rpartition("/")[2]]
     if schema.get("type") == "string" and IS_PATH.search(field):
@@ -97,7 +97,7 @@ def test_a_field_is_delivered_or_checked(field: str) -> None:
 
 
 @every("flag", FLAGS)
-def test_the_file_of_a_flag_is_checked_where_its_volume_comes_from(flag: tuple[str, str]) -> None:
+def test_the_file_of_a_flag_is_checked_at_the_host_path_of_its_volume(flag: tuple[str, str]) -> None:
     (component, name), host = flag, FakeHost()
     document: dict[str, Any] = {"node": {"kubeletExtraArgs": [{"name": name, "value": PATH}]}}
     if section := SECTIONS.get(component):
@@ -116,7 +116,7 @@ def test_files_that_kubeboot_writes_need_not_exist(profile: str) -> None:
     assert not messages(document | {"apiServer": {**flags, "encryptSecrets": True}}, FakeHost())
 
 
-def test_the_volume_of_a_patch_must_lead_to_the_right_kind_of_entry() -> None:
+def test_the_host_path_of_a_patched_volume_must_have_the_right_type() -> None:
     patch = json.dumps({"spec": {"volumes": [{"name": "own", "hostPath": {"path": PATH, "type": "File"}}]}})
     document, host = {"patches": {"inline": [{"target": "kube-scheduler", "patch": patch}]}}, FakeHost()
     host.symlink(PATH, "target")

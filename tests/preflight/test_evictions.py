@@ -1,4 +1,4 @@
-"""Pods that an upgrade moves: budgets as the API server applies them, and what the pods lose."""
+"""Pods that an upgrade evicts: PodDisruptionBudgets as the API server applies them, and eviction risks."""
 
 from __future__ import annotations
 
@@ -56,7 +56,9 @@ CRASHING = {"currentHealthy": 0, "desiredHealthy": 1}
         ((pod("a"), backends(2)), {}),
     ],
 )  # fmt: skip
-def test_what_keeps_pods_or_hurts_them(objects: tuple[Any, ...], expected: dict[str, str]) -> None:
+def test_blocked_and_disruptive_evictions_are_reported(
+    objects: tuple[Any, ...], expected: dict[str, str]
+) -> None:
     assert {finding.name: finding.level for finding in findings(*objects)} == expected
 
 
@@ -76,19 +78,19 @@ def test_the_pods_and_both_of_their_budgets_are_named() -> None:
         ),
     ],
 )
-def test_why_a_budget_allows_nothing(status: dict[str, Any], reason: str) -> None:
+def test_the_finding_explains_why_a_budget_allows_no_disruption(status: dict[str, Any], reason: str) -> None:
     (finding,) = findings(pod("a"), budget(0, **status))
     assert reason in finding.message
 
 
-def test_pods_that_stay_where_they_are_cause_no_findings() -> None:
+def test_pods_that_are_not_evicted_cause_no_findings() -> None:
     stays = (pod("a", owner=""), budget(0), backends(1))
     assert findings(*stays, machines=frozenset()) == []
     new = (node("cp-1", version="v1.37.3"), node("w-1", version="v1.37.3"))
     assert findings(*stays, *new) == []
 
 
-def test_thousands_of_budgets_are_compared_with_pods_of_their_namespace_alone(
+def test_budgets_are_compared_only_with_the_pods_of_their_namespace(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     compared: list[object] = []
@@ -99,8 +101,8 @@ def test_thousands_of_budgets_are_compared_with_pods_of_their_namespace_alone(
     assert len(compared) == 50
 
 
-def test_pods_that_nobody_can_take_are_told_to_stay() -> None:
-    """The control plane has a taint that keeps the worker's pods away; the worker takes all of its pods."""
+def test_a_warning_names_the_node_whose_pods_no_other_node_can_take() -> None:
+    """The control plane's taint excludes the worker's pods, but the worker can take the control plane's."""
     tainted = node("cp-1", control_plane=True, taint="node-role.kubernetes.io/control-plane")
     (finding,) = findings(tainted, pod("a"))
     assert (finding.name, finding.level) == ("PodsStay", "warning")

@@ -1,4 +1,4 @@
-"""Preflight of an etcd elsewhere: over real mutual TLS, with whatever it may answer."""
+"""Preflight checks of an external etcd, over real mutual TLS and with various responses."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Answers = dict[str, Any]
 
 
 def info(authority: bytes) -> str:
-    """cluster-info as the API server stores it: protobuf around a kubeconfig."""
+    """Return cluster-info as the API server stores it: a kubeconfig wrapped in protobuf."""
     said = base64.b64encode(authority)
     return base64.b64encode(b"k8s\0\n..certificate-authority-data: " + said + b"\n    server: x\n").decode()
 
@@ -53,7 +53,7 @@ def answering(answers: Answers) -> Callable[[Request], Reply]:
 
 
 def well(**changes: Any) -> Answers:
-    """An etcd with nothing in it."""
+    """Return the responses of a healthy, empty etcd."""
     return {
         "/version": {"etcdserver": "3.7.3", "etcdcluster": "3.7.0"},
         "/health": {"health": "true", "reason": ""},
@@ -72,7 +72,7 @@ def server() -> Iterator[Server]:
 
 
 class Host(FakeHost):
-    """It dials for real."""
+    """A fake host that opens real TCP connections."""
 
     def dial(self, address: str, port: int, timeout: float) -> socket.socket:
         return socket.create_connection((address, port), timeout)
@@ -99,12 +99,12 @@ def findings(
     return {f"{f.level}:{f.name}": f.message for f in checks.run_checks(scene, external_etcd.CHECKS)}
 
 
-def test_a_good_one_has_no_finding(server: Server) -> None:
+def test_a_healthy_etcd_has_no_findings(server: Server) -> None:
     assert findings(server.url) == {}
     assert {request.method for request in server.requests} == {"GET", "POST"}
 
 
-def test_old_sick_and_silent_members_are_named(server: Server) -> None:
+def test_outdated_unhealthy_and_unreachable_members_are_reported(server: Server) -> None:
     server.answer = answering(well(**{"/version": {"etcdserver": "3.5.9"}}))
     assert "3.5.9" in findings(server.url)["error:ExternalEtcdVersion"]
     server.answer = answering(well(**{"/health": {"health": "false", "reason": "RAFT NO LEADER"}}))
@@ -114,12 +114,12 @@ def test_old_sick_and_silent_members_are_named(server: Server) -> None:
     assert list(findings(DEAD)) == ["error:ExternalEtcd-127.0.0.1:1", "warning:ExternalEtcdUnseen"]
 
 
-def test_one_of_three_may_be_down(server: Server) -> None:
+def test_one_unreachable_endpoint_of_three_is_only_a_warning(server: Server) -> None:
     other = server.url.replace("127.0.0.1", "localhost")
     assert list(findings(server.url, other, DEAD)) == ["warning:ExternalEtcd-127.0.0.1:1"]
 
 
-def test_members_of_two_etcds_are_told_apart(server: Server) -> None:
+def test_members_of_two_different_etcd_clusters_are_reported(server: Server) -> None:
     with tls.serving(
         answering(well(**{"/v3/maintenance/status": {"header": {"cluster_id": "2"}}})),
         "127.0.0.1", signer=CA, clients=CA.certificate,
@@ -146,7 +146,7 @@ def stored(authority: bytes) -> Answers:
     return well(first=FULL, info={"kvs": [{"value": info(authority)}]})
 
 
-def test_only_this_clusters_data_may_be_in_it(server: Server) -> None:
+def test_etcd_may_contain_only_this_clusters_data(server: Server) -> None:
     server.answer = answering(stored(CLUSTER.certificate))
     assert findings(server.url) == {}
     server.answer = answering(stored(tls.authority("other").certificate))
@@ -155,8 +155,8 @@ def test_only_this_clusters_data_may_be_in_it(server: Server) -> None:
     assert "error:ExternalEtcdData" in findings(server.url)
 
 
-def test_an_etcd_that_does_not_tell_is_warned_of(server: Server) -> None:
-    """Its gateway is off, or it has users."""
+def test_an_etcd_whose_data_cannot_be_inspected_gives_a_warning(server: Server) -> None:
+    """This happens if the gRPC gateway is disabled or etcd authentication is enabled."""
     answers = well()
     server.answer = lambda r: tls.Reply(404) if r.path.startswith("/v3") else answering(answers)(r)
     assert list(findings(server.url)) == ["warning:ExternalEtcdUnseen"]
@@ -169,13 +169,13 @@ def with_api_server(spec: ClusterSpec) -> Host:
     return host
 
 
-def test_a_rerun_in_the_midst_of_it_finds_its_own_data(server: Server) -> None:
+def test_a_rerun_of_an_interrupted_run_accepts_its_own_data(server: Server) -> None:
     server.answer = answering(well(first=FULL))
     spec = ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=(server.url,))))
     assert findings(server.url, host=with_api_server(spec), touched=True) == {}
 
 
-def test_a_clusters_data_do_not_move_by_themselves(server: Server) -> None:
+def test_switching_between_stacked_and_external_etcd_is_refused(server: Server) -> None:
     found = findings(server.url, host=with_api_server(ClusterSpec()), touched=True)
     assert "in a local etcd" in found["error:EtcdPlacement"]
     spec = ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=(server.url,))))
@@ -184,14 +184,14 @@ def test_a_clusters_data_do_not_move_by_themselves(server: Server) -> None:
     assert back.name == "EtcdPlacement" and "--external-etcd" in back.hint
 
 
-def test_a_worker_has_nothing_to_do_with_it() -> None:
+def test_a_worker_does_not_check_the_external_etcd() -> None:
     spec = ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=(DEAD,))))
     worker = NodeSettings("worker-1", "192.0.2.21", "worker")
     scene = PreflightContext(spec, worker, Facts("worker-1"), Host())
     assert checks.run_checks(scene, external_etcd.CHECKS) == ()
 
 
-def test_a_prefix_of_the_users_is_looked_at() -> None:
+def test_a_custom_etcd_prefix_is_used() -> None:
     from kubeboot.config.spec import ApiServer, Argument
 
     spec = ClusterSpec(api_server=ApiServer(extra_args=(Argument(name="etcd-prefix", value="/a/b"),)))
@@ -201,10 +201,8 @@ def test_a_prefix_of_the_users_is_looked_at() -> None:
 @pytest.mark.parametrize(
     ("prefix", "deletes"), [("/cluster-b", "etcdctl del --prefix /cluster-b/"), ("/", "")]
 )
-def test_no_advice_leads_to_other_data_than_what_was_looked_at(
-    prefix: str, deletes: str, server: Server
-) -> None:
-    """Another live cluster may be below /registry/, and everybody's data are below /."""
+def test_hints_refer_only_to_the_prefix_that_was_inspected(prefix: str, deletes: str, server: Server) -> None:
+    """Another live cluster may be stored under /registry/, and the prefix / covers all clusters."""
     from kubeboot.config.spec import ApiServer, Argument
 
     server.answer = answering(stored(tls.authority("other").certificate))
@@ -224,7 +222,7 @@ def test_no_advice_leads_to_other_data_than_what_was_looked_at(
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_what_is_handed_over_is_installed_and_taken_back(number: int) -> None:
+def test_supplied_etcd_credentials_are_installed_and_can_be_undone(number: int) -> None:
     spec = ClusterSpec(etcd=Etcd(external=ExternalEtcd(endpoints=(DEAD,))))
     given = {"external-etcd-ca.crt": b"a", "external-etcd.crt": b"b", "external-etcd.key": b"c"}
     step = steps(spec, NODE, given)[number]

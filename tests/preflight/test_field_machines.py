@@ -34,22 +34,22 @@ def external_etcd(host: str) -> Seed:
 
 
 @pytest.mark.parametrize("link", ["kube-ipvs0", "nodelocaldns", "kube-dummy-if"])
-def test_addresses_of_services_on_a_link_are_no_overlap(link: str) -> None:
+def test_service_addresses_on_a_dummy_interface_are_not_an_overlap(link: str) -> None:
     assert errors(machine(with_link(link))) == set()
 
 
-def test_a_machine_of_the_cluster_may_ask_its_dns() -> None:
+def test_a_cluster_node_may_use_the_cluster_dns_as_its_resolver() -> None:
     resolver = seeds.facts(nameservers=("10.96.0.10", "192.0.2.53"))
     assert errors(machine(resolver)) == set()
     assert errors(machine(resolver, is_running=False)) == {"ResolverOverlap"}
 
 
-def test_a_running_cluster_is_not_advised_other_subnets() -> None:
+def test_the_hint_for_a_running_cluster_does_not_suggest_other_subnets() -> None:
     [found] = (each for each in machine(with_link("eth1")).findings() if each.name == "CIDROverlap")
     assert "give eth1 another network" in found.hint and "--service-cidr" not in found.hint
 
 
-def test_an_external_etcd_may_be_a_service_of_the_machine() -> None:
+def test_an_external_etcd_may_run_as_a_service_on_the_machine() -> None:
     service = seeds.run("etcd.service")
     assert errors(machine(service, external_etcd("etcd.example.org"))) == set()
     assert errors(machine(service, external_etcd("192.0.2.11"), is_running=False)) == set()
@@ -83,7 +83,7 @@ def test_a_control_plane_does_not_join_without_the_files_of_adopted_volumes(flag
 
 
 def test_a_machine_with_cilium_has_no_findings_and_keeps_its_sysctls() -> None:
-    """The links and the sysctl file of Cilium 1.20 (tools/sysctlfix)."""
+    """The interfaces and the sysctl file are those of Cilium 1.20 (tools/sysctlfix)."""
     keys = ("-net.ipv4.conf.lxc*", "-net.ipv4.conf.cilium_*", "net.ipv4.conf.all")
     stage = machine(
         seeds.spec(networking={"pod_network": "none", "kube_proxy": False}),

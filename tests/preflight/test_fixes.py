@@ -1,4 +1,4 @@
-"""What preflight prints as a fix is run here, and what it finds in other hands' files ends no run."""
+"""The fixes that preflight prints work, and unexpected content in third-party files does not crash it."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ pytestmark = pytest.mark.sim
 
 
 @pytest.mark.parametrize("root", ["/etc", "/run", "/usr/lib"])
-def test_the_fix_for_zram_hides_the_file_that_makes_it(root: str) -> None:
-    """An empty file of the same name in /etc comes before any other."""
+def test_the_fix_for_zram_masks_the_file_that_enables_it(root: str) -> None:
+    """An empty file of the same name in /etc takes precedence over all others."""
     stage = Stage(seeds.fit())
     put(f"{root}/systemd/zram-generator.conf.d/a.conf", "[zram0]\n")(stage)
     [found] = stage.findings()
@@ -31,7 +31,7 @@ FIXED_BY_SED = (
 
 
 @pytest.mark.parametrize(("path", "kept", "wrong"), FIXED_BY_SED, ids=[row[0] for row in FIXED_BY_SED])
-def test_the_fix_takes_out_what_is_wrong_and_nothing_else(
+def test_the_sed_fix_disables_only_the_offending_line(
     path: str, kept: str, wrong: str, tmp_path: Path
 ) -> None:
     stage = Stage(seeds.fit())
@@ -46,7 +46,7 @@ def test_the_fix_takes_out_what_is_wrong_and_nothing_else(
     assert stage.findings() == ()
 
 
-def test_the_fix_for_chains_names_whatever_keeps_them() -> None:
+def test_the_fix_for_leftover_chains_has_a_command_for_each_backend() -> None:
     stage = Stage(seeds.fit())
     stage.host.chains += [Chain(family, "nat", "CNI-HOSTPORT-DNAT") for family in ("ip", "ip6")]
     stage.host.chains.append(Chain("ip", "own", "KUBE-SERVICES"))
@@ -77,7 +77,7 @@ NETWORKD = "/etc/systemd/network"
         ("[Match]\nKind=bridge\n[Network]\nDHCP=yes\n", "cni0"),
     ],
 )
-def test_networkd_takes_the_links_that_its_first_fitting_file_names(text: str, taken: str) -> None:
+def test_the_first_matching_network_file_decides_which_links_networkd_manages(text: str, taken: str) -> None:
     stage = Stage(seeds.fit())
     seeds.run("systemd-networkd.service")(stage)
     put(f"{NETWORKD}/20-wired.network", text)(stage)
@@ -89,7 +89,7 @@ def test_networkd_takes_the_links_that_its_first_fitting_file_names(text: str, t
     assert stage.findings() == ()
 
 
-def test_what_holds_a_port_may_keep_it_before_there_is_a_cluster() -> None:
+def test_another_haproxy_port_is_suggested_only_before_the_cluster_exists() -> None:
     stage = Stage(seeds.fit())
     for port in (8443, 9444):
         seeds.listen(port, process="incusd")(stage)
@@ -101,7 +101,7 @@ def test_what_holds_a_port_may_keep_it_before_there_is_a_cluster() -> None:
     assert "loadBalancer" not in stage.findings()[0].hint
 
 
-def test_the_old_file_of_kernel_settings_counts_where_a_link_leads_to_it() -> None:
+def test_sysctl_conf_is_checked_only_if_sysctl_d_links_to_it() -> None:
     stage = Stage(seeds.fit())
     put("/etc/sysctl.conf", "net.ipv4.ip_forward=0\n")(stage)
     assert stage.findings() == ()
@@ -119,7 +119,7 @@ ODD = (
 
 
 @pytest.mark.parametrize("text", ODD)
-def test_a_containerd_config_of_another_shape_ends_no_preflight(text: str) -> None:
+def test_a_containerd_config_with_unexpected_types_does_not_crash_preflight(text: str) -> None:
     stage = Stage(seeds.fit())
     put("/etc/containerd/config.toml", text)(stage)
     put("/etc/containerd/conf.d/a.toml", "plugins = 3\n")(stage)
@@ -146,7 +146,7 @@ def test_the_fix_for_the_memory_cgroup_names_the_machines_boot_loader(
     assert found.hint.startswith("add cgroup_enable=memory to ") and place in found.hint
 
 
-def test_the_empty_file_of_the_kubelets_rpm_package_hides_the_flags_in_the_other() -> None:
+def test_an_empty_sysconfig_file_from_the_kubelet_rpm_overrides_etc_default_kubelet() -> None:
     stage = Stage(seeds.fit(), touched=True)
     put("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--fail-swap-on=false\n")(stage)
     seeds.facts(swap=("/swapfile",))(stage)

@@ -1,4 +1,4 @@
-"""Where kubeboot installs no pod network, somebody else's is no fault; what is left of a cluster still is."""
+"""If kubeboot installs no pod network, another one is not a fault, but leftovers of a cluster still are."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OTHER = ClusterSpec(
     network_policies=NetworkPolicies(enforced=False),
 )
 ROUTE = "eth0\t0002090A\t150200C0\t0003\t0\t0\t0\t00FFFFFF\n"
-"""To the pods of another machine."""
+"""A route to the pods of another machine."""
 
 
 def found(spec: ClusterSpec, seed: Seed) -> set[str]:
@@ -40,7 +40,7 @@ def an_own_network(stage: Stage) -> None:
     )(stage)
 
 
-def test_the_other_network_is_expected_and_only_there() -> None:
+def test_another_pod_network_is_accepted_only_if_kubeboot_installs_none() -> None:
     assert found(OTHER, an_own_network) == set()
     with_flannel = ClusterSpec(networking=Networking(pod_subnet="10.9.0.0/16"))
     assert found(with_flannel, an_own_network) >= {
@@ -49,20 +49,20 @@ def test_the_other_network_is_expected_and_only_there() -> None:
     }  # fmt: skip
 
 
-def test_what_another_kubelet_has_left_is_still_found() -> None:
+def test_leftovers_of_another_kubelet_are_still_reported() -> None:
     chains = host(lambda h: h.chains.append(Chain("ip", "nat", "KUBE-SERVICES")))
     assert found(OTHER, chains) == {"IptablesChains"}
     assert found(OTHER, put("/etc/kubernetes/kubelet.conf")) == {"ForeignCluster"}
 
 
-def test_the_machine_s_own_network_is_not_for_pods() -> None:
+def test_a_pod_subnet_that_overlaps_the_machines_network_is_reported() -> None:
     spec = OTHER.model_copy(
         update={"networking": OTHER.networking.model_copy(update={"pod_subnet": "192.0.2.0/24"})}
     )
     assert "CIDROverlap" in found(spec, lambda stage: None)
 
 
-def test_the_kernel_needs_what_kube_proxy_uses() -> None:
+def test_kernel_requirements_depend_on_the_kube_proxy_mode() -> None:
     old = facts(kernel=f"5.10.0-{KERNEL.partition('-')[2]}")
     networking = Networking(pod_network="none")
     by_iptables = OTHER.model_copy(update={"networking": networking, "kube_proxy": {"mode": "iptables"}})

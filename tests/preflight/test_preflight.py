@@ -1,4 +1,4 @@
-"""Every host fault that preflight knows, seeded on a fit machine in memory; and no false finding there."""
+"""Preflight detects every known fault injected into a healthy in-memory machine, with no false findings."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def names(stage: Stage) -> list[str]:
     return [f"{f.level}:{f.name}" for f in stage.findings()]
 
 
-def test_a_fit_machine_has_no_finding() -> None:
+def test_a_healthy_machine_has_no_findings() -> None:
     assert names(Stage(seeds.fit())) == []
 
 
 @functools.cache
 def seeded(fault: Fault) -> tuple[Stage, tuple[Finding, ...]]:
-    """A machine with this fault, and what is found on it."""
+    """Return a machine with this fault, and its findings."""
     stage = Stage(seeds.fit())
     fault.seed(stage)
     stage.host.changes.clear()
@@ -49,7 +49,7 @@ def seeded(fault: Fault) -> tuple[Stage, tuple[Finding, ...]]:
 
 
 @every("fault", FAULTS, ids=lambda f: f"{f.finding}-{f.level}")
-def test_a_seeded_fault_is_found_and_nothing_else(fault: Fault) -> None:
+def test_an_injected_fault_causes_only_its_own_finding(fault: Fault) -> None:
     stage, found = seeded(fault)
     assert f"{fault.level}:{fault.finding}" in {f"{f.level}:{f.name}" for f in found}
     family = fault.finding.partition("-")[0]
@@ -64,7 +64,7 @@ def test_a_seeded_fault_is_found_and_nothing_else(fault: Fault) -> None:
 
 
 @every("fault", FAULTS, ids=lambda f: f"{f.finding}-{f.level}")
-def test_a_finding_says_what_is_wrong_and_what_to_do(fault: Fault) -> None:
+def test_every_finding_has_a_message_and_a_hint(fault: Fault) -> None:
     _, found = seeded(fault)
     for finding in found:
         assert len(finding.message) > 15 and not finding.message.endswith(".")
@@ -72,7 +72,7 @@ def test_a_finding_says_what_is_wrong_and_what_to_do(fault: Fault) -> None:
         assert " " not in finding.name, "a name is what --ignore-preflight-errors takes"
 
 
-def test_sixty_kinds_of_the_catalog_are_covered() -> None:
+def test_at_least_sixty_kinds_of_fault_from_the_catalog_are_covered() -> None:
     kinds = {fault.finding.partition("-")[0] if fault.catalog == "1" else fault.finding for fault in FAULTS}
     cataloged = {
         fault.finding for fault in FAULTS if fault.catalog != "-" and not fault.finding.startswith("Port-")
@@ -81,7 +81,7 @@ def test_sixty_kinds_of_the_catalog_are_covered() -> None:
     assert len({fault.catalog for fault in FAULTS}) >= 35
 
 
-def test_the_page_has_each_finding_once_with_its_levels() -> None:
+def test_the_documentation_lists_each_finding_once_with_its_levels() -> None:
     rows = re.findall(r"^\| (`.+?`) \| (error|warning|error, warning) \|", DOCS.read_text(), re.MULTILINE)
     documented = {
         (name, level)
@@ -94,12 +94,12 @@ def test_the_page_has_each_finding_once_with_its_levels() -> None:
 
 
 def _on_the_page(finding: str, documented: set[tuple[str, str]]) -> str:
-    """Its name there: whole, or up to the dash behind which a port, a path or a unit comes."""
+    """Return the finding's documented name: in full, or up to the dash before a port, path or unit."""
     family = f"{finding.partition('-')[0]}-…"
     return family if any(name == family for name, _ in documented) else finding
 
 
-def test_everything_is_told_at_once() -> None:
+def test_all_faults_are_reported_at_once() -> None:
     stage = Stage(seeds.fit())
     for fault in FAULTS:
         if fault.finding in ("Swap", "Port-6443", "NMCloudSetup", "CNIState"):
@@ -107,14 +107,14 @@ def test_everything_is_told_at_once() -> None:
     assert {"Swap", "Port-6443", "NMCloudSetup", "CNIState"} == {f.name for f in stage.findings()}
 
 
-def test_no_finding_is_told_twice() -> None:
+def test_no_finding_is_reported_twice() -> None:
     for fault in FAULTS:
         counted = collections.Counter((f.name, f.message) for f in seeded(fault)[1])
         assert set(counted.values()) == {1}, fault.finding
 
 
 def _ours(stage: Stage) -> None:
-    """What a cluster of kubeboot's leaves on its machine."""
+    """Add the files, interfaces and services that a kubeboot cluster has on its machine."""
     stage.touched = True
     for seed in (
         seeds.listen(6443, process="kube-apiserver"),
@@ -137,13 +137,13 @@ def _ours(stage: Stage) -> None:
     stage.host.nft.append(("ip", "kube-proxy"))
 
 
-def test_what_is_ours_is_no_finding_on_a_machine_of_ours() -> None:
+def test_kubeboots_own_state_causes_no_findings_on_a_managed_machine() -> None:
     stage = Stage(seeds.fit())
     _ours(stage)
     assert names(stage) == []
 
 
-def test_on_a_machine_of_ours_what_is_not_ours_is_found_still() -> None:
+def test_foreign_state_is_still_reported_on_a_managed_machine() -> None:
     stage = Stage(seeds.fit())
     _ours(stage)
     seeds.listen(10250)(stage)
@@ -155,7 +155,7 @@ def test_on_a_machine_of_ours_what_is_not_ours_is_found_still() -> None:
 @pytest.mark.parametrize(
     ("folder", "masked"), [("/etc/systemd/system", False), ("/usr/lib/systemd/system", True)]
 )
-def test_a_swap_unit_is_masked_where_systemd_lets_it_be(folder: str, masked: bool) -> None:
+def test_the_hint_masks_a_swap_unit_only_where_systemd_allows_it(folder: str, masked: bool) -> None:
     stage = Stage(seeds.fit())
     seeds.put(f"{folder}/data.swap", "[Swap]\n")(stage)
     stage.host.enable("data.swap")
@@ -163,7 +163,7 @@ def test_a_swap_unit_is_masked_where_systemd_lets_it_be(folder: str, masked: boo
     assert (found.name, "mask data.swap" in found.hint) == ("SwapReturns-data.swap", masked)
 
 
-def test_a_swap_partition_that_systemd_finds_is_told_until_it_is_masked() -> None:
+def test_an_auto_discovered_swap_partition_is_reported_until_it_is_masked() -> None:
     stage = Stage(seeds.fit())
     seeds.put("/run/systemd/generator.late/dev-vda2.swap", "[Swap]\n")(stage)
     [found] = stage.findings()
@@ -172,7 +172,7 @@ def test_a_swap_partition_that_systemd_finds_is_told_until_it_is_masked() -> Non
     assert names(stage) == []
 
 
-def test_an_empty_zram_config_masks_the_distributions() -> None:
+def test_an_empty_zram_config_masks_that_of_the_distribution() -> None:
     stage = Stage(seeds.fit())
     seeds.put("/usr/lib/systemd/zram-generator.conf", "[zram0]\n")(stage)
     assert names(stage) == ["error:SwapReturns-zram"]
@@ -192,13 +192,15 @@ def test_an_empty_zram_config_masks_the_distributions() -> None:
         ("/etc/sysctl.d/99-zz.txt", "net.ipv4.ip_forward=0\n", 0),
     ],
 )
-def test_only_what_boots_later_and_differs_overrides(path: str, text: str, count: int) -> None:
+def test_only_a_later_sysctl_file_with_a_conflicting_value_is_reported(
+    path: str, text: str, count: int
+) -> None:
     stage = Stage(seeds.fit())
     seeds.put(path, text)(stage)
     assert len(names(stage)) == count
 
 
-def test_in_a_container_the_kernel_and_the_clock_are_anothers() -> None:
+def test_kernel_modules_and_time_sync_are_not_checked_in_a_container() -> None:
     stage = Stage(seeds.fit())
     seeds.put("/run/systemd/container", "docker")(stage)
     stage.host.files.pop(f"/lib/modules/{seeds.KERNEL}/modules.dep")
@@ -206,7 +208,7 @@ def test_in_a_container_the_kernel_and_the_clock_are_anothers() -> None:
     assert names(stage) == []
 
 
-def test_a_proxy_that_spares_the_cluster_is_no_finding() -> None:
+def test_a_proxy_that_exempts_the_cluster_subnets_causes_no_finding() -> None:
     stage = Stage(seeds.fit())
     stage.environ = {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "10.96.0.0/12,10.244.0.0/16"}
     assert names(stage) == []
@@ -214,14 +216,14 @@ def test_a_proxy_that_spares_the_cluster_is_no_finding() -> None:
     assert names(stage) == []
 
 
-def test_a_machine_that_rejoins_is_no_duplicate_of_itself() -> None:
+def test_a_machine_that_rejoins_is_not_a_duplicate_of_itself() -> None:
     stage = Stage(seeds.fit())
     itself = ClusterToJoin(peers=(NodeInfo("cp-1", seeds.MACHINE_ID, addresses=("192.0.2.11",)),))
     stage.role, stage.cluster = "worker", itself
     assert names(stage) == []
 
 
-def test_one_dead_control_plane_of_three_is_no_reason_to_refuse() -> None:
+def test_one_unreachable_control_plane_of_three_is_only_a_warning() -> None:
     stage = Stage(seeds.fit())
     three = tuple((f"192.0.2.{n}", 6443) for n in (21, 22, 23))
     seeds.cluster(control_planes=three)(stage)
@@ -230,8 +232,8 @@ def test_one_dead_control_plane_of_three_is_no_reason_to_refuse() -> None:
     assert names(stage) == ["warning:PeerUnreachable-6443"]
 
 
-def test_a_lost_packet_is_no_filter() -> None:
-    """The server drops the first two: its queue is full."""
+def test_the_connect_timeout_outlasts_lost_packets() -> None:
+    """The server drops the first two SYN packets because its accept queue is full."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as server:
         place = server.getsockname()
         with socket.create_connection(place):
@@ -243,7 +245,7 @@ def test_a_lost_packet_is_no_filter() -> None:
             timer.join()
 
 
-def test_a_machine_of_etcds_own_is_no_even_control_plane() -> None:
+def test_a_dedicated_etcd_machine_does_not_count_toward_an_even_number_of_control_planes() -> None:
     stage = Stage(seeds.fit())
     seeds.cluster("etcd", peers=(NodeInfo("cp-2", control_plane=True),))(stage)
     assert names(stage) == []
@@ -256,7 +258,7 @@ def test_a_control_plane_must_reach_etcds_ports_too() -> None:
     assert names(stage) == ["error:PeerUnreachable-2379", "error:PeerUnreachable-2380"]
 
 
-def test_a_control_plane_that_has_just_died_does_not_keep_its_successor_out() -> None:
+def test_a_failed_control_plane_does_not_block_the_join_of_its_replacement() -> None:
     stage = Stage(seeds.fit())
     pair = (("192.0.2.21", 6443), ("192.0.2.22", 6443))
     seeds.cluster("control_plane", control_planes=pair)(stage)
@@ -265,7 +267,7 @@ def test_a_control_plane_that_has_just_died_does_not_keep_its_successor_out() ->
     assert {name.partition(":")[0] for name in names(stage)} == {"warning"}
 
 
-def test_a_disk_that_cannot_be_measured_is_no_finding() -> None:
+def test_a_disk_that_cannot_be_measured_causes_no_finding() -> None:
     stage = Stage(seeds.fit())
     stage.host.sync = None
     assert names(stage) == []
@@ -284,14 +286,14 @@ def test_a_disk_that_is_busy_for_a_moment_is_measured_again(
     assert next(answers, None) is None
 
 
-def test_the_name_of_every_other_installer_is_known() -> None:
+def test_the_service_of_every_other_distribution_is_detected() -> None:
     for unit in other_clusters.OTHER_DISTRIBUTIONS:
         stage = Stage(seeds.fit())
         seeds.run(unit)(stage)
         assert len(names(stage)) == 1, unit
 
 
-def test_ignoring_demotes_and_the_rest_is_refused_with_every_fix() -> None:
+def test_ignored_errors_become_warnings_and_the_others_fail_with_their_fixes() -> None:
     stage = Stage(seeds.fit())
     seeds.listen(6443)(stage)
     seeds.link("cni0", addresses=("10.244.3.1/24",))(stage)
@@ -306,7 +308,7 @@ def test_ignoring_demotes_and_the_rest_is_refused_with_every_fix() -> None:
 
 
 @pytest.mark.parametrize("told", [True, False])
-def test_swap_is_fine_where_the_kubelets_are_told_to_live_with_it(told: bool) -> None:
+def test_swap_is_accepted_if_fail_swap_on_is_false(told: bool) -> None:
     stage = Stage(
         seeds.fit(),
         dataclasses.replace(seeds.FIT, swap=("/dev/sda2",)),
@@ -315,7 +317,7 @@ def test_swap_is_fine_where_the_kubelets_are_told_to_live_with_it(told: bool) ->
     assert names(stage) == ([] if told else ["error:Swap"])
 
 
-def test_what_cannot_be_looked_at_hides_nothing_else() -> None:
+def test_a_check_that_cannot_run_does_not_hide_other_findings() -> None:
     class Closed(FakeHost):
         def listeners(self) -> tuple[Listener, ...]:
             raise CommandFailed("permission denied: /proc/net/tcp", host="cp-1")
@@ -327,7 +329,7 @@ def test_what_cannot_be_looked_at_hides_nothing_else() -> None:
     assert "warning:Unchecked-ports" in names(stage)
 
 
-def test_a_machine_that_is_gone_is_no_finding() -> None:
+def test_an_unreachable_machine_raises_an_error_instead_of_a_finding() -> None:
     stage = Stage(seeds.fit())
     stage.host.unreachable = True
     with pytest.raises(errors.Unreachable):

@@ -1,4 +1,4 @@
-"""What is found before an upgrade, on clusters that would stop it half-way."""
+"""Pre-upgrade checks find the cluster problems that would stop an upgrade halfway."""
 
 from __future__ import annotations
 
@@ -43,12 +43,14 @@ def test_a_healthy_cluster_has_no_findings() -> None:
         ((workload(),), {"RemovedApi": "error"}),
     ],
 )
-def test_what_would_stop_it_or_hurt_somebody(objects: tuple[Any, ...], expected: dict[str, str]) -> None:
+def test_problems_that_would_block_the_upgrade_or_cause_harm_are_reported(
+    objects: tuple[Any, ...], expected: dict[str, str]
+) -> None:
     assert found(*objects) == expected
 
 
-def test_the_way_back_is_judged_by_what_runs() -> None:
-    """Days after the upgrade: pods move again, and 1.36 cannot read what only 1.37 has."""
+def test_a_rollback_is_checked_against_the_running_versions() -> None:
+    """Days after the upgrade, pods are evicted again, and 1.36 cannot read objects that only 1.37 has."""
     nodes = (node("cp-1", control_plane=True, version="v1.37.3"), node("w-1", version="v1.37.3"))
     back = {"source": "v1.37.3", "target": "v1.36.8"}
     objects = (*nodes, pod("a", owner=""), workload("v1beta1"))
@@ -65,14 +67,14 @@ def test_the_way_back_is_judged_by_what_runs() -> None:
     ],
     ids=["both", "one is new", "the other takes no pods", "the other is off"],
 )
-def test_pods_move_where_the_kubelet_changes_and_another_node_takes_them(
+def test_a_node_is_drained_if_its_kubelet_changes_and_another_node_can_take_its_pods(
     others: tuple[Any, ...], drained: set[str]
 ) -> None:
     assert context(*others).drained == drained
 
 
 class _CountingApi(FakeApi):
-    """Notes each list that is read."""
+    """A fake API server that records each list request."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -93,7 +95,7 @@ def test_every_list_is_read_once_for_all_checks() -> None:
 @pytest.mark.parametrize(
     ("version", "names"), [("3.6.8", {"EtcdTooOld"}), ("3.5.24", {"EtcdTooOld"}), ("3.6.11", set())]
 )
-def test_etcd_needs_a_patch_that_can_be_upgraded(version: str, names: set[str]) -> None:
+def test_etcd_must_run_a_patch_version_that_supports_the_upgrade(version: str, names: set[str]) -> None:
     etcd = FakeEtcd(member(1))
     etcd.versions = {"cp-1": version}
     assert set(found(etcd=etcd)) == names
@@ -110,11 +112,13 @@ def test_etcd_needs_a_patch_that_can_be_upgraded(version: str, names: set[str]) 
         ("3.6.16", "3.5.32", None),
     ],
 )
-def test_the_stops_of_etcd(running: str, target: str, needed: str | None) -> None:
+def test_a_required_intermediate_etcd_version_is_reported(
+    running: str, target: str, needed: str | None
+) -> None:
     assert upgrade.missed_etcd_stop(running, target) == needed
 
 
-def test_an_old_patch_of_etcd_3_5_is_replaced_before_the_upgrade() -> None:
+def test_an_old_patch_of_etcd_3_5_must_be_replaced_before_the_upgrade() -> None:
     etcd = FakeEtcd(member(1))
     etcd.versions = {"cp-1": "3.5.24"}
     (finding,) = upgrade.find_problems(dataclasses.replace(context(etcd=etcd), etcd_version="3.6.16"))
@@ -124,7 +128,7 @@ def test_an_old_patch_of_etcd_3_5_is_replaced_before_the_upgrade() -> None:
     assert finding.hint.startswith("run `kubeboot up`")
 
 
-def test_the_releases_of_this_kubeboot_make_every_stop_of_etcd() -> None:
+def test_the_pinned_releases_skip_no_required_intermediate_etcd_version() -> None:
     found = (releases.find_release(each.version, "amd64") for each in versions.RELEASES.values())
     images = (image.name for release in found for image in release.images if image.component == "etcd")
     way = itertools.pairwise(map(etcd_version.version_of_image, images))
@@ -141,11 +145,13 @@ def test_the_releases_of_this_kubeboot_make_every_stop_of_etcd() -> None:
         ("1.35", "1.34", {"podcertificaterequests", "storageversionmigrations", "workloads"}),
     ],
 )
-def test_objects_that_the_other_minor_cannot_read(source: str, target: str, resources: set[str]) -> None:
+def test_resources_that_the_target_minor_version_cannot_read_are_listed(
+    source: str, target: str, resources: set[str]
+) -> None:
     assert {resource for _, resource in upgrade.removed_resources(source, target)} == resources
 
 
-def test_a_sick_member_of_etcd_stops_it() -> None:
+def test_an_unhealthy_etcd_member_blocks_the_upgrade() -> None:
     etcd = FakeEtcd(member(1), member(2))
     etcd.versions, etcd.down = dict.fromkeys(("cp-1", "cp-2"), "3.6.16"), {"cp-2"}
     assert found(etcd=etcd) == {"EtcdUnhealthy": "error"}
@@ -168,7 +174,9 @@ def _mounting(name: str, level: str = "", policy: str = "") -> Any:
         ((_mounting("a"), _mounting("b")), set()),
     ],
 )
-def test_pods_with_different_selinux_labels_on_one_volume(pods: tuple[Any, ...], names: set[str]) -> None:
+def test_pods_with_different_selinux_labels_on_one_volume_are_reported(
+    pods: tuple[Any, ...], names: set[str]
+) -> None:
     assert set(found(*pods, enforces_selinux=True)) == names
     assert found(*pods) == {}
 
@@ -184,5 +192,5 @@ def test_pods_with_different_selinux_labels_on_one_volume(pods: tuple[Any, ...],
         ),
     ],
 )
-def test_hints_name_a_command_that_works_at_this_moment(correction: Correction, hint: str) -> None:
+def test_hints_name_a_command_that_works_in_the_current_state(correction: Correction, hint: str) -> None:
     assert correction.hint("with A") == hint

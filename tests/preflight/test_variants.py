@@ -1,4 +1,4 @@
-"""One fault is seeded in many ways: each of them is told of. And what looks like a fault and is none."""
+"""Every variant of a fault is reported, and harmless states that resemble a fault are not."""
 
 from __future__ import annotations
 
@@ -169,7 +169,7 @@ FOUND: tuple[tuple[str, str, Seed], ...] = (
 
 
 @every(("finding", "seed"), [f[1:] for f in FOUND], ids=[f"{f[1]}-{f[0]}" for f in FOUND])
-def test_another_way_to_the_same_fault_is_found(finding: str, seed: Seed) -> None:
+def test_every_variant_of_a_fault_is_detected(finding: str, seed: Seed) -> None:
     stage = Stage(seeds.fit())
     seed(stage)
     assert finding in {found.name for found in stage.findings()}
@@ -226,13 +226,13 @@ NO_FAULT: tuple[tuple[str, Seed], ...] = (
 
 
 @every("seed", [s for _, s in NO_FAULT], ids=[name for name, _ in NO_FAULT])
-def test_what_is_no_fault_is_no_finding(seed: Seed) -> None:
+def test_a_harmless_state_causes_no_finding(seed: Seed) -> None:
     stage = Stage(seeds.fit())
     seed(stage)
     assert [str(found) for found in stage.findings()] == []
 
 
-def test_what_is_installed_only_is_told_of_and_what_boots_bring_is_refused() -> None:
+def test_an_installed_service_is_a_warning_and_an_enabled_service_is_an_error() -> None:
     levels = []
     for seed in (unit_file("k3s.service"), wanted("k3s.service")):
         stage = Stage(seeds.fit())
@@ -241,13 +241,13 @@ def test_what_is_installed_only_is_told_of_and_what_boots_bring_is_refused() -> 
     assert levels == ["warning", "error"]
 
 
-def test_a_mount_is_told_of_once() -> None:
+def test_a_read_only_mount_is_reported_once() -> None:
     stage = Stage(seeds.fit())
     stage.host.mount_table = [Mount("/dev/vda1", "/", "ext4", ("ro",))]
     assert [found.name for found in stage.findings()] == ["ReadOnly-etc"]
 
 
-def test_on_a_machine_of_ours_its_own_rules_and_drop_ins_are_none_of_preflights_concern() -> None:
+def test_firewall_rules_and_drop_ins_are_not_reported_on_a_managed_machine() -> None:
     stage = Stage(seeds.fit(), touched=True)
     refused("tcp dport 6443 drop")(stage)
     put(f"{UNITS}/kubelet.service.d/10-cpu.conf", "[Service]\nCPUQuota=400%\n")(stage)
@@ -255,14 +255,14 @@ def test_on_a_machine_of_ours_its_own_rules_and_drop_ins_are_none_of_preflights_
     assert [str(found) for found in stage.findings()] == []
 
 
-def test_a_peer_of_ipv6_is_told_as_it_is_written_in_commands() -> None:
+def test_an_ipv6_peer_is_printed_in_brackets() -> None:
     stage = Stage(seeds.fit())
     seeds.cluster(control_planes=(("fd00::12", 6443),))(stage)
     [found] = stage.findings()
     assert found.name == "PeerUnreachable-6443" and "cp-1 → [fd00::12]:6443: " in found.message
 
 
-def test_what_keeps_many_addresses_is_told_of_once() -> None:
+def test_a_cni_state_directory_with_many_files_is_reported_once() -> None:
     stage = Stage(seeds.fit())
     for number in range(30):
         put(f"/var/lib/cni/results/cbr0-{number}-eth0")(stage)
@@ -272,7 +272,7 @@ def test_what_keeps_many_addresses_is_told_of_once() -> None:
 
 
 class Batched:
-    """A view as of a machine far away: what is asked for is known after the next round trip."""
+    """A view of a remote machine: a requested value is available only after the next round trip."""
 
     def __init__(self, near: Any) -> None:
         self._near, self._known, self._wanted, self.trips = near, {}, [], 0
@@ -293,7 +293,7 @@ class Batched:
         return ask
 
 
-def test_a_machine_far_away_is_examined_in_a_few_round_trips() -> None:
+def test_a_remote_machine_is_examined_in_a_few_round_trips() -> None:
     stage = Stage(seeds.fit())
     for seed in (
         wanted("crio.service"),
@@ -308,7 +308,7 @@ def test_a_machine_far_away_is_examined_in_a_few_round_trips() -> None:
     assert far.trips <= 5
 
 
-def test_a_worker_brings_no_authority() -> None:
+def test_a_supplied_ca_is_reported_as_a_leftover_on_a_worker() -> None:
     stage = Stage(seeds.fit(), role="worker")
     authority(ROOT)(stage)
     assert [found.name for found in stage.findings()] == [

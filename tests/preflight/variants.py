@@ -1,4 +1,4 @@
-"""Further ways to the same faults, as other tools and other hands have them, and what only looks like one."""
+"""More variants of the faults, as other tools and administrators cause them, and harmless lookalikes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def wanted(name: str) -> Seed:
 
 
 def masked(name: str) -> Seed:
-    """Enabled once, and masked since."""
+    """Return a seed for a unit that was enabled and later masked."""
     return all_of(wanted(name), link_to(f"{UNITS}/{name}", "/dev/null"))
 
 
@@ -47,7 +47,7 @@ def _keeps_time(unit: str) -> Seed:
 
 
 def ipv6_address(stage: Stage) -> None:
-    """What a machine of a dual-stack cluster has."""
+    """Enable IPv6 and add an IPv6 address, as on a machine of a dual-stack cluster."""
     stage.host.sysctls["net.ipv6.conf.all.disable_ipv6"] = "0"
     nics = (Nic("eth0", ("192.0.2.11/24", "2001:db8::11/64")),)
     stage.facts = dataclasses.replace(stage.facts, nics=nics)
