@@ -1,4 +1,7 @@
-"""Let's Encrypt's test server outside of a cluster, and a DNS server that leads every name to one address."""
+"""Pebble, the Let's Encrypt test server, and a DNS server that resolves every name to one address.
+
+Both run outside the cluster.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ PEBBLE = "github.com/letsencrypt/pebble/v2/cmd"
 
 @dataclasses.dataclass(frozen=True)
 class Acme:
-    """Both servers, at this address of the computer that runs them."""
+    """The ACME server and the DNS server, listening on this address of the test host."""
 
     address: str
     authority: pki.KeyPair
@@ -30,13 +33,13 @@ class Acme:
 
     @property
     def options(self) -> Mapping[str, str]:
-        """Those of the addon `cert-manager`."""
+        """Return the options for the `cert-manager` addon."""
         trusted = base64.b64encode(self.authority.certificate).decode()
         directory = f"https://{self.address}:{self.port}/dir"
         return {"email": "you@example.com", "acmeServer": directory, "acmeAuthority": trusted}
 
     def root(self) -> bytes:
-        """The certificate of the authority that signs what is ordered; it is another one at each start."""
+        """Return the certificate of the CA that signs the ordered certificates. It changes at each start."""
         context = ssl.create_default_context(cadata=self.authority.certificate.decode())
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
@@ -47,7 +50,7 @@ class Acme:
 
 @contextlib.contextmanager
 def running(address: str, place: str, home: Path) -> Iterator[Acme]:
-    """Both, until the end of the block. `place`: where the names lead. `home`: for their files."""
+    """Run both servers during the block. All names resolve to `place`, and `home` holds the files."""
     programs = component_programs.build(
         "pebble", **{name: f"{PEBBLE}/{name}" for name in ("pebble", "pebble-challtestsrv")}
     )

@@ -1,6 +1,6 @@
-"""A real etcd and kube-apiserver on loopback, nothing else: what fakes of the API are held against.
+"""A real etcd and kube-apiserver on the loopback interface, against which the API fakes are verified.
 
-Both binaries are those that `vagrant/lab build` has made.
+Both binaries come from `vagrant/lab build`.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from kubeboot.pki import build, pem, profiles
 
 WAIT = 60.0
 ADVERTISED = "192.0.2.10"
-"""Not the loopback address, which the API refuses as an endpoint."""
+"""The API server rejects the loopback address as an endpoint, so it advertises this one."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Bare:
-    """A running API server: where it is, and who can be made to trust it."""
+    """A running API server: its port, and the CA that issues its server and client certificates."""
 
     port: int
     authority: build.KeyPair
@@ -37,7 +37,7 @@ class Bare:
         return f"https://127.0.0.1:{self.port}"
 
     def endpoint(self, user: str, *groups: str) -> Endpoint:
-        """How a user of these groups talks to it."""
+        """Return an endpoint with a client certificate for this user and these groups."""
         pair = issue(self.authority, profiles.Profile(user, groups))
         return Endpoint(self.server, self.authority.certificate, pair.certificate, pair.key)
 
@@ -46,7 +46,7 @@ class Bare:
 
 
 def binary(name: str) -> Path:
-    """One of the lab's executables; FileNotFoundError before `vagrant/lab build`."""
+    """Return the path of a lab executable. Raise FileNotFoundError until `vagrant/lab build` has run."""
     each = lock.load().executables[name]
     found = cache.entry(each.name, each.key) / each.name
     if not found.exists():
@@ -73,7 +73,7 @@ def free_port() -> int:
 
 @contextlib.contextmanager
 def running() -> Iterator[Bare]:
-    """An API server of its own for one test session."""
+    """Run a dedicated API server for one test session."""
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         home = Path(name)
         bare = Bare(free_port(), authority("kubernetes"))
@@ -128,7 +128,7 @@ def _apiserver(home: Path, etcd_port: int, port: int) -> list[str]:
 
 @contextlib.contextmanager
 def process(command: list[str], home: Path) -> Iterator[None]:
-    """A program that runs in this directory, where its output is, until the end of the block."""
+    """Run a program in `home` during the block, and write its output to a log file there."""
     with (home / f"{Path(command[0]).name}.log").open("wb") as log:
         running = subprocess.Popen(command, stdout=log, stderr=log, cwd=home)
         try:

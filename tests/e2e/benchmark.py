@@ -1,7 +1,7 @@
-"""The scored checks of the CIS Kubernetes benchmark 1.12, as an auditor makes them on a machine.
+"""The scored checks of the CIS Kubernetes Benchmark 1.12, performed on a machine as an auditor would.
 
-What counts is the running processes' command lines, the kubelet's configuration as it tells it, and the
-files' modes and owners.
+The checks inspect the command lines of running processes, the configuration that the kubelet reports, and
+file modes and owners.
 """
 
 from __future__ import annotations
@@ -21,32 +21,32 @@ COMMANDS = "for pid in $(pidof {name}); do tr '\\0' '\\n' </proc/$pid/cmdline; d
 
 @dataclasses.dataclass(frozen=True)
 class Audited:
-    """A machine, and a control plane through which its kubelet is asked."""
+    """A machine to audit, and a control plane through which its kubelet is queried."""
 
     machine: Machine
     control_plane: Machine
 
     @functools.cache  # noqa: B019 - as long as a test
     def flags(self, process: str) -> Mapping[str, str]:
-        """The flags of a process; without one the check fails for want of an answer."""
+        """Return the flags of a process. The check fails if the process is not running."""
         words = self.machine.run("sh", "-c", COMMANDS.format(name=process)).out.splitlines()
         assert words, f"{process} does not run on {self.machine.name}"
         return {name: value for name, _, value in (w.lstrip("-").partition("=") for w in words[1:])}
 
     @functools.cached_property
     def kubelet(self) -> Mapping[str, Any]:
-        """The kubelet's effective configuration, from whatever file or flag."""
+        """Return the kubelet's effective configuration, whether it comes from files or flags."""
         path = f"/api/v1/nodes/{self.machine.name}/proxy/configz"
         found = self.control_plane.run("kubectl", "--kubeconfig", ADMIN, "get", "--raw", path).out
         config: Mapping[str, Any] = json.loads(found)["kubeletconfig"]
         return config
 
     def modes(self, *paths: str) -> list[int]:
-        """The permissions of each path."""
+        """Return the permissions of each path."""
         return [int(mode, 8) for mode in self._stat("%a", *paths)]
 
     def owners(self, *paths: str) -> set[str]:
-        """Their owners and groups."""
+        """Return the owners and groups of the paths."""
         return set(self._stat("%U:%G", *paths))
 
     def _stat(self, form: str, *paths: str) -> list[str]:
@@ -85,7 +85,7 @@ def lacks(process: str, name: str, word: str) -> Check:
 
 
 def kubelet(path: str, *values: object) -> Check:
-    """One of these values, or with none any."""
+    """Check that a kubelet setting has one of these values or, if none are given, is set."""
 
     def check(audited: Audited) -> bool:
         found: Any = audited.kubelet
@@ -101,7 +101,7 @@ def pki_is_roots(audited: Audited) -> bool:
 
 
 def proxy_metrics_are_local(audited: Audited) -> bool:
-    """By the socket on which it listens."""
+    """Return whether the kube-proxy metrics socket listens only on 127.0.0.1."""
     sockets = audited.machine.run("ss", "-Hltn", "sport", "=", ":10249").out.split("\n")
     return all(line.split()[3].startswith("127.0.0.1:") for line in sockets if line) and any(sockets)
 
@@ -184,7 +184,7 @@ SCORED = {*CONTROL_PLANE, *NODE}
 
 
 def failed(control_plane: Machine, *workers: Machine) -> set[str]:
-    """The checks that a machine fails; all are made on the control plane, and a node's on the workers."""
+    """Return the failed checks. All checks run on the control plane, and the node checks on the workers."""
     audited = Audited(control_plane, control_plane)
     found = {name for name, check in (*CONTROL_PLANE.items(), *NODE.items()) if not check(audited)}
     for worker in workers:

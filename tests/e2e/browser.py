@@ -1,4 +1,4 @@
-"""Debian's Chromium, without a window."""
+"""Control Debian's Chromium in headless mode."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _CONSOLE = re.compile(r'^\[.*CONSOLE.*?\] "(.*)", source: ', re.MULTILINE)
 
 @dataclasses.dataclass(frozen=True)
 class Visit:
-    """What a page shows after its scripts have run, and what it wrote to the console."""
+    """The HTML of a page after its scripts have run, and its console output."""
 
     html: str
     console: tuple[str, ...]
 
     @property
     def errors(self) -> tuple[str, ...]:
-        """Scripts that failed, and what could not be loaded."""
+        """Return the console lines about script errors and failed loads."""
         return tuple(line for line in self.console if re.search(r"Uncaught|Failed to load|[Ee]rror", line))
 
 
@@ -39,9 +39,9 @@ def visit(
     hosts: Mapping[str, str] | None = None,
     authority: bytes = b"",
 ) -> Visit:
-    """Open a page, and take a picture of it when its scripts have had this time.
+    """Open a page, let its scripts run for `seconds`, and take a screenshot.
 
-    `hosts`: addresses by name, as in /etc/hosts. `authority`: a certificate that the user has imported.
+    `hosts`: addresses by name, as in /etc/hosts. `authority`: a CA certificate to import into the browser.
     """
     rules = ",".join(f"MAP {name} {place}" for name, place in (hosts or {}).items())
     with tempfile.TemporaryDirectory() as home:
@@ -58,7 +58,7 @@ def visit(
 
 
 def _import(authority: bytes, home: Path) -> None:
-    """Trust this authority, as its user does in the browser's settings."""
+    """Trust this CA certificate, as a user would in the browser's settings."""
     store = home / ".pki/nssdb"
     store.mkdir(parents=True)
     command = ("certutil", "-d", f"sql:{store}")
@@ -68,7 +68,7 @@ def _import(authority: bytes, home: Path) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Tab:
-    """A page that stays open, and is used by its scripts."""
+    """An open page that is controlled through scripts."""
 
     requests: IO[bytes]
     answers: IO[bytes]
@@ -76,7 +76,7 @@ class Tab:
     numbers: Iterator[int] = dataclasses.field(default_factory=lambda: itertools.count(1))
 
     def call(self, method: str, **params: Any) -> Any:
-        """A command of the DevTools protocol, and its result."""
+        """Send a DevTools protocol command and return its result."""
         number = next(self.numbers)
         message = {"id": number, "method": method, "params": params}
         message |= {"sessionId": self.session} if self.session else {}
@@ -89,23 +89,23 @@ class Tab:
                 return answer["result"]
 
     def evaluate(self, script: str) -> Any:
-        """The value of an expression in the page."""
+        """Evaluate an expression in the page and return its value."""
         return self.call("Runtime.evaluate", expression=script, returnByValue=True)["result"].get("value")
 
     def draw(self, picture: Path) -> None:
-        """Take a picture of what is seen."""
+        """Save a screenshot."""
         picture.write_bytes(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
 
 
 @contextlib.contextmanager
 def tab(address: str, size: str = "1400,1000") -> Iterator[Tab]:
-    """Open a page until the end of the block."""
+    """Keep a page open during the block."""
     with tempfile.TemporaryDirectory() as home:
         argv = (
             "chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe",
             f"--user-data-dir={home}/profile", f"--window-size={size}",
         )  # fmt: skip
-        pipes = 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1'  # Chromium's are 3 and 4
+        pipes = 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1'  # Chromium uses descriptors 3 and 4
         with subprocess.Popen(
             ("sh", "-c", pipes, "sh", *argv), stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as process:

@@ -1,4 +1,4 @@
-"""The private keys of a cluster, looked for where none may be: processes' arguments, logs, journals, /tmp."""
+"""Search for leaks of a cluster's private keys in process arguments, logs, journals and /tmp."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ rm /root/canaries /root/journal
 
 @contextlib.contextmanager
 def watching() -> Iterator[set[bytes]]:
-    """The arguments of all processes within the block, those of the lab's machines too."""
+    """Collect the arguments of all processes during the block, including those on the lab's machines."""
     seen: set[bytes] = set()
 
     def look() -> None:
-        for path in Path("/proc").iterdir():  # a glob would fail for a process that ends meanwhile
+        for path in Path("/proc").iterdir():  # a glob would fail if a process exits during the scan
             with contextlib.suppress(OSError):
                 seen.add((path / "cmdline").read_bytes())
 
@@ -37,7 +37,7 @@ def watching() -> Iterator[set[bytes]]:
 
 
 def keys(lab: Lab) -> set[bytes]:
-    """A line of each private key, and what base64 makes of it wherever it begins."""
+    """Return one line of each private key, and its base64 encodings at all three alignments."""
     lines = {line for machine in lab.machines for line in machine.run("sh", "-c", KEYS).out.split()}
     return {form for line in lines for form in _forms(line.encode())}
 
@@ -49,12 +49,12 @@ def _forms(line: bytes) -> Iterator[bytes]:
 
 
 def left(machine: Machine, canaries: Collection[bytes]) -> list[str]:
-    """The machine's files in which one is."""
+    """Return the files on the machine that contain a canary."""
     return machine.run("sh", "-c", LEFT, stdin=b"\n".join(canaries) + b"\n").out.split()
 
 
 def within(folder: Path, canaries: Collection[bytes]) -> list[Path]:
-    """This computer's files in which one is; another run may remove its own meanwhile."""
+    """Return the local files that contain a canary. A concurrent run may delete its files meanwhile."""
     found: list[Path] = []
     for path in folder.rglob("*"):
         with contextlib.suppress(FileNotFoundError):

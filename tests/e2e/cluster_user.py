@@ -1,10 +1,10 @@
-"""A user of a cluster, who runs on one of its machines.
+"""A test client that runs on one of the cluster's machines.
 
 cluster_user.py web URL [TIMEOUT]
 cluster_user.py api [ADDRESS PORT]
 
-`web` asks a Service 20 times a second, each time on a new connection. `api` creates ConfigMaps through the
-local load balancer or another address, ten times a second. On SIGTERM it prints what it has seen as JSON.
+`web` sends 20 requests per second to a Service, each on a new connection. `api` creates ten ConfigMaps per
+second through the local load balancer or another address. On SIGTERM the client prints its results as JSON.
 """
 
 import base64
@@ -26,7 +26,7 @@ TIMEOUT = 2.0
 
 
 def repeat(use: Callable[[int], None], pause: float) -> dict[str, object]:
-    """Use the cluster until SIGTERM; what succeeded, what failed, and the longest time without success."""
+    """Send requests until SIGTERM. Return the successes, the failures and the longest gap."""
     over: list[int] = []
     signal.signal(signal.SIGTERM, lambda number, _: over.append(number))
     good: list[int] = []

@@ -1,4 +1,4 @@
-"""Debian packages for the lab's machines. They cannot reach a mirror, so this computer downloads for them."""
+"""Debian packages for the lab's machines, which cannot reach a mirror. The test host downloads them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.e2e.harness import Machine
 
 @dataclasses.dataclass(frozen=True)
 class Apt:
-    """apt on this computer, with the release and the installed packages of a machine."""
+    """apt on the test host, configured with the release and the installed packages of a machine."""
 
     home: Path
 

@@ -1,4 +1,4 @@
-"""An image of one program, as `docker save` writes it."""
+"""Build container image archives in the format of `docker save`."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ SHELL = lock.Record(
     debian={"/bin/": ["/bin/busybox"], "/usr/bin/": ["/usr/bin/curl"], "/usr/bin/nc": ["/bin/nc.openbsd"]},
     applets={"/bin": ["cat", "echo", "grep", "ls", "printf", "seq", "sh", "sleep", "timeout", "wc"]},
 )
-"""What Kubernetes' specs run in their pods, beside their own program."""
+"""The tools that the Kubernetes e2e specs run in their pods, in addition to their own program."""
 _PACKAGES = ("busybox", "curl", "netcat-openbsd")
 
 
 def write(name: str, program: Path, directory: Path, tools: lock.Record | None = None) -> bytes:
-    """The archive. The program's name is the entry point. `tools`: files of Debian's beside it."""
+    """Return an image archive with the program as its entrypoint. `tools`: extra files from Debian."""
     path = f"/{program.name}"
     others = build_layers.nodes(tools, _debian_files(), {}, {}) if tools else {}
     files = {**others, path: build_layers.Node(program, 0o755)}
@@ -28,7 +28,7 @@ def write(name: str, program: Path, directory: Path, tools: lock.Record | None =
 
 
 def write_busybox(name: str, directory: Path) -> bytes:
-    """The archive of the busybox image, for a cluster whose bundle has no images of addons."""
+    """Return a busybox image archive, for a cluster whose bundle has no addon images."""
     locked = lock.load()
     image, record = lock.Image(name, command=("sh",)), locked.records["busybox"]
     root = build_files.Root(build.debian_root(locked, image.debian) / build_debian.ROOT, locked.arch)
@@ -36,7 +36,7 @@ def write_busybox(name: str, directory: Path) -> bytes:
 
 
 def write_files(image: lock.Image, files: Mapping[str, build_layers.Node], directory: Path) -> bytes:
-    """The archive of an image with these files, by their paths."""
+    """Return the archive of an image that contains these files, keyed by path."""
     layer = directory / "layer.tar"
     build_layers.write(layer, files)
     digest = f"sha256:{hashlib.sha256(layer.read_bytes()).hexdigest()}"

@@ -1,4 +1,4 @@
-"""One kill, one rerun: what is there then is what a clean run leaves, and a reset takes all of it."""
+"""Kill a command and rerun it once. The result must match a clean run, and a reset must remove all of it."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ T = TypeVar("T")
 RESET = ("kubeboot", "reset", "--yes")
 PLACES = "/tmp/kubeboot-places"
 SURVIVES = ("sh", "-c", '"$@"; exit $?', "sh")
-"""sudo dies of the signal that its command dies of, and sshd then tells no exit code: a shell does not."""
+"""When its command is killed, sudo dies from the same signal and sshd reports no exit code. A shell does."""
 UNKNOWN_STEPS = re.compile(r"KUBEBOOT_FAIL: the plan has no step (.+)")
 TRIES = 3
-"""Runs that may pass a place by: a wait whose condition holds already does nothing."""
+"""Attempts to hit a failure point. A run can skip one, since an already satisfied wait is a no-op."""
 QUIET = 5.0
 SETTLES = 60.0
-"""Seconds that controllers may take to catch up with a cluster whose machine was killed a moment ago."""
+"""Seconds allowed for the controllers to catch up after a run on a machine was killed."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Trial:
-    """A command on a machine, whose cluster is asked for at `cp`; what a clean run and its reset were."""
+    """A command on a machine, with the results of a clean run and its reset. `cp` is used for API queries."""
 
     machine: Machine
     argv: Sequence[str]
@@ -45,7 +45,7 @@ class Trial:
 
     @classmethod
     def clean(cls, machine: Machine, argv: Sequence[str], cp: Machine, forget: Callable[[], object]) -> Trial:
-        """Run and reset it once, unharmed."""
+        """Run the command and a reset once without interruption, and record the results."""
         bare = snapshot(machine)
         places, seconds = timed(lambda: recorded(machine, *argv))
         nothing_to_do(machine, argv)
@@ -56,32 +56,35 @@ class Trial:
         return trial
 
     def case(self, kill: Callable[[], object], reset: float) -> None:
-        """Kill the command, run it again, compare; kill the reset within its time, run it again, compare."""
+        """Kill the command, rerun it and compare. Then kill a reset partway, rerun it and compare."""
         kill()
         self.again()
         killed_after(self.machine, reset * self.reset_seconds, *RESET)
         self.back()
 
     def again(self) -> None:
-        """One rerun makes what a clean run makes."""
+        """Rerun the command once, and assert that the result matches a clean run."""
         self.machine.run(*self.argv)
         self.expect_clean_result()
 
     def expect_clean_result(self) -> None:
-        """The machine and the cluster are as after a clean run."""
+        """Assert that the machine and the cluster match the result of a clean run."""
         nothing_to_do(self.machine, self.argv)
         found = self.differs()
         assert not found, "not as after a clean run:\n" + "\n".join(found)
 
     def back(self) -> None:
-        """A reset leaves nothing."""
+        """Reset the machine, and assert that nothing is left behind."""
         self.machine.run(*RESET)
         left = difference(self.bare, snapshot(self.machine))
         assert not left, "not as before:\n" + "\n".join(left)
         self.forget()
 
     def differs(self, apart: str = "\n") -> list[str]:
-        """What is not as after a clean run, lines with `apart` aside, once controllers have caught up."""
+        """Return the differences from a clean run after the controllers have caught up.
+
+        Lines that contain `apart` are ignored.
+        """
         end = time.monotonic() + SETTLES
         while True:
             lines = difference(self.made, picture(self.machine, self.cp))
@@ -93,7 +96,7 @@ class Trial:
 
 @dataclasses.dataclass(frozen=True)
 class Case:
-    """How a trial is killed, and after which part of its time the reset after it."""
+    """A way to kill a trial, and the fraction of the reset's duration after which the reset is killed."""
 
     name: str
     kill: Callable[[Trial], object]
@@ -101,7 +104,7 @@ class Case:
 
 
 def at_places(trial: Trial, seed: int) -> list[Case]:
-    """One place of each step, drawn at random."""
+    """Return cases that kill at one randomly chosen failure point of each step."""
     draw = random.Random(seed)  # noqa: S311
     return [Case(place, _at(place), draw.random()) for place in one_of_each(trial.places, seed)]
 
@@ -118,7 +121,7 @@ def _at(place: str) -> Callable[[Trial], object]:
 
 
 def at_times(trial: Trial, seed: int, number: int) -> list[Case]:
-    """At random times of a run."""
+    """Return cases that kill a run at random times."""
     draw = random.Random(seed)  # noqa: S311
     times = [draw.uniform(0.1, trial.seconds) for _ in range(number)]
     return [Case(f"after {seconds:.2f} s", _after(seconds), draw.random()) for seconds in times]
@@ -129,20 +132,20 @@ def _after(seconds: float) -> Callable[[Trial], object]:
 
 
 def mine(cases: Sequence[Case]) -> list[Case]:
-    """Those that KUBEBOOT_SLICE (2/5: the second fifth) and KUBEBOOT_ONLY (an expression) ask for."""
+    """Return the cases selected by KUBEBOOT_SLICE (2/5 is the second of five) and KUBEBOOT_ONLY (a regex)."""
     number, of = map(int, os.environ.get("KUBEBOOT_SLICE", "1/1").split("/"))
     only = re.compile(os.environ.get("KUBEBOOT_ONLY", ""))
     return [case for case in cases[number - 1 :: of] if only.search(case.name)]
 
 
 def side_by_side(makes: Sequence[Callable[[], Trial]]) -> list[Trial]:
-    """Trials of machines that have nothing to do with each other."""
+    """Create trials on independent machines in parallel."""
     with concurrent.futures.ThreadPoolExecutor(len(makes)) as pool:
         return list(pool.map(lambda make: make(), makes))
 
 
 def failures(trials: Sequence[Trial], cases: Iterable[Case]) -> list[str]:
-    """Every case, on whichever trial's machine is free; what went wrong, by the case."""
+    """Run each case on whichever trial's machine is free, and return a message for each failure."""
     left: queue.SimpleQueue[Case] = queue.SimpleQueue()
     for case in cases:
         left.put(case)
@@ -177,9 +180,9 @@ def _wrong(target: Callable[[], object]) -> str:
 
 
 def killed(machine: Machine, places: Sequence[str], *command: str) -> str | None:
-    """Run a command that is to die at one of them: at which it did, None when it came to its end.
+    """Run a command and kill it at one of these failure points. Return that point, or None if it finished.
 
-    The plan of a rerun lacks the steps of a first start. Their places are left out.
+    The plan of a rerun lacks the steps that only a first run has, so their failure points are omitted.
     """
     wanted = ",".join(f"{place}:kill" for place in places)
     done = machine.run(*SURVIVES, "env", f"KUBEBOOT_FAIL={wanted}", *command, check=False)
@@ -194,12 +197,12 @@ def killed(machine: Machine, places: Sequence[str], *command: str) -> str | None
 
 
 def killed_after(machine: Machine, seconds: float, *command: str) -> None:
-    """Run a command that dies after so long, if it has not ended by then."""
+    """Run a command, and kill it after this many seconds unless it has finished."""
     machine.run(*SURVIVES, "timeout", "-s", "KILL", f"{seconds:.2f}", *command, check=False)
 
 
 def recorded(machine: Machine, *command: str) -> list[str]:
-    """Run it to its end, and tell every place that it passed."""
+    """Run a command to completion, and return every failure point that it passed."""
     machine.run("env", f"KUBEBOOT_FAIL=record:{PLACES}", *command)
     found = machine.run("cat", PLACES).out.split()
     machine.run("rm", PLACES)
@@ -207,13 +210,13 @@ def recorded(machine: Machine, *command: str) -> list[str]:
 
 
 def timed(target: Callable[[], T]) -> tuple[T, float]:
-    """What it gave, and how many seconds it took."""
+    """Call `target`, and return its result and its duration in seconds."""
     began = time.monotonic()
     return target(), time.monotonic() - began
 
 
 def settled(machine: Machine, cp: Machine) -> dict[str, str]:
-    """The picture, once nothing in it has changed for a while."""
+    """Wait until the state of the machine and the cluster stops changing, and return that state."""
     before: dict[str, str] = {}
     while (now := picture(machine, cp)) != before:
         before = now
@@ -222,13 +225,13 @@ def settled(machine: Machine, cp: Machine) -> dict[str, str]:
 
 
 def nothing_to_do(machine: Machine, command: Sequence[str]) -> None:
-    """As the dry run tells it."""
+    """Assert that a dry run of the command reports no changes."""
     done = machine.run(*command, "--dry-run")
     assert "nothing would change" in (done.out + done.err).lower(), done.out + done.err
 
 
 def one_of_each(places: Iterable[str], seed: int) -> list[str]:
-    """One place of every step, drawn at random: the same by the same seed, whatever their order was."""
+    """Pick one random failure point of each step. The choice depends on the seed, not on the input order."""
     steps: dict[str, list[str]] = {}
     for place in sorted(places):
         steps.setdefault(place.rpartition(":")[0], []).append(place)

@@ -1,9 +1,10 @@
-"""A cluster with the layout that kubespray's defaults give it, made by kubeadm on the lab's machines.
+"""A cluster with kubespray's default layout, created by kubeadm on the lab's machines.
 
-The paths, flags and names are those of kubernetes-sigs/kubespray: roles/etcd, roles/kubernetes,
-roles/kubernetes-apps/ansible and roles/container-engine/containerd. Where the lab lacks something, a stand-in
-has its name and its addresses: haproxy for nginx, and CoreDNS for NodeLocal DNSCache. The machines' kernel
-may have no IPVS, so kube-proxy uses iptables beside a link `kube-ipvs0`.
+The paths, flags and names come from kubernetes-sigs/kubespray: roles/etcd, roles/kubernetes,
+roles/kubernetes-apps/ansible and roles/container-engine/containerd. Components that the lab lacks are
+replaced by substitutes with the same names and addresses: haproxy for nginx, and CoreDNS for NodeLocal
+DNSCache. The machines' kernel may lack IPVS, so kube-proxy uses iptables, and a `kube-ipvs0` interface is
+created separately.
 """
 
 from __future__ import annotations
@@ -124,7 +125,7 @@ WantedBy=multi-user.target
 
 
 def make(lab: Lab, version: str) -> None:
-    """etcd runs on all machines, and each API server has a client certificate of its own."""
+    """Create the cluster. etcd runs on all machines, and each API server has its own client certificate."""
     cp, *others = _control_planes(lab)
 
     def before_init() -> None:
@@ -152,7 +153,7 @@ def make(lab: Lab, version: str) -> None:
 
 
 def write_inventory(lab: Lab, directory: Path) -> Path:
-    """The inventory with kubespray's groups and variables."""
+    """Write an inventory with kubespray's groups and variables, and return its path."""
     listed = yaml.safe_load(adoption.without(lab, directory).read_text())["all"]
     hosts = {name: each for group in listed["children"].values() for name, each in group["hosts"].items()}
     groups = {
@@ -276,7 +277,7 @@ def _settings(lab: Lab) -> dict[str, Any]:
 
 
 def _use_local_proxies(lab: Lab, version: str) -> None:
-    """Workers reach the API through the static pod nginx-proxy, and so does their kube-proxy."""
+    """Route the API traffic of workers, including kube-proxy, through the static pod nginx-proxy."""
     cp, image = lab["cp-1"], kubeadm_cluster.read_catalog(version).image("haproxy").name
     endpoint = f"{cp.address}:6443"
     servers = "\n".join(f"  server {each.name} {each.address}:6443" for each in _control_planes(lab))
@@ -293,7 +294,7 @@ def _use_local_proxies(lab: Lab, version: str) -> None:
 
 
 def _deploy_dns(cp: Machine, version: str) -> None:
-    """CoreDNS behind the Service `coredns`, and a cache on each Node, which pods ask."""
+    """Deploy CoreDNS behind the Service `coredns`, and a DNS cache on each Node for the pods to query."""
     image = kubeadm_cluster.read_catalog(version).image("coredns").name
     addon = next(addon for addon in addons.ADDONS if addon.image == "coredns")
     objects = json.loads(json.dumps(addon.objects(ClusterSpec(), image)))

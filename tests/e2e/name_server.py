@@ -1,4 +1,4 @@
-"""A name server that knows one name. It runs on a machine of the lab: name_server.py LISTEN NAME ADDRESS."""
+"""A DNS server for a single name. Run it on a lab machine: name_server.py LISTEN NAME ADDRESS."""
 
 import socket
 import struct
@@ -9,7 +9,7 @@ _A, _NO_ERROR, _NO_SUCH_NAME = b"\0\1", 0x8580, 0x8583
 
 
 def answer(query: bytes, name: str, address: str) -> bytes:
-    """The response to a query: the name's A record, no record of other types, and NXDOMAIN for the rest."""
+    """Return the response to a query: the name's A record, no data for other types, or else NXDOMAIN."""
     end = query.index(0, _HEADER) + 1
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split(".")) + b"\0"
     is_known = query[_HEADER:end].lower() == labels

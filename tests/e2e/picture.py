@@ -1,4 +1,4 @@
-"""What a clean run leaves on a machine and in its cluster, to be compared with what a killed one leaves."""
+"""Capture the state of a machine and its cluster, to compare a killed run with a clean one."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PASSING = (
     "events.*", "leases.*", "endpoints", "endpointslices.*", "replicasets.*", "controllerrevisions.*",
     "certificatesigningrequests.*", "componentstatuses", "podmetrics.*", "nodemetrics.*", "ipaddresses.*",
 )  # fmt: skip
-"""Kinds that come and go, or that others make of those that are compared."""
+"""Kinds that are transient, or that controllers derive from the objects being compared."""
 BORN = (
     (re.compile(r"-----BEGIN.*?-----END [A-Z ]+-----", re.DOTALL), "PEM"),
     (re.compile(r"(certificate-authority-data: )\S+?(?=\\n)"), r"\1PEM"),
@@ -32,14 +32,17 @@ BORN = (
     (re.compile(r"(kube-apiserver-serving:)[0-9a-f]+"), r"\1HASH"),
     (re.compile(r"jws-kubeconfig-[a-z0-9]{6}(\": \")[^\"]*"), r"jws-kubeconfig\1"),
 )
-"""What no two runs have in common."""
+"""Patterns for values that differ in every run."""
 BOOKKEEPING = frozenset(
     {"uid", "resourceVersion", "creationTimestamp", "managedFields", "generation", "selfLink"}
 )
 
 
 def picture(machine: Machine, of: Machine | None = None) -> dict[str, str]:
-    """The machine by section; with a control plane to ask, its cluster's objects and etcd's members too."""
+    """Return the machine's state by section.
+
+    If a control plane is available to query, include the cluster's objects and the etcd members.
+    """
     made = sections(machine.run("sh", "-s", stdin=MADE.encode()).out)
     asked = of or machine
     if of is not None or machine.role == "control_plane":
@@ -49,13 +52,13 @@ def picture(machine: Machine, of: Machine | None = None) -> dict[str, str]:
 
 
 def objects(cp: Machine) -> str:
-    """A line for every object."""
+    """Return one line for every object in the cluster."""
     found = cp.run("sh", "-s", stdin=OBJECTS.format("|".join(PASSING)).encode()).out
     return "\n".join(sorted(_object(obj) for obj in json.loads(found)["items"] if not _placed(obj)))
 
 
 def _placed(obj: dict[str, Any]) -> bool:
-    """A pod that may be on any machine, or mirrors a static one, as kubelets do a minute later."""
+    """Return whether this pod may be on any machine, or is a mirror pod, which can appear a minute late."""
     owners = obj["metadata"].get("ownerReferences", ())
     return obj["kind"] == "Pod" and not any(owner["kind"] == "DaemonSet" for owner in owners)
 
@@ -77,7 +80,7 @@ def _object(obj: dict[str, Any]) -> str:
 
 
 def _passing(taint: dict[str, Any]) -> bool:
-    """Set by the node controller, and taken away again (a computer's disk that is nearly full, say)."""
+    """Return whether the node controller adds and removes this taint, for example under disk pressure."""
     return str(taint["key"]).startswith("node.kubernetes.io/")
 
 

@@ -1,4 +1,4 @@
-"""What the tests of backups on machines share."""
+"""Helpers for the tests of backup and restore on lab machines."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _GROUPS = {"cp": "kube_control_plane", "worker": "kube_node", "etcd": "etcd"}
 
 
 def write_inventory(lab: Lab, path: Path, *machines: str) -> Path:
-    """An inventory of some of the lab's machines. `cp-1=cp-4` gives the machine cp-4 the name cp-1."""
+    """Write an inventory of some lab machines. `cp-1=cp-4` gives the machine cp-4 the name cp-1."""
     listed = json.loads(subprocess.check_output((LAB, "inventory", "--name", lab.name, "--list")))
     groups = {"all": listed["all"]}
     for text in machines:
@@ -35,7 +35,7 @@ def destroy(lab: Lab, *names: str) -> None:
 
 
 def add_workloads(control_plane: Machine, *workers: str) -> None:
-    """A Secret, and a pod on each worker."""
+    """Create a Secret, and a pod on each worker."""
     kubectl(control_plane, "create", "secret", "generic", "db", "--from-literal=password=1")
     for name in workers:
         placement = json.dumps({"spec": {"nodeName": name}})
@@ -44,12 +44,12 @@ def add_workloads(control_plane: Machine, *workers: str) -> None:
 
 
 def web_servers(worker: Machine) -> str:
-    """The main process of the worker's pod."""
+    """Return the PID of the main process of the worker's pod."""
     return worker.run("pgrep", "--oldest", "apache2|httpd").out
 
 
 def check_cluster(control_plane: Machine, *nodes: str) -> None:
-    """It has exactly these Nodes, the Secret is readable, and the pods answer over the pod network."""
+    """Assert that exactly these Nodes exist, the Secret is readable, and the pods respond at their IPs."""
     assert kubectl(control_plane, "get", "nodes", "-o", "jsonpath={.items[*].metadata.name}").split() == [
         *nodes
     ]
@@ -61,7 +61,7 @@ def check_cluster(control_plane: Machine, *nodes: str) -> None:
 
 
 def install_age(place: Path, *machines: Machine) -> None:
-    """The machines have no package lists, so this computer downloads the package."""
+    """Install age. The machines have no package lists, so the test host downloads the package."""
     subprocess.run(("apt-get", "-qq", "download", "age"), cwd=place, check=True)
     for machine in machines:
         machine.put("/root/age.deb", next(place.glob("age_*.deb")).read_bytes())
@@ -69,7 +69,7 @@ def install_age(place: Path, *machines: Machine) -> None:
 
 
 def write_keys(place: Path, **etcd: object) -> tuple[Path, Path]:
-    """A configuration with a new recipient, and the file of its identity."""
+    """Write a configuration with a new age recipient, and its identity file. Return both paths."""
     identity = pyrage.x25519.Identity.generate()
     snapshots = {"recipients": [str(identity.to_public())], "command": 'cp "$1" /root/copied'}
     config = {
@@ -83,7 +83,7 @@ def write_keys(place: Path, **etcd: object) -> tuple[Path, Path]:
 
 
 def scheduled_backup(machine: Machine) -> bytes:
-    """Run the timer's service, and return the file that has left the machine."""
+    """Run the timer's command, and return the backup that was copied off the machine."""
     machine.run("kubeboot", "etcd", "snapshot", "save")
     return base64.b64decode(machine.run("base64", "/root/copied").out)
 

@@ -1,4 +1,4 @@
-"""Container runtimes on the lab's machines, installed as their owner would install them."""
+"""Container runtimes on the lab's machines, installed as an administrator would install them."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ done
 exec /usr/sbin/runc "$@"
 """
 _DAEMON = {"data-root": "/var/lib/containerd/docker", "bip": "172.29.0.1/24"}
-"""That directory is a volume, on which overlayfs works."""
+"""The data root is on a volume, where overlayfs works."""
 
 
 def install_docker(machine: Machine) -> None:
-    """Debian's Docker, and cri-dockerd with its own units. Both have their default settings."""
+    """Install Debian's Docker, and cri-dockerd with its upstream units, both with default settings."""
     program = component_programs.build("cri-dockerd", **{"cri-dockerd": _MODULE}) / "cri-dockerd"
     for path, data in (("/usr/bin/cri-dockerd", program.read_bytes()), ("/usr/local/sbin/runc", _RUNC)):
         machine.put(path, data)
@@ -46,7 +46,7 @@ def install_docker(machine: Machine) -> None:
 
 
 def configure_docker(machine: Machine) -> None:
-    """Apply the fixes of the preflight checks, and start a container of the owner."""
+    """Apply the fixes that the preflight checks suggest, and start a user's container."""
     settings = {**_DAEMON, "exec-opts": ["native.cgroupdriver=systemd"]}
     machine.put("/etc/docker/daemon.json", json.dumps(settings).encode())
     flag = "s|^ExecStart=.*|& --pod-infra-container-image=registry.k8s.io/pause:3.10.2|"
@@ -58,7 +58,7 @@ def configure_docker(machine: Machine) -> None:
 
 
 def assert_only_the_owners_container(machine: Machine) -> None:
-    """It has no restart policy, so it has run all the time."""
+    """Assert that only the user's container exists. It has no restart policy, so it has never stopped."""
     assert machine.run("docker", "ps", "--all", "--format={{.Names}} {{.State}}").out == "canary running\n"
     machine.run("docker", "exec", "canary", "/bin/sleep", "0")
     machine.run("docker", "run", "--rm", "sleep", "/bin/sleep", "0")

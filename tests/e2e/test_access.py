@@ -1,4 +1,4 @@
-"""Removal removes access, and the repair of RBAC needs nothing but the CA key."""
+"""Removing a node revokes its access, and repairing RBAC needs only the CA key."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def join_command(lab: Lab) -> list[str]:
 
 
 def remove_worker(lab: Lab) -> None:
-    """Remove it while its kubelet is off, and wait until the API server refuses to renew its certificate."""
+    """Remove worker-1 while its kubelet is stopped, and wait until its certificate renewal is refused."""
     worker = lab["worker-1"]
     worker.run("systemctl", "stop", "kubelet")
     lab["cp-1"].run("kubeboot", "node", "remove", "worker-1", "--force")
@@ -49,7 +49,9 @@ def await_readmission(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("command", ["init", "up"])
-def test_deleted_administrators_are_named_and_restored(lab: Lab, cp: Machine, command: str) -> None:
+def test_a_deleted_administrator_binding_is_reported_and_restored(
+    lab: Lab, cp: Machine, command: str
+) -> None:
     cp.run("rm", "-f", SUPER_ADMIN)
     kubectl(cp, "delete", "clusterrolebinding", "kubeadm:get-nodes", rbac.ADMINISTRATORS, "--wait=false")
     for examination in ("doctor", "status"):
@@ -62,7 +64,9 @@ def test_deleted_administrators_are_named_and_restored(lab: Lab, cp: Machine, co
 
 
 @pytest.mark.parametrize("command", ["join", "up"])
-def test_a_removed_worker_stays_out_until_it_joins(lab: Lab, join_command: list[str], command: str) -> None:
+def test_a_removed_worker_cannot_register_until_it_joins_again(
+    lab: Lab, join_command: list[str], command: str
+) -> None:
     worker = lab["worker-1"]
     remove_worker(lab)
     worker.run("systemctl", "start", "kubelet")

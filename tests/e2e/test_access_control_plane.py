@@ -23,7 +23,7 @@ def test_a_removed_control_plane_joins_again(lab: Lab, cp: Machine) -> None:
     assert removed_nodes.PREFIX not in kubectl(cp, "get", "validatingadmissionpolicies")
 
 
-def test_init_there_restores_every_cluster_role_binding(lab: Lab) -> None:
+def test_init_on_a_joined_control_plane_restores_every_cluster_role_binding(lab: Lab) -> None:
     joined, bindings = lab["cp-2"], ("get", "clusterrolebindings", "-o", "name")
     before = {name for name in kubectl(joined, *bindings).split() if removed_nodes.PREFIX not in name}
     lab["cp-1"].run(

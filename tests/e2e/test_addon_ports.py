@@ -1,4 +1,4 @@
-"""MetalLB and monitoring on machines whose firewalls drop everything else."""
+"""MetalLB and monitoring on machines whose firewalls drop traffic by default."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ METRICS = "/api/v1/namespaces/monitoring/services/victoria-metrics:8428/proxy/ap
 
 
 def reaches(machine: Machine, other: Machine, port: int) -> bool:
-    """Whether it can connect; a refusal shows that the firewall lets it through."""
+    """Return whether `machine` can open a TCP connection to this port of `other`."""
     connect = f"exec 3<>/dev/tcp/{other.address}/{port}"
     return machine.run("timeout", "3", "bash", "-c", connect, check=False).code == 0
 
@@ -28,7 +28,7 @@ def query(cp: Machine, expression: str) -> list[object]:
     return list(found["data"]["result"])
 
 
-def test_enabled_addons_reach_their_parts_on_other_machines(lab: Lab, cp: Machine) -> None:
+def test_addon_components_reach_each_other_through_the_firewalls(lab: Lab, cp: Machine) -> None:
     for machine in lab.machines:
         machine.run("nft", "-f", "-", stdin=RULES)
     cp.run("kubeboot", "init", "--open-firewall")

@@ -1,4 +1,4 @@
-"""Addons on real machines: each is enabled, used, and gone without a trace."""
+"""Addons on real machines: each is enabled, used and then removed completely."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ spec:
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab) -> Machine:
-    """A control plane and a worker, which have the images of all addons."""
+    """Create a cluster of a control plane and a worker that have the images of all addons."""
     cp = lab["cp-1"]
     cp.run("kubeboot", "init")
     lab["worker-1"].run(*cp.run("kubeboot", "token", "create", "--print-join-command").out.split())
@@ -106,13 +106,13 @@ def apply(cp: Machine, text: str) -> None:
 
 
 def free_addresses(cp: Machine) -> str:
-    """Some of the machines' network, above theirs."""
+    """Return an unused address range in the machines' network."""
     network = cp.address.rpartition(".")[0]
     return f"{network}.200-{network}.209"
 
 
 def keeps_volumes(cp: Machine) -> None:
-    """A volume outlives its pod and the addon."""
+    """Check that a volume outlives its pod and the addon."""
     apply(cp, CLAIM)
     apply(cp, POD)
     kubectl(cp, "wait", "--for=condition=Ready", "pod/user", "--timeout=60s")
@@ -128,7 +128,7 @@ def keeps_volumes(cp: Machine) -> None:
 
 
 def scales(cp: Machine) -> None:
-    """`kubectl top` knows both machines, and an autoscaler adds pods."""
+    """Check that `kubectl top` reports the worker, and that an autoscaler adds pods."""
     eventually("metrics of both", 30, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
     apply(cp, SPINNING)
     kubectl(cp, "autoscale", "deployment", "spinning", "--cpu=50%", "--min=1", "--max=3")
@@ -138,7 +138,7 @@ def scales(cp: Machine) -> None:
 
 
 def gives_addresses(cp: Machine) -> None:
-    """A Service gets an address, at which this computer reaches it."""
+    """Check that a Service gets an address that the test host can reach."""
     apply(cp, WEB)
     kubectl(cp, "wait", "--for=condition=Ready", "pod/web", "--timeout=60s")
     path = "jsonpath={.status.loadBalancer.ingress[0].ip}"
@@ -156,7 +156,10 @@ def gives_addresses(cp: Machine) -> None:
 
 
 def reads_the_cluster(cp: Machine) -> None:
-    """Every part is read, kubelets and API servers with TLS by the cluster's CA, and shown."""
+    """Check that all targets are scraped and displayed.
+
+    Kubelets and API servers are scraped over TLS, verified against the cluster CA.
+    """
     wanted = {"apiserver": 1, "kubelet": 2, "cadvisor": 2, "node-exporter": 2, "kube-state-metrics": 1}
 
     def are_up(answer: str) -> bool:
@@ -181,14 +184,14 @@ def reads_the_cluster(cp: Machine) -> None:
 
 
 def panels(page: Page) -> Iterator[Mapping[str, Any]]:
-    """The graphs of all dashboards."""
+    """Yield the panels of all dashboards."""
     for dashboard in json.loads(page.get("/vmui/custom-dashboards"))["dashboardsSettings"]:
         for row in dashboard["rows"]:
             yield from row["panels"]
 
 
 def finds_lines(cp: Machine) -> None:
-    """What a pod writes is found."""
+    """Check that a pod's log output can be found by a query."""
     apply(cp, WEB)
     query = quote('"a line to find"')
     with opened("logs", cp) as page:
@@ -201,18 +204,18 @@ def finds_lines(cp: Machine) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Page:
-    """An addon's page, opened on this computer. `start`: the address that kubeboot prints."""
+    """An addon's web page, opened on the test host. `start`: the URL that kubeboot prints."""
 
     start: str
     opener: urllib.request.OpenerDirector
 
     def get(self, path: str) -> str:
-        """What somebody who has opened the page gets at another path."""
+        """Fetch another path in the session of the opened page."""
         with self.opener.open(urljoin(self.start, path), timeout=20) as answer:
             return str(answer.read().decode())
 
     def shows(self, part: str, *words: str) -> None:
-        """A browser shows this part of the page with these words, as soon as there are values."""
+        """Wait until a browser shows these words in this part of the page, and assert no console errors."""
         seen: list[Visit] = []
 
         def is_complete() -> bool:
@@ -226,7 +229,7 @@ class Page:
 
 @contextlib.contextmanager
 def opened(name: str, cp: Machine) -> Iterator[Page]:
-    """What `kubeboot open` shows until the end of the block."""
+    """Run `kubeboot open` during the block, and yield its page."""
     opener = urllib.request.build_opener(
         urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor()
     )
@@ -257,7 +260,7 @@ USES: Mapping[str, Callable[[Machine], None]] = {
 
 
 @pytest.mark.parametrize("name", USES)
-def test_an_addon_does_its_work_and_leaves_nothing(cluster: Machine, name: str) -> None:
+def test_an_addon_works_and_is_removed_completely(cluster: Machine, name: str) -> None:
     needs = addons.find(ClusterSpec(), name).description.needs
     options = ("--set", f"addresses=[{free_addresses(cluster)}]") if name == "metallb" else ()
     with same_objects(cluster):

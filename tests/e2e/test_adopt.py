@@ -1,6 +1,7 @@
-"""A control plane and two workers that kubeadm made and people changed: refused, adopted, used, upgraded.
+"""Adopt, use and upgrade a manually customized kubeadm cluster of one control plane and two workers.
 
-These tests run in their order on the same machines; the third worker joins later.
+The first attempts to adopt it are refused. These tests run in order on the same machines; the third worker
+joins later.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ mkdir -m 700 /var/lib/etcd-restored && mv /var/lib/etcd/member /var/lib/etcd-res
 sed -i 's,^      path: /var/lib/etcd$,&-restored,' /root/etcd.yaml
 mv /root/etcd.yaml /etc/kubernetes/manifests/
 """
-"""As after a restore by Kubernetes' documentation: only the volume's path on the machine differs."""
+"""Reproduces a restore as in the Kubernetes documentation: only the volume's host path changes."""
 
 
 def node(name: str) -> str:
@@ -62,13 +63,13 @@ def answers(cp: Machine) -> bool:
 
 @pytest.fixture(scope="module")
 def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The cluster's inventory."""
+    """Create the cluster and return its inventory."""
     make_cluster(lab)
     return adoption.without(lab, tmp_path_factory.mktemp("inventory"), LATE)
 
 
 def make_cluster(lab: Lab) -> None:
-    """With what its owners have added over the years."""
+    """Create a kubeadm cluster with the customizations that administrators add over time."""
     cp = lab["cp-1"]
     first = dataclasses.replace(lab, machines=tuple(each for each in lab.machines if each.name != LATE))
     kubeadm_cluster.make(first, OLD, domain=DOMAIN)
@@ -92,7 +93,7 @@ def make_cluster(lab: Lab) -> None:
     kubeadm_cluster.wait_until_ready(machines.of(lab.name)["cp-1"])
 
 
-def test_all_that_would_be_lost_is_found_at_once(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_all_blocking_findings_are_reported_at_once(lab: Lab, cp: Machine, hosts: Path) -> None:
     kubectl(cp, "label", "node", node("worker-1"), "disk=fast")
     run_pod(cp, "picky", "nodeSelector: {disk: fast}")
     kubectl(cp, "label", "node", node("worker-1"), "disk-")
@@ -126,14 +127,14 @@ def test_all_that_would_be_lost_is_found_at_once(lab: Lab, cp: Machine, hosts: P
     lab["worker-2"].run("sh", "-c", "systemctl disable crio.service; rm /etc/systemd/system/crio.service")
 
 
-def test_without_the_authority_s_key_nothing_is_tried(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_adoption_is_refused_without_the_ca_key(lab: Lab, cp: Machine, hosts: Path) -> None:
     cp.run("mv", "/etc/kubernetes/pki/ca.key", "/root/")
     refused = kubeboot(lab, "adopt", inventory=hosts, code=4).err
     cp.run("mv", "/root/ca.key", "/etc/kubernetes/pki/")
     assert "KB_CA_KEY_MISSING" in refused and "cp-1 lacks ca.key" in refused
 
 
-def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_cluster_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
     run_pod(cp, "ported", f"nodeName: {node('worker-1')}", "ports: [{containerPort: 80, hostPort: 8080}]")
     before = adoption.started(cp)
     host_port = f"http://{lab['worker-1'].address}:8080/"
@@ -151,7 +152,7 @@ def test_a_container_that_is_killed_starts_again(cp: Machine, hosts: Path) -> No
 
 
 def require_kept(lab: Lab) -> None:
-    """All that the fixture has added is there, and works."""
+    """Assert that all customizations from the fixture are present and working."""
     cp = lab["cp-1"]
     pods = kubectl(cp, "get", "nodes", node("worker-1"), node("worker-2"), "-o", "jsonpath={..capacity.pods}")
     assert pods.split() == ["42", "43"]
@@ -167,7 +168,7 @@ def require_kept(lab: Lab) -> None:
         kubectl(cp, "delete", "pod", name)
 
 
-def test_what_people_built_is_kept(lab: Lab, hosts: Path) -> None:
+def test_customizations_are_preserved(lab: Lab, hosts: Path) -> None:
     require_kept(lab)
     assert "It works" in lab["worker-1"].run("curl", "-sm5", f"http://127.0.0.1:{adoption.WEB_PORT}").out
     assert all(version.startswith("containerd://1.6") for version in runtimes(lab["cp-1"]))
@@ -199,7 +200,7 @@ def test_kubeadm_joins_a_worker_which_is_adopted_later(lab: Lab, cp: Machine, ho
     kubectl(cp, "delete", "pod", "late")
 
 
-def test_the_next_minor_brings_kubeboot_s_containerd(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_next_minor_upgrade_installs_kubeboots_containerd(lab: Lab, cp: Machine, hosts: Path) -> None:
     before = lab["worker-1"].run("cat", kubeadm_cluster.CONTAINERD).out
     kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW}

@@ -1,4 +1,4 @@
-"""A machine that kubeadm has set up with Docker is adopted, and given back."""
+"""Adopt a kubeadm machine that uses Docker, and roll the adoption back."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_the_machine_keeps_docker(cp: Machine) -> None:
     cp.run("test", "!", "-e", "/etc/containerd/kept-by-kubeboot", "-a", "!", "-e", "/usr/local/bin/ctr")
 
 
-def test_it_is_given_back_with_the_owners_container(cp: Machine) -> None:
+def test_undo_keeps_the_users_container_running(cp: Machine) -> None:
     cp.run("kubeboot", "adopt", "--undo")
     assert "KUBEBOOT" not in cp.run("iptables-save").out
     cp.run("docker", "exec", "canary", "/bin/sleep", "0")

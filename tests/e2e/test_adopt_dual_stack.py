@@ -1,4 +1,4 @@
-"""A cluster of kubeadm with IPv4 and IPv6 keeps both."""
+"""An adopted dual-stack kubeadm cluster keeps both IPv4 and IPv6."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ FORWARD = (
 )
 
 
-def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine) -> None:
+def test_the_cluster_is_adopted_without_a_failed_request(lab: Lab, cp: Machine) -> None:
     def before_init() -> None:
         both = f'{NETWORK} "EnableIPv6": true, "IPv6Network": "fd00:244::/56",'
         cp.run("sed", "-i", f"s|{NETWORK}|{both}|", "/etc/bench/flannel.yaml")

@@ -1,6 +1,6 @@
 """Three cloned control planes without workers, with flannel's release manifest, MetalLB and many edits.
 
-These tests run in their order on the same machines. The fourth machine is a client outside of the cluster.
+These tests run in order on the same machines. The fourth machine is a client outside the cluster.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ DNS_OPTIONS = {"options": [{"name": "ndots", "value": "2"}]}
 
 
 def address(lab: Lab) -> str:
-    """The one that MetalLB announces."""
+    """Return the address that MetalLB announces."""
     return lab["cp-1"].address.rpartition(".")[0] + ".200"
 
 
@@ -56,7 +56,7 @@ def read(cp: Machine, *arguments: str) -> Any:
 
 
 def install_metallb(lab: Lab, directory: Path) -> None:
-    """With kubectl, and with its default of not announcing from Nodes that have the excluding label."""
+    """Install MetalLB with kubectl. By default, it does not announce from Nodes with the exclusion label."""
     images = addons.shipped()["metallb"].description.images
     programs = build.executables(lock.load(addons=True), *(f"metallb-{name}" for name in images))
     for name, image in images.items():
@@ -75,7 +75,7 @@ def install_metallb(lab: Lab, directory: Path) -> None:
 
 @pytest.fixture(scope="module")
 def hosts(lab: Lab, cp: Machine, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The cluster's inventory."""
+    """Create the cluster and return its inventory."""
 
     def before_init() -> None:
         release = flannel_release.build(cp.run("cat", FLANNEL).out)
@@ -90,7 +90,9 @@ def hosts(lab: Lab, cp: Machine, tmp_path_factory: pytest.TempPathFactory) -> Pa
     return adoption.without(lab, tmp_path_factory.mktemp("inventory"), CLIENT)
 
 
-def test_what_kubeadm_and_flannel_write_differs_only_as_intended(lab: Lab, hosts: Path) -> None:
+def test_an_unedited_kubeadm_and_flannel_cluster_has_only_the_expected_differences(
+    lab: Lab, hosts: Path
+) -> None:
     plan = adoption.preview(lab, inventory=hosts)
     assert adoption.errors(plan) == set()
     assert not {"PodNetwork", "KubeProxy", "KubeletDiffers"} & {each["name"] for each in plan["findings"]}
@@ -99,7 +101,7 @@ def test_what_kubeadm_and_flannel_write_differs_only_as_intended(lab: Lab, hosts
 
 @pytest.fixture(scope="module")
 def url(lab: Lab, cp: Machine, hosts: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The URL of a Service of type LoadBalancer, in the cluster with its owner's edits."""
+    """Apply the manual edits to the cluster, and return the URL of a LoadBalancer Service."""
     lab["cp-2"].run("sh", "-c", EDIT_MACHINE)
     for name in NAMES:
         edit(lab[name], "/etc/kubernetes/manifests/kube-scheduler.yaml", "Threshold: 8", "Threshold: 17")
@@ -139,7 +141,9 @@ def require_kept(lab: Lab) -> None:
     assert "flannel" not in cp.run("nft", "list", "tables").out
 
 
-def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path, url: str) -> None:
+def test_the_cluster_is_adopted_without_a_failed_request(
+    lab: Lab, cp: Machine, hosts: Path, url: str
+) -> None:
     before = adoption.started(cp)
     with without_failed_requests(lab[CLIENT], url):
         kubeboot(lab, "adopt", inventory=hosts)
@@ -148,7 +152,9 @@ def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Pa
     adoption.require_nothing_left(lab, "cp-2", inventory=hosts)
 
 
-def test_it_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path, url: str) -> None:
+def test_the_cluster_is_upgraded_without_a_failed_request(
+    lab: Lab, cp: Machine, hosts: Path, url: str
+) -> None:
     with without_failed_requests(lab[CLIENT], url):
         kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts, before=2)
     assert set(versions(lab).values()) == {NEW}

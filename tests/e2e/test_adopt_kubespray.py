@@ -1,6 +1,6 @@
-"""A cluster with kubespray's layout is adopted with its own inventory, and upgraded.
+"""Adopt a cluster with kubespray's layout using its kubespray inventory, and upgrade it.
 
-These tests run in their order on the same machines.
+These tests run in order on the same machines.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def owners_parts(lab: Lab) -> list[str]:
-    """What neither the adoption nor the upgrade may change."""
+    """Return the user-managed state that neither the adoption nor the upgrade may change."""
     return [
         kubectl(lab["cp-1"], "-n", "kube-system", "get", *WORKLOADS, "-o", "jsonpath={.items[*].spec}"),
         *(machine.run("sh", "-c", OWNERS, check=False).out for machine in lab.machines),
@@ -57,13 +57,13 @@ def require_working(lab: Lab, cp: Machine) -> None:
         assert "--runtime-cgroups=" in machine.run("pgrep", "-ax", "kubelet").out
 
 
-def test_the_plan_names_kubespray_and_what_stays_its_owners(lab: Lab, hosts: Path) -> None:
+def test_the_plan_reports_kubespray_and_the_components_that_stay_user_managed(lab: Lab, hosts: Path) -> None:
     plan = adoption.preview(lab, inventory=hosts)
     assert adoption.errors(plan) == set()
     assert [name for name in ("kubespray", *NAMED) if name not in json.dumps(plan["findings"])] == []
 
 
-def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_cluster_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
     before = owners_parts(lab), adoption.started(cp)
     with without_failed_requests(lab["worker-1"]):
         kubeboot(lab, "adopt", inventory=hosts)
@@ -72,7 +72,7 @@ def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Pa
     adoption.require_nothing_left(lab, inventory=hosts)
 
 
-def test_it_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_cluster_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
     before = owners_parts(lab)
     plan = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", inventory=hosts, before=2, code=10).out
     assert [name for name in (*NAMED, "LimitNOFILE") if name not in plan] == []
@@ -86,7 +86,7 @@ def test_it_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine, hosts: P
     kubeboot(lab, "plan", inventory=hosts)
 
 
-def test_a_reset_leaves_the_owners_etcd(cp: Machine, hosts: Path) -> None:
+def test_a_reset_keeps_the_user_managed_etcd(cp: Machine, hosts: Path) -> None:
     script = "systemctl show -p MainPID etcd && ls /var/lib/etcd/member/snap/db /etc/ssl/etcd/ssl"
     before = cp.run("sh", "-c", script).out
     cp.run("kubeboot", "reset", "--yes", "--force")

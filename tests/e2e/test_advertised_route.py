@@ -1,4 +1,4 @@
-"""A default route that a router advertises: it stays, although a machine of a cluster forwards packets."""
+"""A default route from a router advertisement is kept, even though cluster machines forward packets."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_the_route_stays_after_init_and_after_a_boot(lab: Lab, cp: Machine) -> N
     cp.run("kubeboot", "init", *DUAL)
     for moment in ("init", "a boot"):
         assert cp.run("cat", "/proc/sys/net/ipv6/conf/all/forwarding").out.strip() == "1"
-        time.sleep(2 * LIFETIME)  # a route that no advertisement renews has ended by then
+        time.sleep(2 * LIFETIME)  # a route that is not renewed expires by then
         assert has_route(cp), f"after {moment}"
         if moment == "init":
             argv = ("docker", "restart", "-t", "3", f"kubeboot-{lab.name}-cp-1")

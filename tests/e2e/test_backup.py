@@ -1,4 +1,4 @@
-"""One control plane and one worker: the control plane is destroyed, and restored from a backup elsewhere."""
+"""One control plane and one worker: the control plane is destroyed and restored on another machine."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(contro
 
 @pytest.fixture(scope="module")
 def place(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with `prod.backup`, of a cluster on cp-1 and worker-1."""
+    """Create a cluster on cp-1 and worker-1, and return a directory that contains its `prod.backup`."""
     directory = tmp_path_factory.mktemp("backup")
     inventory = write_inventory(lab, directory / "old.json", "cp-1", "worker-1")
     kubeboot(lab, "up", inventory=inventory)
@@ -37,14 +37,14 @@ def test_the_backup_describes_its_cluster(lab: Lab, place: Path) -> None:
     assert shown["nodes"] == shown["inventory"] == expected
 
 
-def test_no_second_cluster_is_created_beside_the_first(lab: Lab, place: Path) -> None:
+def test_restore_is_refused_while_the_original_control_plane_is_running(lab: Lab, place: Path) -> None:
     inventory = write_inventory(lab, place / "new.json", "cp-2", "worker-1")
     done = kubeboot(lab, "restore", f"{place}/prod.backup", inventory=inventory, code=1, **PASSPHRASE)
     assert "FormerControlPlane" in done.err
     lab["cp-2"].run("test", "!", "-e", "/var/lib/kubeboot")
 
 
-def test_a_new_control_plane_takes_over_under_running_pods(lab: Lab, place: Path) -> None:
+def test_a_new_control_plane_takes_over_while_pods_keep_running(lab: Lab, place: Path) -> None:
     """`pytest -s` shows the time, which should be at most 60 s on an idle computer."""
     inventory, before = place / "new.json", restoring.web_servers(lab["worker-1"])
     destroy(lab, "cp-1")

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(contro
 LOST, NEW, WORKERS = ("cp-1", "cp-2", "cp-3"), ("cp-4", "cp-5", "cp-6"), ("worker-1", "worker-2")
 
 
-def test_the_whole_cluster_returns_at_other_addresses(lab: Lab, tmp_path: Path) -> None:
+def test_all_control_planes_are_restored_at_new_addresses(lab: Lab, tmp_path: Path) -> None:
     """One new machine takes the name of a lost one. The first run is killed while the others join."""
     old, file = write_inventory(lab, tmp_path / "old.json", *LOST, *WORKERS), f"{tmp_path}/prod.backup"
     new = write_inventory(lab, tmp_path / "new.json", "cp-4", "cp-2=cp-5", "cp-6", *WORKERS)
@@ -45,7 +45,7 @@ def test_the_whole_cluster_returns_at_other_addresses(lab: Lab, tmp_path: Path) 
     assert [restoring.web_servers(lab[name]) for name in WORKERS] == before
 
 
-def test_the_leaders_machine_defragments_all_members_and_its_own_last(lab: Lab) -> None:
+def test_the_leaders_machine_defragments_all_members_and_the_leader_last(lab: Lab) -> None:
     first = lab["cp-4"]
 
     def statuses() -> list[dict[str, int]]:

@@ -20,7 +20,7 @@ DATABASE_MIB, LIMIT_MB = 2048, 200
 
 
 def peak_memory(*argv: object) -> float:
-    """Run kubeboot on this computer, and return its largest resident size in MB."""
+    """Run kubeboot on the test host, and return its peak resident set size in MB."""
     command = (sys.executable, "-m", "kubeboot", *map(str, argv))
     with subprocess.Popen(command, env={**os.environ, **PASSPHRASE, "PYTHONPATH": str(TOP)}) as process:
         _, status, usage = os.wait4(process.pid, 0)

@@ -1,4 +1,4 @@
-"""The balancer before the API servers, wherever it is: on every machine, on one of its own, the user's."""
+"""The API server load balancer in each mode: on every machine, on a dedicated machine, and external."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.e2e.test_ha import eventually, kubectl, servers
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
 IDLE = 130.0
-"""Seconds without a byte, over a reload."""
+"""Seconds for which a connection stays idle, spanning a reload."""
 NAME = "k8s.example.test"
 MANIFEST = "/etc/kubernetes/manifests/haproxy.yaml"
 TALKER = """
@@ -36,7 +36,7 @@ spec:
 
 
 def init(machine: Machine, *argv: str) -> list[list[str]]:
-    """The join commands: a worker's, a control plane's, and a balancer's where there are any."""
+    """Run `init`, and return the join commands for a worker, a control plane and any load balancer."""
     out = machine.run("kubeboot", "init", "--upload-certs", *argv).out
     return [line.split() for line in out.splitlines()]
 
@@ -108,23 +108,21 @@ class TestOnEveryMachine:
 
 
 def processes(machine: Machine) -> set[str]:
-    """haproxy's processes: a reload adds one, and the one that has the connections stays."""
+    """Return haproxy's PIDs. A reload adds a process, and the old one remains while it has connections."""
     return set(machine.run("ps", "-C", "haproxy", "-o", "pid=").out.split())
 
 
 class TestOnMachinesOfTheirOwn:
     MACHINES = (2, 1)
 
-    def test_the_first_control_plane_is_there_before_any_balancer(
-        self, lab: Lab, joins: list[list[str]]
-    ) -> None:
+    def test_init_succeeds_before_any_load_balancer_exists(self, lab: Lab, joins: list[list[str]]) -> None:
         assert ready(lab["cp-1"]) == {"cp-1": "True"}
         assert without_haproxy(lab["cp-1"])
         assert [words[2] for words in joins] == [
             f"{lab['lb-1'].address}:8443", f"{lab['lb-1'].address}:8443", f"{lab['cp-1'].address}:6443",
         ]  # fmt: skip
 
-    def test_a_balancer_joins_and_is_no_node(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_a_load_balancer_joins_without_becoming_a_node(self, lab: Lab, joins: list[list[str]]) -> None:
         balancer = lab["lb-1"]
         began = time.monotonic()
         balancer.run(*joins[2])
@@ -134,7 +132,9 @@ class TestOnMachinesOfTheirOwn:
         again = balancer.run(*joins[2])
         assert "nothing" in again.err + again.out
 
-    def test_it_may_read_the_endpoints_and_no_more(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_the_load_balancer_may_read_only_the_api_endpoints(
+        self, lab: Lab, joins: list[list[str]]
+    ) -> None:
         conf = ("kubectl", "--kubeconfig", "/etc/kubernetes/load-balancer.conf")
         run = lab["lb-1"].run
         assert run(*conf, "get", "endpointslices", "kubernetes", "-n", "default").code == 0
@@ -144,20 +144,20 @@ class TestOnMachinesOfTheirOwn:
         refused = run(*conf, "create", "token", "default", check=False)
         assert refused.code != 0 and "orbidden" in refused.err
 
-    def test_workers_go_by_it(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_workers_connect_through_the_load_balancer(self, lab: Lab, joins: list[list[str]]) -> None:
         worker = lab["worker-1"]
         worker.run(*joins[0])
         assert server_of(worker, "kubelet.conf") == f"https://{lab['lb-1'].address}:8443"
         assert without_haproxy(worker)
         assert ready(lab["cp-1"]) == {"cp-1": "True", "worker-1": "True"}
 
-    def test_it_uses_a_new_control_plane_within_a_minute(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_the_load_balancer_picks_up_a_new_control_plane(self, lab: Lab, joins: list[list[str]]) -> None:
         lab["cp-2"].run(*joins[1])
         both = {f"{lab[name].address}:6443" for name in ("cp-1", "cp-2")}
         took = eventually("both in use", 90, lambda: servers(lab["lb-1"]) == both)
         print(f"the balancer has both {took:.0f} s later")
 
-    def test_it_renews_its_token_by_itself(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_the_load_balancer_renews_its_token_automatically(self, lab: Lab, joins: list[list[str]]) -> None:
         run, path = lab["lb-1"].run, "/etc/kubernetes/load-balancer.token"
         before = run("cat", path).out
         run("touch", "-d", "2 hours ago", path)
@@ -167,7 +167,7 @@ class TestOnMachinesOfTheirOwn:
         conf = ("kubectl", "--kubeconfig", "/etc/kubernetes/load-balancer.conf")
         assert run(*conf, "get", "endpointslices", "kubernetes", "-n", "default").code == 0
 
-    def test_it_comes_back_by_itself(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_the_load_balancer_recovers_after_a_power_loss(self, lab: Lab, joins: list[list[str]]) -> None:
         name = f"kubeboot-{lab.name}-lb-1"
         subprocess.run(("docker", "kill", name), check=True, stdout=subprocess.DEVNULL)
         subprocess.run(("docker", "start", name), check=True, stdout=subprocess.DEVNULL)
@@ -178,7 +178,7 @@ class TestOnMachinesOfTheirOwn:
         )
         print(f"the balancer serves again {took:.0f} s after its power came back")
 
-    def test_doctor_finds_it_well(self, lab: Lab, joins: list[list[str]]) -> None:
+    def test_doctor_reports_no_problems_on_the_load_balancer(self, lab: Lab, joins: list[list[str]]) -> None:
         assert ill(lab["lb-1"]) == []
 
     def test_reset_leaves_nothing(self, lab: Lab, clean: dict[str, str], joins: list[list[str]]) -> None:
@@ -187,7 +187,7 @@ class TestOnMachinesOfTheirOwn:
 
 
 def run_nginx(machine: Machine, control_planes: list[str]) -> None:
-    """Debian's nginx, as docs/ha.md describes it."""
+    """Install Debian's nginx, and configure it as described in docs/ha.md."""
     text = (TOP / "docs/ha.md").read_text()
     path, config = re.findall(r"^`(/etc/nginx/\S+)`\n+```\n(.*?)```", text, re.MULTILINE | re.DOTALL)[0]
     servers = re.findall(r"^ *server \S+:6443 .*\n", config, re.MULTILINE)
@@ -200,7 +200,7 @@ def run_nginx(machine: Machine, control_planes: list[str]) -> None:
 class TestTheUsers:
     MACHINES = (1, 1)
 
-    def test_everything_goes_by_the_name_that_the_user_gave(self, lab: Lab) -> None:
+    def test_clients_use_the_dns_name_of_the_external_load_balancer(self, lab: Lab) -> None:
         cp, worker, theirs = lab["cp-1"], lab["worker-1"], lab["lb-1"]
         for machine in lab.machines:
             machine.run("sh", "-c", f"echo {theirs.address} {NAME} >> /etc/hosts")

@@ -1,4 +1,4 @@
-"""PodDisruptionBudgets that a drain cannot satisfy, and those that only seem so."""
+"""PodDisruptionBudgets that block a drain, and those that only appear to."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ OBJECTS = (
 )
 
 
-def test_a_pod_with_two_budgets_is_named_before_a_machine_is_drained(lab: Lab, tmp_path: Path) -> None:
+def test_a_pod_with_two_budgets_is_reported_before_a_machine_is_drained(lab: Lab, tmp_path: Path) -> None:
     make_old_cluster(lab, tmp_path)
     cp = lab["cp-1"]
     cp.run(*KUBECTL, "apply", "-f", "-", stdin=OBJECTS.encode())

@@ -1,4 +1,4 @@
-"""A new cluster with Calico as its pod network. These tests run in their order on the same machines."""
+"""A new cluster with Calico as its pod network. These tests run in order on the same machines."""
 
 from __future__ import annotations
 
@@ -52,6 +52,6 @@ def test_the_machines_are_healthy_and_the_same_commands_change_nothing(lab: Lab,
         assert json.loads(machine.run(*command, "-o", "json").out.splitlines()[-1])["changed"] == 0
 
 
-def test_reset_names_what_calico_leaves(lab: Lab) -> None:
+def test_reset_reports_what_calico_leaves_behind(lab: Lab) -> None:
     done = lab["worker-1"].run("kubeboot", "reset", "--yes")
     assert "vxlan.calico" in done.err and "/var/lib/calico" in done.err

@@ -1,4 +1,7 @@
-"""Imports by the real Helm, compared with what kubectl reads from `helm template`. They need no machine."""
+"""Compare chart imports that use the real Helm with `helm template` output as parsed by kubectl.
+
+These tests need no lab machine.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,7 @@ def assert_as_with_helm(found: dict[str, Any], *flags: str) -> None:
 
 
 def typed(value: Any) -> Any:
-    """True, 1 and 1.0 differ. Go prints large floating-point numbers like integers."""
+    """Make True, 1 and 1.0 compare as different. Go prints large floating-point numbers like integers."""
     if isinstance(value, dict):
         return {key: typed(inner) for key, inner in value.items()}
     if isinstance(value, list):
@@ -154,7 +157,7 @@ def test_values_capabilities_and_options() -> None:
     )
 
 
-def test_what_helms_functions_generate_is_kept() -> None:
+def test_values_generated_by_helm_functions_are_kept_across_imports() -> None:
     template = """{{ $password := randAlphaNum 16 }}
 data:
   password: {{ $password | b64enc }}

@@ -1,4 +1,4 @@
-"""A cluster whose kubelets wait for a cloud, with the cloud's controller manager as an addon of its own."""
+"""A cluster with an external cloud provider, whose cloud controller manager is a custom addon."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ addonTemplates: {{directory: /root/addons}}
 """
 
 
-def test_a_cloud_initializes_the_nodes_before_dns_answers(lab: Lab) -> None:
+def test_the_cloud_controller_initializes_the_nodes_and_coredns_starts(lab: Lab) -> None:
     cp = lab["cp-1"]
     for path in FILES.iterdir():
         cp.run("install", "-D", "/dev/stdin", f"/root/addons/lab-cloud/{path.name}", stdin=path.read_bytes())

@@ -1,4 +1,4 @@
-"""One real cluster, from nothing to nothing: these tests run in their order on the same machines."""
+"""The life cycle of one real cluster, from init to reset. These tests run in order on the same machines."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def workers(lab: Lab) -> tuple[Machine, ...]:
 
 @pytest.fixture(scope="module")
 def before(lab: Lab) -> dict[str, dict[str, str]]:
-    """What every machine was before kubeboot came."""
+    """Return a snapshot of every machine from before kubeboot ran."""
     return {machine.name: snapshot(machine) for machine in lab.machines}
 
 
@@ -58,7 +58,7 @@ done
 kill $(pgrep -xo kube-proxy)
 until grep -qs 'exec format error' /var/log/containers/kube-proxy-*; do sleep 0.2; done
 """
-"""kube-proxy's program is an empty file, as a power loss soon after it was unpacked leaves it."""
+"""Truncates the kube-proxy binary, as a power loss shortly after unpacking the image would."""
 
 
 def kubectl(cp: Machine, *argv: str) -> str:
@@ -71,7 +71,7 @@ def get(cp: Machine, *argv: str) -> dict[str, object]:
 
 
 def eventually(what: str, seconds: float, look: object) -> None:
-    """Ask until it is so; the last answer is the failure's message."""
+    """Poll until `look` returns a true value. On timeout, report its last result."""
     end = time.monotonic() + seconds
     while not (found := look()):  # type: ignore[operator]
         assert time.monotonic() < end, f"{what}: not within {seconds:.0f} s, last {found!r}"
@@ -100,7 +100,7 @@ def test_preflight_finds_nothing_wrong(cp: Machine) -> None:
     assert cp.run("kubeboot", "preflight").code == 0
 
 
-def test_init_makes_a_control_plane_whose_dns_answers(cp: Machine) -> None:
+def test_init_creates_a_control_plane_and_prints_a_short_summary(cp: Machine) -> None:
     done = cp.run("kubeboot", "init")
     assert "kubeboot join 192.168." in done.out + done.err
     lines = [line for line in (done.err + done.out).splitlines() if not line.startswith("warning:")]
@@ -109,7 +109,7 @@ def test_init_makes_a_control_plane_whose_dns_answers(cp: Machine) -> None:
     assert answer.out.split() == ["node/cp-1"]
 
 
-def test_the_node_s_address_is_the_cluster_s_and_not_the_nat_s(lab: Lab, cp: Machine) -> None:
+def test_the_node_uses_the_cluster_network_address_and_not_the_nat_address(lab: Lab, cp: Machine) -> None:
     [node] = get(cp, "nodes")["items"]  # type: ignore[index]
     addresses = {a["type"]: a["address"] for a in node["status"]["addresses"]}
     assert addresses["InternalIP"] == cp.address
@@ -124,7 +124,7 @@ def test_the_node_s_address_is_the_cluster_s_and_not_the_nat_s(lab: Lab, cp: Mac
         ({"--node-name": "cp-1"}, 7, "KB_NODE_NAME"),
     ],
 )
-def test_a_join_that_cannot_work_says_why_and_leaves_nothing(
+def test_an_invalid_join_reports_the_reason_and_leaves_nothing_behind(
     cp: Machine, workers: tuple[Machine, ...], before: dict[str, dict[str, str]],
     change: dict[str, str], code: int, reason: str,
 ) -> None:  # fmt: skip
@@ -139,12 +139,12 @@ def test_a_join_that_cannot_work_says_why_and_leaves_nothing(
     began = time.monotonic()
     done = workers[0].run(*command, check=False)
     assert (done.code, reason in done.err) == (code, True), done.err
-    assert time.monotonic() - began < 60  # kubeadm asks for five minutes
+    assert time.monotonic() - began < 60  # kubeadm retries for five minutes
     assert "Traceback" not in done.err
     assert difference(before[workers[0].name], snapshot(workers[0])) == []
 
 
-def test_workers_join_by_both_ports_and_become_ready(cp: Machine, workers: tuple[Machine, ...]) -> None:
+def test_workers_join_through_either_port_and_become_ready(cp: Machine, workers: tuple[Machine, ...]) -> None:
     for worker, port in zip(workers, ("8443", "6443"), strict=True):
         command = join_command(cp)
         command[2] = f"{cp.address}:{port}"
@@ -157,7 +157,9 @@ def test_workers_join_by_both_ports_and_become_ready(cp: Machine, workers: tuple
     assert ready == {"cp-1": "True", "worker-1": "True", "worker-2": "True"}
 
 
-def test_a_new_worker_s_kubelet_is_never_refused_and_one_haproxy_stays(workers: tuple[Machine, ...]) -> None:
+def test_a_new_kubelet_is_never_refused_a_connection_and_one_haproxy_remains(
+    workers: tuple[Machine, ...],
+) -> None:
     for worker in workers:
         journal = worker.run("journalctl", "--unit", "kubelet", "--output", "cat").out
         assert "Successfully registered node" in journal
@@ -222,7 +224,7 @@ def test_a_token_minted_in_a_pod_passes_review(cp: Machine) -> None:
     assert status["authenticated"] and status["user"]["username"] == "system:serviceaccount:default:default"
 
 
-def test_certificates_name_what_they_must_and_keys_are_private(cp: Machine) -> None:
+def test_certificates_have_the_required_names_and_keys_are_private(cp: Machine) -> None:
     pki = "/etc/kubernetes/pki"
     text = cp.run("openssl", "x509", "-in", f"{pki}/apiserver.crt", "-noout", "-text").out
     for name in (
@@ -242,18 +244,21 @@ def test_certificates_name_what_they_must_and_keys_are_private(cp: Machine) -> N
 
 
 def timed(machine: Machine, argv: list[str]) -> float:
-    """Seconds on the machine itself: how long the way there takes is no part of it."""
+    """Return a command's duration in seconds, measured on the machine to exclude SSH overhead."""
     script = 'began=$(date +%s%N); "$@" >&2; echo $(($(date +%s%N) - began))'
     return int(machine.run("sh", "-c", script, "timed", *argv).out) / 1e9
 
 
 def has_moved_one_dns_pod(cp: Machine) -> bool:
-    """A pod moves after the first join. Within a minute the kubelet removes its sandbox, then its logs."""
+    """Return whether only one CoreDNS pod still has logs on the control plane.
+
+    One pod moves after the first join. Within a minute, the kubelet removes its sandbox and then its logs.
+    """
     return cp.run("ls", "/var/log/pods").out.count("_coredns-") == 1
 
 
 def test_a_second_run_changes_nothing(cp: Machine, workers: tuple[Machine, ...]) -> None:
-    """How long it takes is measured by tests/bench/init: here the computer may be slow, or busy."""
+    """tests/bench/init measures the duration precisely, because the test host may be slow or busy here."""
     eventually("the moved CoreDNS pod's files are gone", 150, lambda: has_moved_one_dns_pod(cp))
     command = join_command(cp)
     for machine, argv in ((cp, ["kubeboot", "init"]), (workers[0], command)):
@@ -274,7 +279,7 @@ def test_status_and_kubeconfig(cp: Machine) -> None:
     assert "certificate-authority-data" in cp.run("kubeboot", "kubeconfig").out
 
 
-def test_the_only_api_server_keeps_its_clients_while_it_is_slow(cp: Machine) -> None:
+def test_clients_of_the_only_api_server_stay_connected_while_it_is_paused(cp: Machine) -> None:
     pause = "sleep 2; pkill -STOP -x kube-apiserver; sleep 4; pkill -CONT -x kube-apiserver"
     watch = f"kubectl --kubeconfig {ADMIN} get --raw '/api/v1/namespaces?watch=1&timeoutSeconds=9' >/dev/null"
     assert timed(cp, ["sh", "-c", f"({pause}) & {watch}"]) >= 9
@@ -310,7 +315,7 @@ def test_an_image_that_a_power_loss_has_damaged_is_unpacked_again(
     eventually("kube-proxy runs", 60, lambda: workers[1].run("pgrep", "-x", "kube-proxy", check=False).out)
 
 
-def test_reset_leaves_nothing_and_is_happy_twice(lab: Lab, before: dict[str, dict[str, str]]) -> None:
+def test_reset_leaves_nothing_behind_and_is_idempotent(lab: Lab, before: dict[str, dict[str, str]]) -> None:
     for machine in reversed(lab.machines):
         machine.run("kubeboot", "reset", "--yes")
         assert difference(before[machine.name], snapshot(machine)) == []

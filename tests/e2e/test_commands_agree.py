@@ -1,4 +1,4 @@
-"""`init`, `join` and `up` take turns on the same machines, and leave each other nothing to do."""
+"""`init`, `join` and `up` alternate on the same machines, and each accepts the results of the others."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_up_with_another_timeout_scale_restarts_nothing(lab: Lab) -> None:
     assert [machine.run(*digests).out for machine in lab.machines] == before
 
 
-def test_settings_are_taken_back(lab: Lab, tmp_path: Path) -> None:
+def test_settings_can_be_removed(lab: Lab, tmp_path: Path) -> None:
     config = tmp_path / "cluster.yaml"
     config.write_text(HEAD + TAKEN_BACK)
     kubeboot(lab, "up", "--config", str(config))
@@ -63,7 +63,7 @@ def test_settings_are_taken_back(lab: Lab, tmp_path: Path) -> None:
     kubeboot(lab, "plan")
 
 
-def test_a_virtual_ip_and_firewall_rules_come_and_go(lab: Lab, tmp_path: Path) -> None:
+def test_a_virtual_ip_and_firewall_rules_are_added_and_removed(lab: Lab, tmp_path: Path) -> None:
     first, config = lab["cp-1"], tmp_path / "cluster.yaml"
     address = f"{first.address.rpartition('.')[0]}.100"
     first.run("nft", "add table inet site; add chain inet site input { type filter hook input priority 0; }")

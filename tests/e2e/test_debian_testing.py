@@ -1,6 +1,6 @@
-"""Debian testing with rust-coreutils and sudo-rs, which is the lab's nearest thing to Ubuntu 26.04.
+"""Debian testing with rust-coreutils and sudo-rs, the lab's closest match to Ubuntu 26.04.
 
-Its sudo does not search /usr/local/bin, as on RHEL.
+As on RHEL, its sudo does not search /usr/local/bin.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def test_the_machines_have_the_rust_tools(cp: Machine, before: object) -> None:
         assert "uutils" in cp.run(tool, "--version").out
 
 
-def test_up_makes_a_cluster_over_ssh(lab: Lab) -> None:
+def test_up_creates_a_cluster_over_ssh(lab: Lab) -> None:
     kubeboot(lab, "up")
     status = json.loads(lab["cp-1"].run(KUBEBOOT, "status", "-o", "json", check=False).out)
     assert {node["name"] for node in status["nodes"] if node["ready"]} == {"cp-1", "worker-1"}

@@ -1,4 +1,4 @@
-"""A chart whose custom kinds are in a second one, on a real API server."""
+"""A chart whose CustomResourceDefinitions are in a second chart, on a real API server."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ addons: {shop: {password: hunter2}, kinds: {}}
 """
 
 
-def test_both_in_one_init_and_one_alone(lab: Lab) -> None:
+def test_both_charts_install_in_one_init_and_the_dependent_chart_alone_is_refused(lab: Lab) -> None:
     cp = lab["cp-1"]
 
     def give(name: str, template: str, *options: str) -> None:
@@ -62,7 +62,7 @@ def test_both_in_one_init_and_one_alone(lab: Lab) -> None:
     assert cp.run("grep", "-rlE", "hunter[23]", *homes, check=False).out == ""
 
     uid = installation("metadata.uid")
-    give("shop", SHOP, "password")  # now the import knows that the kind has no namespace
+    give("shop", SHOP, "password")  # this import knows that the kind is cluster-scoped
     enable(cp, "shop")
     assert installation("metadata.uid") == uid
 

@@ -59,7 +59,7 @@ def assert_pods_talk(cp: Machine) -> None:
         cp.run(*KUBECTL, "logs", name)
 
 
-def test_preflight_says_what_docker_needs(lab: Lab, cp: Machine) -> None:
+def test_preflight_reports_what_docker_needs(lab: Lab, cp: Machine) -> None:
     def findings(socket: str) -> str:
         done = cp.run("kubeboot", "preflight", "--cri-socket", socket, check=False)
         return done.out + done.err
@@ -78,7 +78,7 @@ def test_preflight_says_what_docker_needs(lab: Lab, cp: Machine) -> None:
     assert "docker" not in findings(runtimes.DOCKER).lower()
 
 
-def test_init_join_and_up_make_one_cluster(lab: Lab, cp: Machine) -> None:
+def test_init_join_and_up_create_one_cluster(lab: Lab, cp: Machine) -> None:
     cp.run("kubeboot", "init", "--cri-socket", runtimes.DOCKER, "--kubernetes-version", OLD)
     join = shlex.split(cp.run("kubeboot", "token", "create", "--print-join-command").out)
     lab["worker-1"].run(*join, "--cri-socket", runtimes.DOCKER)
@@ -89,7 +89,7 @@ def test_init_join_and_up_make_one_cluster(lab: Lab, cp: Machine) -> None:
     assert refused.code and "KB_RUNTIME" in refused.err
 
 
-def test_pods_run_and_talk_across_runtimes(lab: Lab, cp: Machine) -> None:
+def test_pods_run_and_communicate_across_runtimes(lab: Lab, cp: Machine) -> None:
     on_docker = '--overrides={"spec": {"nodeName": "worker-1"}}'
     cp.run(*KUBECTL, "run", "test-web", f"--image={HTTPD}", on_docker)
     cp.run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
@@ -107,7 +107,7 @@ def test_containers_survive_a_restart_of_the_kubelet(lab: Lab, cp: Machine) -> N
     assert before and worker.run(*running).out == before
 
 
-def test_it_is_upgraded_by_one_minor(lab: Lab, cp: Machine) -> None:
+def test_the_cluster_is_upgraded_by_one_minor_version(lab: Lab, cp: Machine) -> None:
     kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW}
     assert_pods_talk(cp)

@@ -1,4 +1,4 @@
-"""Clusters with IPv6 alone, and with IPv4 and IPv6: these tests run in their order on the same machines."""
+"""IPv6-only and dual-stack clusters. These tests run in order on the same machines."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ def versions(addresses: list[str]) -> list[int]:
 
 
 def answers(machine: Machine, address: str) -> bool:
-    """Whether a web server answers this machine."""
+    """Return whether a web server at this address responds to the machine."""
     host = f"[{address}]" if ":" in address else address
     return machine.run("curl", "-sf", "-m", "3", "-o", "/dev/null", f"http://{host}", check=False).code == 0
 
 
 def check_network(lab: Lab, families: list[int]) -> None:
-    """Nodes, pods and Services have these IP families, and everything answers every machine."""
+    """Assert that Nodes, pods and Services have these IP families, and are reachable from every machine."""
     cp = lab["cp-1"]
     cp.run("kubectl", "--kubeconfig", ADMIN, "apply", "-f", "-", stdin=WEB.encode())
     kubectl(cp, "rollout", "status", "daemonset/web", "--timeout=120s")
@@ -81,7 +81,7 @@ def check_network(lab: Lab, families: list[int]) -> None:
         assert ill(lab[pod["spec"]["nodeName"]]) == []
 
 
-def test_an_ipv6_cluster(lab: Lab, cp: Machine) -> None:
+def test_init_and_join_create_an_ipv6_only_cluster(lab: Lab, cp: Machine) -> None:
     cp.run("kubeboot", "init", *IPV6)
     command = join_command(cp)
     assert command[2].startswith("[fd00:")
@@ -107,6 +107,8 @@ def test_the_same_machines_become_a_dual_stack_cluster(lab: Lab, tmp_path: Path)
         (("--pod-network-cidr", "fd00:244::/56,10.244.0.0/16"), 2, "KB_USAGE"),
     ],
 )
-def test_its_ranges_stay(cp: Machine, flags: tuple[str, ...], code: int, reason: str) -> None:
+def test_the_pod_and_service_cidrs_cannot_be_changed(
+    cp: Machine, flags: tuple[str, ...], code: int, reason: str
+) -> None:
     done = cp.run("kubeboot", "init", *flags, check=False)
     assert (done.code, reason in done.err) == (code, True), done.err

@@ -1,4 +1,4 @@
-"""A cluster that an earlier kubeboot made, with settings of its own, in the hands of today's."""
+"""The current kubeboot manages a cluster that an earlier kubeboot created with custom settings."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ TAINTED = f"{NEWEST}\nnode: {{taints: [{{key: gpu, value: 'yes', effect: NoSched
 
 @pytest.fixture(scope="module")
 def lab(lab: Lab) -> Lab:
-    """Machines that have the earlier kubeboot, and two of them settings of their own."""
+    """Install the earlier kubeboot, with custom settings, on cp-1 and worker-1."""
     earlier.share_bundle(lab, lock.load())
     for name, config in (("cp-1", OWN), ("worker-1", TAINTED)):
         earlier.install(lab[name], earlier.OLDEST, config)
@@ -43,7 +43,7 @@ def before(lab: Lab) -> dict[str, dict[str, str]]:
 
 @pytest.fixture(scope="module")
 def was(lab: Lab, before: dict[str, dict[str, str]]) -> dict[str, Any]:
-    """What the cluster is, as it was made."""
+    """Create the cluster and return its initial settings."""
     cp = lab["cp-1"]
     earlier.make_cluster(cp, lab["worker-1"])
     kubectl(cp, "create", "configmap", "kept", "--from-literal=a=b")
@@ -58,7 +58,7 @@ def kubectl(cp: Machine, *argv: str) -> str:
 
 
 def settings(cp: Machine) -> dict[str, Any]:
-    """Everything that a later run must leave as it is; haproxy may have been started again just now."""
+    """Return everything that later runs must preserve. Wait for the API, as haproxy may be restarting."""
     ready = ("kubectl", "--kubeconfig", ADMIN, "get", "--raw", "/readyz")
     eventually("the API server", 60, lambda: cp.run(*ready, check=False).code == 0)
     manager = cp.run("cat", MANAGER).out.replace('"', "").split()
@@ -79,7 +79,7 @@ def settings(cp: Machine) -> dict[str, Any]:
     }
 
 
-def test_status_and_doctor_understand_it(lab: Lab, was: dict[str, Any]) -> None:
+def test_status_and_doctor_work_on_the_old_cluster(lab: Lab, was: dict[str, Any]) -> None:
     status = json.loads(lab["cp-1"].run("kubeboot", "status", "-o", "json").out)
     assert {node["name"] for node in status["nodes"] if node["ready"]} == {"cp-1", "worker-1"}
     for name in ("cp-1", "worker-1"):
@@ -88,13 +88,13 @@ def test_status_and_doctor_understand_it(lab: Lab, was: dict[str, Any]) -> None:
         assert [line for line in errors if "[ERROR Drift-" not in line] == []
 
 
-def test_init_without_flags_leaves_its_settings(lab: Lab, was: dict[str, Any]) -> None:
+def test_init_without_flags_keeps_the_settings(lab: Lab, was: dict[str, Any]) -> None:
     lab["cp-1"].run("kubeboot", "init", *PATIENT)
     assert settings(lab["cp-1"]) == was
     assert "nothing changed" in lab["cp-1"].run("kubeboot", "init", *PATIENT).err
 
 
-def test_machines_join_again_and_anew(lab: Lab, was: dict[str, Any]) -> None:
+def test_an_existing_worker_and_a_new_worker_join(lab: Lab, was: dict[str, Any]) -> None:
     command = lab["cp-1"].run("kubeboot", "token", "create", "--print-join-command").out.split()
     for name in ("worker-1", "worker-2"):
         lab[name].run(*command, *PATIENT)
@@ -102,21 +102,23 @@ def test_machines_join_again_and_anew(lab: Lab, was: dict[str, Any]) -> None:
     assert "worker-2" in kubectl(lab["cp-1"], "get", "nodes", "-o", "name")
 
 
-def test_an_inventory_takes_it_over(lab: Lab, was: dict[str, Any]) -> None:
+def test_up_takes_over_the_cluster_and_keeps_the_settings(lab: Lab, was: dict[str, Any]) -> None:
     kubeboot(lab, "up", *PATIENT)
     assert settings(lab["cp-1"]) == was
 
 
-def test_its_api_server_verifies_kubelets_once_all_have_certificates(lab: Lab, was: dict[str, Any]) -> None:
+def test_the_api_server_verifies_kubelets_once_all_have_certificates(lab: Lab, was: dict[str, Any]) -> None:
     manifest = lab["cp-1"].run("cat", "/etc/kubernetes/manifests/kube-apiserver.yaml").out
     assert "--kubelet-certificate-authority=" in manifest
     for node in ("cp-1", "worker-1", "worker-2"):
         kubectl(lab["cp-1"], "get", "--raw", f"/api/v1/nodes/{node}/proxy/healthz")
 
 
-def test_reset_leaves_nothing_of_either(lab: Lab, before: dict[str, dict[str, str]], was: Any) -> None:
+def test_reset_removes_the_changes_of_both_kubeboot_versions(
+    lab: Lab, before: dict[str, dict[str, str]], was: Any
+) -> None:
     for machine in reversed(lab.machines):
         machine.run("kubeboot", "reset", "--yes", *PATIENT)
         left = difference(before[machine.name], snapshot(machine))
-        # An earlier journal does not tell the kubelet's state from the files that lay beside it before.
+        # An earlier journal does not distinguish the kubelet's state from files that were already there.
         assert [line for line in left if not line.startswith("+ files: /var/lib/kubelet/")] == []

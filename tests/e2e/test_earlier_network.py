@@ -1,4 +1,4 @@
-"""A dual-stack cluster whose CNI file is a link and whose kubeconfigs name files."""
+"""An earlier dual-stack cluster, whose CNI file is a symlink and whose kubeconfigs refer to files."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ def test_up_replaces_the_files_and_restarts_neither_etcd_nor_the_api_server(lab:
     assert "client-key-data" in cp.run("cat", "/etc/kubernetes/scheduler.conf").out
 
 
-def test_both_ip_families_are_tested_and_follow_the_interface(lab: Lab, cp: Machine) -> None:
+def test_packet_size_is_checked_for_both_ip_families_and_the_mtu_follows_the_interface(
+    lab: Lab, cp: Machine
+) -> None:
     assert "PacketSize" not in findings(cp)
     lab["worker-1"].run("nft", "-f", "-", stdin=DROP_LARGE_PACKETS)
     assert "{mtu: 1330}" in findings(cp)["PacketSize"]["hint"]

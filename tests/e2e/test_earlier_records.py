@@ -1,4 +1,4 @@
-"""Snapshots and an addon that earlier kubeboots made, in the hands of today's: the tests run in order."""
+"""The current kubeboot uses snapshots and an addon from earlier versions. These tests run in order."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def lab(lab: Lab) -> Lab:
 def commit(
     request: pytest.FixtureRequest, lab: Lab, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:
-    """The one that made a cluster with data, an addon if it has any, and snapshots of all that."""
+    """Yield an earlier commit after it has created a cluster with data, snapshots and any supported addon."""
     cp = lab["cp-1"]
     for machine in lab.machines:
         earlier.install(machine, request.param, earlier.NEWEST)
@@ -53,7 +53,7 @@ def commit(
 
 
 def restore(cp: Machine, snapshot: str) -> None:
-    """What was deleted since the snapshot is back, and what was made since is gone."""
+    """Restore a snapshot, and assert that deleted objects are back and newer objects are gone."""
     kubectl(cp, "delete", "configmap/kept", "secret/db")
     kubectl(cp, "create", "configmap", "later")
     cp.run("kubeboot", "etcd", "snapshot", "restore", snapshot, "--yes", *PATIENT)
@@ -62,7 +62,7 @@ def restore(cp: Machine, snapshot: str) -> None:
 
 
 def run_again(lab: Lab) -> None:
-    """Today's `init` and `join` leave nothing for doctor."""
+    """Run the current `init` and `join`, and wait until doctor finds no problems."""
     cp = lab["cp-1"]
     cp.run("kubeboot", "init", *PATIENT)
     lab["worker-1"].run(*join_command(cp), *PATIENT)
@@ -77,17 +77,21 @@ def greeting(cp: Machine) -> str:
     return str(json.loads(done.out)["greeting"]) if done.code == 0 else ""
 
 
-def test_a_snapshot_is_restored_on_the_machine_as_it_was_made(cp: Machine, commit: str) -> None:
+def test_a_snapshot_is_restored_on_the_machine_as_the_earlier_kubeboot_left_it(
+    cp: Machine, commit: str
+) -> None:
     restore(cp, "latest" if commit == earlier.WITH_ADDONS else SNAPSHOT)
 
 
-def test_it_is_restored_after_today_s_kubeboot_has_changed_the_cluster(lab: Lab, commit: str) -> None:
+def test_a_snapshot_is_restored_after_the_current_kubeboot_has_updated_the_cluster(
+    lab: Lab, commit: str
+) -> None:
     run_again(lab)
     restore(lab["cp-1"], SNAPSHOT)
     run_again(lab)
 
 
-def test_the_addon_is_understood_changed_and_removed(cp: Machine, commit: str) -> None:
+def test_the_earlier_addon_is_listed_reconfigured_and_removed(cp: Machine, commit: str) -> None:
     listed = [line.split()[:2] for line in cp.run("kubeboot", "addon", "list").out.splitlines()]
     enabled = [name for name, state in listed if state == "enabled"]
     assert enabled == (["hello"] if commit == earlier.WITH_ADDONS else [])

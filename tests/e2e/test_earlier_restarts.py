@@ -1,4 +1,4 @@
-"""A cluster of an earlier kubeboot takes this one without a restart of etcd or an API server."""
+"""The current kubeboot updates an earlier kubeboot's cluster without restarting etcd or an API server."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from tests.e2e.test_up import kubeboot
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 
 ETCD_FLAG = 'etcd: {extraArgs: [{name: quota-backend-bytes, value: "4294967296"}]}\n'
-"""The earlier `init` and `join` put it at different places in the manifest."""
+"""The earlier `init` and `join` put this flag at different positions in the manifest."""
 
 
 def processes(lab: Lab) -> list[str]:
     return [lab[name].run("pidof", "etcd", "kube-apiserver").out for name in ("cp-1", "cp-2")]
 
 
-def test_up_and_init_restart_neither_and_report_only_the_real_edit(lab: Lab) -> None:
+def test_up_and_init_restart_no_etcd_or_api_server_and_report_only_the_manual_edit(lab: Lab) -> None:
     earlier.share_bundle(lab, lock.load())
     for machine in lab.machines:
         earlier.install(machine, earlier.BEFORE_NEW_PINS, earlier.NEWEST + ETCD_FLAG)

@@ -1,4 +1,4 @@
-"""A cluster of the minor before that an earlier kubeboot made is upgraded by today's."""
+"""The current kubeboot upgrades a cluster of the previous minor version created by an earlier kubeboot."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.e2e.test_upgrade import NEW, OLD, images, versions
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
 
-def test_it_gets_the_next_minor(lab: Lab) -> None:
+def test_the_cluster_is_upgraded_to_the_next_minor_version(lab: Lab) -> None:
     cp, worker = lab["cp-1"], lab["worker-1"]
     earlier.share_bundle(lab, lock.load(minor="1.36"))
     for machine in (cp, worker):

@@ -1,4 +1,4 @@
-"""People edit files and delete objects: `plan`, `doctor` and `status` see it, and no edit is lost."""
+"""`plan`, `doctor` and `status` detect edited files and deleted objects, and no manual edit is lost."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_every_machine_is_healthy_after_up(lab: Lab) -> None:
     lab["cp-2"].run("kubeboot", "status")
 
 
-def test_a_control_plane_that_joined_misses_and_restores_the_clusters_objects(lab: Lab) -> None:
+def test_a_joined_control_plane_detects_and_restores_deleted_cluster_objects(lab: Lab) -> None:
     joined = lab["cp-2"]
     kubectl(joined, "-n", "kube-system", "delete", "ds/kube-proxy", "cm/kubelet-config", "cm/kubeboot-config")
     kubectl(joined, "-n", "kube-public", "delete", "cm/cluster-info")
@@ -65,7 +65,7 @@ def test_a_control_plane_that_joined_restores_its_api_server(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("name", ["cp-1", "cp-2"])
-def test_a_deleted_etcd_manifest_comes_back_without_quorum(lab: Lab, name: str) -> None:
+def test_a_deleted_etcd_manifest_is_restored_without_quorum(lab: Lab, name: str) -> None:
     machine = lab[name]
     machine.run("rm", "/etc/kubernetes/manifests/etcd.yaml")
     machine.run("timeout", "90", "sh", "-c", "while pidof etcd; do sleep 1; done")
@@ -74,7 +74,7 @@ def test_a_deleted_etcd_manifest_comes_back_without_quorum(lab: Lab, name: str) 
     await_health(lab["cp-1"], lab["cp-2"])
 
 
-def test_edits_are_shown_and_kept(lab: Lab, cp: Machine) -> None:
+def test_manual_edits_are_reported_and_backed_up(lab: Lab, cp: Machine) -> None:
     worker = lab["worker-1"]
     worker.run("sh", "-c", "echo 'maxPods: 77' >>/var/lib/kubelet/config.yaml; echo >>/opt/cni/bin/portmap")
     removal = '[{"op": "remove", "path": "/spec/template/spec/containers/0/resources/limits"}]'

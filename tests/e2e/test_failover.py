@@ -1,7 +1,7 @@
-"""Every failure that has a bar, as often as the bar says, on three control planes and two workers.
+"""Inject every failure that has a recovery target, as many times as the target specifies.
 
-Hours of it are for `tests/run --chaos`; one of each cheap one is in test_ha.py. The figures are those of
-tests/bench/failover, by the same code.
+The cluster has three control planes and two workers. This takes hours, so it runs with `tests/run --chaos`;
+test_ha.py runs each quick failure once. The measurements use the same code as tests/bench/failover.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def test_the_cluster_helps_itself(cluster: Cluster, name: str, tally: Tally) -> 
 
 
 def test_a_wiped_machine_of_the_same_name_and_address_joins_again(cluster: Cluster) -> None:
-    """A member of etcd that was never told to leave, whose machine comes back empty."""
+    """The machine is wiped without first removing its etcd member."""
     wiped = cluster.machine("cp-3")
     failover_events.power_off(wiped)
     subprocess.run(("docker", "rm", "--force", "--volumes", wiped.container), check=True)
@@ -66,7 +66,7 @@ def test_a_wiped_machine_of_the_same_name_and_address_joins_again(cluster: Clust
 
 
 def test_a_worker_outlives_every_control_plane_that_it_knew(request: pytest.FixtureRequest) -> None:
-    """All three are replaced, with other addresses; then the oldest worker is switched off and on."""
+    """Replace all three control planes with ones at other addresses, then power-cycle the worker."""
     with Lab.up(request, control_planes=6, workers=1) as lab:
         first, _ = failover_cluster.make(lab.name, ("cp-1", "cp-2", "cp-3", "worker-1"))
         join(first, SECOND)
@@ -96,14 +96,14 @@ def test_five_control_planes_join_at_once_and_bear_the_loss_of_two(request: pyte
 
 
 def silent(cluster: Cluster, name: str) -> str | None:
-    """What a write there comes to."""
+    """Write through this machine's API server. Return the error, or None on success."""
     body = {"metadata": {"generateName": "after-"}}
     status, said = cluster.api(name).ask("POST", "/api/v1/namespaces/default/configmaps", body)
     return None if status == 201 else f"{status}: {said}"
 
 
 def join(cluster: Cluster, names: tuple[str, ...]) -> None:
-    """More control planes, at once, by a fresh certificate key."""
+    """Join more control planes concurrently, with a new certificate key."""
     first = cluster.machine("cp-1")
     key = first.run("kubeboot", "certs", "upload")
     argv = ("kubeboot", "token", "create", "--print-join-command", "--certificate-key-file", "-")
@@ -113,18 +113,18 @@ def join(cluster: Cluster, names: tuple[str, ...]) -> None:
 
 
 def unknown(cluster: Cluster) -> str | None:
-    """Which control planes the worker's haproxy has not yet."""
+    """Return the control planes that are missing from the worker's haproxy, or None."""
     config = cluster.machine("worker-1").run("cat", "/etc/kubernetes/haproxy/haproxy.cfg")
     missing = [n for n in cluster.control_planes if f"server {cluster.machine(n).address}:6443" not in config]
     return ", ".join(missing) or None
 
 
 def missed(cluster: Cluster, name: str) -> str | None:
-    """What a Node lacks."""
+    """Return a message if the Node is not Ready, or else None."""
     _, node = cluster.api(cluster.control_planes[0]).ask("GET", f"/api/v1/nodes/{name}")
     return None if failover_cluster.is_ready(node) else f"{name} is not Ready"
 
 
 def noticed(cluster: Cluster, name: str) -> str | None:
-    """None once nobody believes any more that it is Ready."""
+    """Return None once the Node is no longer reported as Ready."""
     return None if missed(cluster, name) else f"{name} is Ready"

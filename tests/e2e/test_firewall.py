@@ -1,4 +1,4 @@
-"""Firewalls on real machines: found, opened when that is asked for, opened again, restored."""
+"""Firewalls on real machines are detected, opened on request, reopened after a reload, and restored."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ table inet filter {
 }
 """
 KEEP_OTHER_TABLES = b"[Service]\nExecStop=\nExecStop=nft delete table inet filter\n"
-"""Debian's unit flushes the whole ruleset, including the rules that Docker needs in a machine of the lab."""
+"""Debian's unit flushes the whole ruleset, including the rules that Docker needs in a lab machine."""
 UFW = "ufw default deny incoming; ufw default deny routed; ufw allow 22/tcp; ufw --force enable"
 
 
 def picture(machine: Machine) -> dict[str, str]:
-    """The machine, and its firewalls' rules without their packet counters."""
+    """Return a snapshot of the machine, plus its firewall rules without packet counters."""
     rules = machine.run("nft", "--stateless", "list", "ruleset").out
     saved = re.sub(r"^#.*\n| \[\d+:\d+\]", "", machine.run("iptables-save").out, flags=re.MULTILINE)
     return {**snapshot(machine), "ruleset": rules, "iptables": saved}
@@ -50,7 +50,7 @@ def await_open(machine: Machine) -> None:
 
 
 def make(cp: Machine, worker: Machine) -> None:
-    """A cluster of both, whose pods and machines reach each other."""
+    """Create a cluster from both machines, and assert that their pods and hosts can reach each other."""
     cp.run("kubeboot", "init", "--open-firewall")
     worker.run(*join_command(cp))
     assert len(get(cp, "nodes")["items"]) == 2  # type: ignore[arg-type]
@@ -65,7 +65,7 @@ def unmake(machines: tuple[Machine, ...], before: dict[str, dict[str, str]]) -> 
         assert difference(before[machine.name], picture(machine)) == []
 
 
-def test_a_table_that_drops_is_found_opened_and_restored(lab: Lab) -> None:
+def test_an_nftables_drop_policy_is_detected_opened_and_restored(lab: Lab) -> None:
     cp, worker = lab["cp-1"], lab["worker-1"]
     for machine in lab.machines:
         machine.put("/etc/nftables.conf", b"table inet filter\ndelete table inet filter\n" + RULES)

@@ -1,4 +1,4 @@
-"""A node of `kubeadm join` in a cluster of kubeboot: it has haproxy too, and its servers stay current."""
+"""A node added to a kubeboot cluster by `kubeadm join` also gets haproxy, with up-to-date backends."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.e2e.test_ha import ADMIN, eventually, kubectl, servers
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 
 RENEWED = 120.0
-"""Seconds until a kubelet has renewed a ConfigMap's files: a minute, and what its pods' turns differ by."""
+"""Maximum seconds until a kubelet refreshes a ConfigMap volume: one minute plus the pod sync jitter."""
 ASKS = """
 apiVersion: v1
 kind: Pod
@@ -35,7 +35,7 @@ NOT_OURS = ("get", "pods", "-A", "-l", "k8s-app=kubeboot-local-lb", "-o", "jsonp
 
 @pytest.fixture(scope="module")
 def joins(lab: Lab) -> list[list[str]]:
-    """The cluster's join commands; worker-1 has what kubeadm's documentation asks for, and our images."""
+    """Return the join commands, after giving worker-1 kubeadm's prerequisites and kubeboot's images."""
     lines = init(lab["cp-1"])
     machine = machines.of(lab.name)["worker-1"]
     machines.prepare(machine)
@@ -66,14 +66,14 @@ def test_kubeadm_joins_a_node_that_becomes_ready(lab: Lab, joins: list[list[str]
     assert ill(cp) == []
 
 
-def test_a_pod_there_resolves_a_services_name(lab: Lab, joins: list[list[str]]) -> None:
+def test_a_pod_on_the_node_resolves_a_service_name(lab: Lab, joins: list[list[str]]) -> None:
     cp = lab["cp-1"]
     kubectl(cp, "apply", "-f", "-", stdin=ASKS.encode())
     kubectl(cp, "wait", "--for=condition=Ready", "pod/asks", "--timeout=60s")
     eventually("the answer", 30, lambda: is_answered(cp))
 
 
-def test_it_uses_a_control_plane_that_joins_and_forgets_one_that_leaves(
+def test_the_node_adds_a_control_plane_that_joins_and_drops_one_that_leaves(
     lab: Lab, joins: list[list[str]]
 ) -> None:
     lab["cp-2"].run(*joins[1])
@@ -95,7 +95,7 @@ def test_it_uses_a_control_plane_that_joins_and_forgets_one_that_leaves(
     assert servers(lab["worker-1"]) == where(lab, "cp-1")
 
 
-def test_it_comes_back_by_itself(lab: Lab, joins: list[list[str]]) -> None:
+def test_the_node_recovers_after_a_power_loss(lab: Lab, joins: list[list[str]]) -> None:
     machine = machines.of(lab.name)["worker-1"]
     for verb in ("kill", "start"):
         subprocess.run(("docker", verb, machine.container), check=True, stdout=subprocess.DEVNULL)

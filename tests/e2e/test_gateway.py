@@ -1,4 +1,4 @@
-"""The addon `gateway` on machines: requests from outside by each kind of route, also while parts are down."""
+"""The `gateway` addon on real machines: external requests by each route type, also during failures."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ spec:
       - {path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}
       - {path: /socket, pathType: Prefix, backend: {service: {name: web, port: {number: 81}}}}
 """
-"""A page, the address of its client, and an echo by WebSocket, from each machine."""
+"""Pods on each machine that serve a page, the client's address and a WebSocket echo."""
 ROUTES = """\
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -148,14 +148,14 @@ spec:
   parentRefs: [{name: contour, namespace: projectcontour, sectionName: http}]
   rules: [{backendRefs: [{name: grpc, port: 2379}]}]
 """
-"""An etcd: the machines have its image, and it speaks gRPC."""
+"""etcd serves as the gRPC backend, because the machines already have its image."""
 HOSTS = ("ingress.example.com", "route.example.com")
-"""Those with a certificate, in the Secret of their first name."""
+"""The hosts that have a certificate. Each Secret is named after the first label of its host."""
 
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab) -> Machine:
-    """A control plane with the profile `hardened`, and two workers."""
+    """Create a cluster of one control plane and two workers, with the `hardened` profile."""
     cp = lab["cp-1"]
     cp.run("kubeboot", "init", "--profile", "hardened")
     join = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
@@ -179,7 +179,7 @@ def give_certificate(cp: Machine, authority: pki.KeyPair, host: str) -> None:
 
 
 def get(place: str, host: str, path: str = "/", authority: pki.KeyPair | None = None) -> str:
-    """What a client outside the cluster gets; with an authority by HTTPS."""
+    """Return the response to a request from outside the cluster. Use HTTPS if a CA is given."""
     address, _, port = place.partition(":")
     connection = http.client.HTTPConnection(address, int(port or 80), timeout=2)
     if authority:
@@ -193,7 +193,7 @@ def get(place: str, host: str, path: str = "/", authority: pki.KeyPair | None = 
 
 
 class _Named(http.client.HTTPSConnection):
-    """HTTPS to an address, for a host that no DNS server knows."""
+    """An HTTPS connection to an IP address, for a host name that is not in DNS."""
 
     def __init__(self, address: str, port: int, host: str, context: ssl.SSLContext) -> None:
         super().__init__(address, port, timeout=2, context=context)
@@ -205,7 +205,7 @@ class _Named(http.client.HTTPSConnection):
 
 
 def answers(place: str, host: str, path: str = "/", authority: pki.KeyPair | None = None) -> str:
-    """The same, or the error."""
+    """Return the response as `get` does, or the error message."""
     try:
         return get(place, host, path, authority)
     except OSError as error:
@@ -213,7 +213,7 @@ def answers(place: str, host: str, path: str = "/", authority: pki.KeyPair | Non
 
 
 def echo(place: str, host: str) -> str:
-    """What comes back through a WebSocket."""
+    """Send a line through a WebSocket and return the reply."""
     address, _, port = place.partition(":")
     with socket.create_connection((address, int(port or 80)), timeout=5) as connection:
         lines = (
@@ -236,7 +236,7 @@ def echo(place: str, host: str) -> str:
 
 
 def enable(cp: Machine, *options: str) -> tuple[str, ...]:
-    """Where the gateway answers, as the command says: HTTP first."""
+    """Enable the addon, and return the gateway addresses that the command prints, HTTP first."""
     done = cp.run("kubeboot", "addon", "enable", "gateway", *options, "-o", "json")
     found = json.loads(done.out.splitlines()[-1])["addresses"]
     return tuple(each.partition("://")[2] for each in found)
@@ -258,7 +258,7 @@ def test_every_kind_of_route_is_served_from_outside(cluster: Machine, authority:
     assert ill(cluster) == []
 
 
-def test_websockets_and_grpc_pass(cluster: Machine) -> None:
+def test_websockets_and_grpc_are_proxied(cluster: Machine) -> None:
     place = enable(cluster)[0]
     for host in HOSTS:
         assert echo(place, host) == "to and fro", host
@@ -275,7 +275,7 @@ def test_websockets_and_grpc_pass(cluster: Machine) -> None:
     kubectl(cluster, "delete", "grpcroute,service,pod", "grpc", "-n", "shop")
 
 
-def test_an_ingress_asks_for_its_certificate(cluster: Machine) -> None:
+def test_an_ingress_gets_its_certificate_from_cert_manager(cluster: Machine) -> None:
     place = enable(cluster)[1]
     cluster.run("kubeboot", "addon", "enable", "cert-manager")
     later = SHOP[SHOP.rindex("---\n") :].replace("name: web, namespace", "name: own, namespace", 1)
@@ -303,7 +303,7 @@ def test_an_ingress_asks_for_its_certificate(cluster: Machine) -> None:
     assert "cert-manager" not in kubectl(cluster, "get", "customresourcedefinitions,namespaces", "-o", "name")
 
 
-def test_with_metallb_it_has_an_address_and_pods_see_their_clients(cluster: Machine) -> None:
+def test_with_metallb_the_gateway_gets_an_address_and_pods_see_the_client_ip(cluster: Machine) -> None:
     network = cluster.address.rpartition(".")[0]
     cluster.run("kubeboot", "addon", "enable", "metallb", "--set", f"addresses=[{network}.200-{network}.209]")
     place = enable(cluster)[0]
@@ -319,7 +319,7 @@ def test_a_new_certificate_is_served_without_a_restart(cluster: Machine) -> None
         eventually(host, 10, lambda host=host: answers(place, host, "/", other) == "200 greeted")
 
 
-def test_envoy_goes_on_while_contour_ends(cluster: Machine, lab: Lab) -> None:
+def test_envoy_keeps_serving_while_contour_is_paused(cluster: Machine, lab: Lab) -> None:
     place = enable(cluster)[0]
     for machine in lab.machines:
         machine.run("pkill", "-STOP", "-f", "^contour serve")
@@ -354,7 +354,7 @@ def test_routes_outlive_the_addon(cluster: Machine) -> None:
     eventually("an answer", 30, lambda: answers(place, "route.example.com") == "200 greeted")
 
 
-def test_without_routes_nothing_of_it_stays(cluster: Machine) -> None:
+def test_disabling_the_addon_without_routes_removes_its_crds_and_namespace(cluster: Machine) -> None:
     kubectl(cluster, "delete", "namespace", "shop")
     cluster.run("kubeboot", "addon", "disable", "gateway")
     assert "projectcontour" not in kubectl(

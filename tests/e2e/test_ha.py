@@ -1,4 +1,4 @@
-"""Three control planes and a worker: made at once, hurt, the first one killed, forgotten, and replaced."""
+"""Three control planes and a worker: concurrent joins, failures, and replacement of the first machine."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ CHEAP = (
     "apiserver-killed", "apiserver-hung", "etcd-killed-leader", "haproxy-killed", "freeze-follower",
     "no-packets-leader",
 )  # fmt: skip
-"""One of each; all of them, as often as their bars say, by tests/run --chaos."""
+"""One failure of each kind. tests/run --chaos runs all of them, as many times as their targets specify."""
 SLACK = 3.0
-"""Times the bar: this computer may be slow, or busy. tests/run --chaos holds the bars themselves."""
+"""Multiplier for the targets, as the test host may be slow or busy. tests/run --chaos uses exact targets."""
 GAP = SLACK * 5.0
-"""Seconds between two acknowledged writes while a control plane dies."""
+"""Maximum seconds between two acknowledged writes while a control plane dies."""
 
 
 @pytest.fixture(scope="module")
 def first(lab: Lab) -> list[str]:
-    """The join commands that init ended with: a worker's and a control plane's."""
+    """Run `init`, and return the join commands that it prints for a worker and a control plane."""
     began = time.monotonic()
     lines = lab["cp-1"].run("kubeboot", "init", "--upload-certs").out.splitlines()
     print(f"init: {time.monotonic() - began:.1f} s")
@@ -53,7 +53,7 @@ def eventually(what: str, seconds: float, look: object) -> float:
 
 
 def servers(machine: Machine) -> set[str]:
-    """Whom haproxy sends to now, as it says itself."""
+    """Return the backend servers that haproxy currently reports as UP."""
     told = machine.run("sh", "-c", failover_cluster.STATS, check=False).out
     return {server for server, state in failover_cluster.servers(told).items() if state == "UP"}
 
@@ -111,7 +111,7 @@ def cluster(lab: Lab) -> Cluster:
 
 
 @pytest.mark.parametrize("name", CHEAP)
-def test_writes_go_on(cluster: Cluster, first: list[str], name: str) -> None:
+def test_writes_continue_during_a_failure(cluster: Cluster, first: list[str], name: str) -> None:
     event = next(event for event in EVENTS if event.name == name)
     bar = SLACK * event.bar
     patient = dataclasses.replace(event, bar=bar, window=max(event.window, bar + 1))
@@ -119,7 +119,7 @@ def test_writes_go_on(cluster: Cluster, first: list[str], name: str) -> None:
     assert not found.problems
 
 
-def test_leaders_that_die_are_followed_and_a_deployment_grows(
+def test_dead_leaders_are_replaced_and_a_deployment_scales_up(
     cluster: Cluster, first: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for bar in ("LEADER_BAR", "SCALED_BAR"):
@@ -128,23 +128,23 @@ def test_leaders_that_die_are_followed_and_a_deployment_grows(
     assert not [problem for measured in found for problem in measured.problems]
 
 
-def test_all_machines_lose_power_and_come_back_by_themselves(
+def test_all_machines_recover_automatically_from_a_power_loss(
     lab: Lab, cluster: Cluster, first: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failover_cold, "BAR", SLACK * failover_cold.BAR)
     found = failover_cold.trial(cluster, 2, print)
     for machine in lab.machines:
-        machine.host.close()  # these connections have died with their machines
+        machine.host.close()  # these connections were lost with their machines
     assert not found.problems
 
 
-def test_name_servers_are_on_more_than_one_machine(lab: Lab, first: list[str]) -> None:
+def test_coredns_runs_on_more_than_one_machine(lab: Lab, first: list[str]) -> None:
     wanted = ("get", "pods", "-n", "kube-system", "-l", "k8s-app=kube-dns", "-o")
     hosts = kubectl(lab["cp-2"], *wanted, "jsonpath={.items[*].spec.nodeName}").split()
     assert len(hosts) == 2 == len(set(hosts))
 
 
-def test_writes_go_on_when_the_first_machine_dies(cluster: Cluster, first: list[str]) -> None:
+def test_writes_continue_when_the_first_machine_dies(cluster: Cluster, first: list[str]) -> None:
     places = tuple(Place(name, mode) for name in ("worker-1", "cp-2") for mode in MODES)
     dying = cluster.machine("cp-1")
     for seen in failover_probe.during(cluster, places, lambda: power_off(dying), 10.0, "cp-2"):
@@ -152,7 +152,7 @@ def test_writes_go_on_when_the_first_machine_dies(cluster: Cluster, first: list[
         assert seen.gap <= GAP and not seen.lost
 
 
-def test_what_would_break_the_quorum_is_refused(lab: Lab, first: list[str]) -> None:
+def test_a_reset_that_would_break_quorum_is_refused(lab: Lab, first: list[str]) -> None:
     done = lab["cp-3"].run("kubeboot", "reset", "--yes", check=False)
     assert done.code != 0 and "KB_ETCD_QUORUM" in done.err, done.err
     assert "node remove" in done.err
@@ -160,7 +160,7 @@ def test_what_would_break_the_quorum_is_refused(lab: Lab, first: list[str]) -> N
     assert kubectl(lab["cp-3"], "get", "--raw", "/readyz") == "ok"
 
 
-def test_the_dead_machine_is_forgotten(lab: Lab, first: list[str]) -> None:
+def test_the_dead_machine_is_removed(lab: Lab, first: list[str]) -> None:
     done = lab["cp-2"].run("kubeboot", "node", "remove", "cp-1", "--force")
     assert "of which 0 can fail" in done.err
     assert members(lab["cp-2"]) == {"cp-2": True, "cp-3": True}
@@ -170,7 +170,7 @@ def test_the_dead_machine_is_forgotten(lab: Lab, first: list[str]) -> None:
     assert lab["cp-1"].address not in info and lab["cp-2"].address in info
 
 
-def test_a_fresh_machine_takes_its_place(lab: Lab, first: list[str]) -> None:
+def test_a_new_machine_replaces_the_dead_control_plane(lab: Lab, first: list[str]) -> None:
     cp = lab["cp-3"]
     key = cp.run("kubeboot", "certs", "upload").out
     argv = ("kubeboot", "token", "create", "--print-join-command", "--certificate-key-file", "-")
@@ -185,7 +185,9 @@ def test_a_fresh_machine_takes_its_place(lab: Lab, first: list[str]) -> None:
     print(f"every haproxy sends to it {took:.0f} s later")
 
 
-def test_a_worker_that_lives_is_drained_as_its_budgets_allow(lab: Lab, first: list[str]) -> None:
+def test_removing_a_running_worker_drains_it_and_respects_disruption_budgets(
+    lab: Lab, first: list[str]
+) -> None:
     cp, app = lab["cp-4"], failover_leaders.NAME
     kubectl(cp, "apply", "-f", "-", stdin=json.dumps(failover_leaders.DEPLOYMENT).encode())
     kubectl(cp, "create", "poddisruptionbudget", app, f"--selector=app={app}", "--min-available=1")
@@ -201,7 +203,7 @@ def test_a_worker_that_lives_is_drained_as_its_budgets_allow(lab: Lab, first: li
     assert kubectl(cp, *left) == ""
 
 
-def test_a_control_plane_that_is_reset_leaves_first(lab: Lab, first: list[str]) -> None:
+def test_reset_removes_a_control_plane_from_etcd_and_the_cluster(lab: Lab, first: list[str]) -> None:
     lab["cp-3"].run("kubeboot", "reset", "--yes")
     assert members(lab["cp-4"]) == {"cp-2": True, "cp-4": True}
     assert "node/cp-3" not in kubectl(lab["cp-4"], "get", "nodes", "-o", "name").split()

@@ -1,4 +1,4 @@
-"""Kubelets remove all images that they may, and nobody can pull them again: all pods still start."""
+"""All pods still start after kubelet image garbage collection, with no registry to pull from."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ imageGCLowThresholdPercent: 1
 imageMinimumGCAge: 1s
 """
 COLLECTED = 400.0
-"""Seconds: the kubelet looks every five minutes."""
+"""Seconds to wait. The kubelet collects images every five minutes."""
 
 
-def test_all_pods_start_again(lab: Lab, tmp_path: Path) -> None:
+def test_all_pods_start_again_after_image_garbage_collection(lab: Lab, tmp_path: Path) -> None:
     cp = lab["cp-1"]
     cp.run("kubeboot", "init")
     join = join_command(cp)
@@ -62,7 +62,7 @@ def test_all_pods_start_again(lab: Lab, tmp_path: Path) -> None:
 
 
 def collect(machine: Machine) -> None:
-    """Let the kubelet remove every image that no pod uses."""
+    """Configure the kubelet to remove every image that no pod uses."""
     machine.run("tee", "/var/lib/kubelet/config.yaml.d/99-eager.conf", stdin=EAGER.encode())
     machine.run("systemctl", "restart", "kubelet")
 

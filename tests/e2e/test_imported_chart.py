@@ -1,4 +1,4 @@
-"""Charts that others wrote, as addons on machines: imported by the real Helm, enabled, upgraded, disabled."""
+"""Third-party charts as addons on real machines: imported with Helm, enabled, upgraded and disabled."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ pytestmark = [
 
 CA = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
 METRICS = {"image": {"tag": "v0.8.1"}, "args": [f"--kubelet-certificate-authority={CA}"]}
-"""The lab has this version of the image alone."""
+"""The lab has only this version of the image."""
 
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab) -> Machine:
-    """A hardened control plane and a worker, which have the images of the charts."""
+    """Create a cluster of a hardened control plane and a worker that have the charts' images."""
     cp = lab["cp-1"]
     cp.run("kubeboot", "init", "--profile", "hardened")
     lab["worker-1"].run(*cp.run("kubeboot", "token", "create", "--print-join-command").out.split())
@@ -40,7 +40,7 @@ def cluster(lab: Lab) -> Machine:
 
 
 def give(cp: Machine, name: str, chart: Path, values: Mapping[str, Any], home: Path, *options: str) -> None:
-    """Import a chart on this computer, and copy the addon to the machine."""
+    """Import a chart on the test host, and copy the addon to the machine."""
     helm = component_programs.build("helm", helm="helm.sh/helm/v4/cmd/helm")
     (home / "values.yaml").write_text(render.dump(values))
     command = (
@@ -62,7 +62,7 @@ def give(cp: Machine, name: str, chart: Path, values: Mapping[str, Any], home: P
 
 
 def enable(cp: Machine, name: str, *options: str) -> int:
-    """How many objects were changed."""
+    """Enable an addon and return the number of changed objects."""
     command = ("kubeboot", "addon", "enable", name, "--templates", "/root/addons", "-o", "json")
     return int(json.loads(cp.run(*command, *options).out.splitlines()[-1])["changed"])
 
@@ -88,7 +88,7 @@ def test_a_chart_is_enabled_upgraded_and_disabled(cluster: Machine, tmp_path: Pa
         cluster.run("kubeboot", "addon", "disable", "metrics")
 
 
-def test_a_chart_with_custom_kinds_and_webhooks(cluster: Machine, tmp_path: Path) -> None:
+def test_a_chart_with_custom_resources_and_webhooks_works(cluster: Machine, tmp_path: Path) -> None:
     chart = component_programs.module_files("metallb", "go.universe.tf/metallb") / "charts/metallb"
     values = {"frrk8s": {"enabled": False}, "speaker": {"frr": {"enabled": False}}}
     pool = f"""

@@ -1,4 +1,4 @@
-"""kubeboot makes a cluster after pip has installed it outside the checkout, with the newest dependencies."""
+"""kubeboot creates a cluster when installed by pip outside the checkout, with the newest dependencies."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ def git_url(directory: Path) -> str:
 
 
 @pytest.mark.parametrize("source", [wheel, git_url])
-def test_it_makes_a_cluster(lab: Lab, tmp_path: Path, source: Callable[[Path], str]) -> None:
+def test_the_installed_package_creates_a_cluster(
+    lab: Lab, tmp_path: Path, source: Callable[[Path], str]
+) -> None:
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     environment["PATH"] = f"{tmp_path}/venv/bin:{os.defpath}"
 

@@ -1,4 +1,4 @@
-"""Addons and snapshots in a cluster that has IPv6 alone."""
+"""Addons and snapshots in an IPv6-only cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 SNAPSHOT = "/root/etcd.db"
 
 
-def test_addons_answer(lab: Lab, cp: Machine) -> None:
+def test_addons_work_over_ipv6(lab: Lab, cp: Machine) -> None:
     cp.run("kubeboot", "init", *IPV6)
     lab["worker-1"].run(*join_command(cp))
     prefix = address(cp).rpartition(":")[0]
@@ -35,7 +35,7 @@ def test_addons_answer(lab: Lab, cp: Machine) -> None:
 OUTSIDE = "jsonpath={.status.loadBalancer.ingress[0].ip}"
 
 
-def test_a_snapshot_brings_it_back(lab: Lab, cp: Machine) -> None:
+def test_a_snapshot_is_restored(lab: Lab, cp: Machine) -> None:
     kubectl(cp, "create", "configmap", "kept")
     cp.run("kubeboot", "etcd", "snapshot", "save", SNAPSHOT)
     kubectl(cp, "delete", "configmap", "kept")

@@ -1,4 +1,4 @@
-"""IPv6 alone: three control planes with a virtual address, behind firewalls that drop everything else."""
+"""An IPv6-only cluster: three control planes with a virtual IP, behind default-drop firewalls."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ table ip6 site {
 }
 """
 LONGEST = 8.0
-"""Seconds without the virtual address; VRRP's own part is under four."""
+"""Maximum seconds that the virtual IP may be unavailable. VRRP itself takes less than four."""
 
 
 def address(machine: Machine) -> str:
-    """Its IPv6 address in the lab's network."""
+    """Return the machine's IPv6 address in the lab's network."""
     found = machine.run("ip", "-6", "-o", "address", "show", "dev", "eth1", "scope", "global").out
     return found.split()[3].partition("/")[0]
 
@@ -40,7 +40,7 @@ def has_answer(machine: Machine, virtual: str) -> bool:
     return machine.run("curl", "-ksf", "-m", "1", "-o", "/dev/null", url, check=False).code == 0
 
 
-def test_the_cluster_works_and_its_address_moves(lab: Lab) -> None:
+def test_the_cluster_works_and_the_virtual_ip_fails_over(lab: Lab) -> None:
     first, worker = lab["cp-1"], lab["worker-1"]
     own = address(first)
     virtual = f"{own.rpartition(':')[0]}:100"

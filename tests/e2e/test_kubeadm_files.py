@@ -1,4 +1,4 @@
-"""A file means the same before and after the real kubeadm has converted it. No machine is needed."""
+"""A configuration has the same meaning before and after the real kubeadm migrates it. Needs no machine."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LAST_WITH_V1BETA3 = 36
 SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 NODE = "nodeRegistration: {name: a, taints: [], criSocket: 'unix:///run/containerd/containerd.sock'}"
 CHOSEN_BY_KUBEADM = {"node": ("name", "advertise_address", "taints"), "certificates": ("algorithm",)}
-"""kubeadm fills these in from its machine, or has another default."""
+"""kubeadm derives these fields from its host, or has a different default."""
 
 
 def kubeadm(minor: int, *arguments: object) -> str:
@@ -35,7 +35,7 @@ def read(text: str) -> loader.LoadedConfig:
 
 
 def draw_document(draw: random.Random, head: str, *required: str) -> str:
-    """Several cases with different fields."""
+    """Return a document that combines random cases with distinct fields."""
     chosen, taken = [], set[str]()
     texts = [text for kind, text, _ in CASES if kind == head and draw.random() < 0.6]
     for text in (*draw.sample(texts, len(texts)), *required):

@@ -1,4 +1,4 @@
-"""Kubelets' serving certificates on real machines: from a join, renewed while they work, and refused."""
+"""Kubelet serving certificates on real machines: issued at join, renewed while running, and refused."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
 controllerManager: {extraArgs: [{name: cluster-signing-duration, value: 4m0s}]}
 """
-"""The kubelet asks for the next certificate after three minutes."""
+"""With this duration, the kubelet requests its next certificate after three minutes."""
 SERVER_LINK = "/var/lib/kubelet/pki/kubelet-server-current.pem"
 PODS = """
 apiVersion: apps/v1
@@ -38,7 +38,7 @@ spec:
 
 
 def presented(cp: Machine, machine: Machine) -> str:
-    """The fingerprint of what a kubelet presents, verified with the cluster's CA and for its address."""
+    """Return the fingerprint of a kubelet's certificate, verified against the cluster CA and its IP."""
     ask = (
         f"openssl s_client -connect {machine.address}:{PORT} -verify_ip {machine.address} "
         f"-verify_return_error -CAfile /etc/kubernetes/pki/ca.crt </dev/null 2>/dev/null"
@@ -48,7 +48,7 @@ def presented(cp: Machine, machine: Machine) -> str:
 
 
 def reached(cp: Machine) -> set[str]:
-    """The machines from whose pods `logs` and `exec` come."""
+    """Run `kubectl logs` and `exec` on each test pod, and return the pods' Nodes."""
     listed = json.loads(kubectl(cp, "get", "pods", "-l", "app=everywhere", "-o", "json"))["items"]
     nodes = set()
     for pod in listed:
@@ -81,7 +81,7 @@ def test_logs_and_exec_are_verified(lab: Lab, cp: Machine) -> None:
     await_health(cp, seconds=60)
 
 
-def test_a_certificate_is_renewed_while_the_kubelet_works(lab: Lab, cp: Machine) -> None:
+def test_a_certificate_is_renewed_without_restarting_the_kubelet(lab: Lab, cp: Machine) -> None:
     worker = lab["worker-1"]
     before = presented(cp, worker)
     pid = worker.run("pidof", "kubelet").out
@@ -90,7 +90,7 @@ def test_a_certificate_is_renewed_while_the_kubelet_works(lab: Lab, cp: Machine)
     assert worker.run("pidof", "kubelet").out == pid
 
 
-def test_a_request_for_the_apis_name_waits_and_is_reported(lab: Lab, cp: Machine) -> None:
+def test_a_request_for_the_api_servers_name_stays_pending_and_is_reported(lab: Lab, cp: Machine) -> None:
     profile = profiles.Profile("system:node:worker-1", ("system:nodes",), names=("worker-1", "kubernetes"))
     request = {
         "apiVersion": "certificates.k8s.io/v1",
@@ -116,7 +116,7 @@ def test_a_request_for_the_apis_name_waits_and_is_reported(lab: Lab, cp: Machine
     kubectl(cp, "delete", "csr", "csr-greedy")
 
 
-def test_another_address_than_the_one_on_record_is_refused_until_the_record_goes(
+def test_an_address_that_differs_from_the_node_label_is_refused_until_the_label_is_removed(
     lab: Lab, cp: Machine
 ) -> None:
     worker = lab["worker-1"]

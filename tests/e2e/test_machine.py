@@ -1,4 +1,4 @@
-"""A machine of its own habits: another umask, either variant of iptables, and ports that pods had of it."""
+"""A machine with a non-default umask, either iptables backend, and a pod that uses a host port."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ MADE = (
 )
 RULES = "nft -s list ruleset; for t in ip ip6; do ${t}tables-legacy-save; done 2>/dev/null | grep -- -A"
 EMPTY_CHAIN = re.compile(r"^\tchain \S+ \{\n(\t\ttype .*policy accept;\n)?\t\}\n", re.MULTILINE)
-"""iptables makes its own chains at their first use, and leaves them."""
+"""iptables creates its built-in chains on first use and never removes them."""
 
 
 def picture(machine: Machine) -> dict[str, str]:
-    """The machine, and the rules of its packet filter in whatever keeps them."""
+    """Return a snapshot of the machine, plus its nftables and legacy iptables rules."""
     rules = machine.run("sh", "-c", RULES, check=False).out
     return {**snapshot(machine), "rules": EMPTY_CHAIN.sub("", rules)}
 
@@ -45,10 +45,12 @@ def modes(machine: Machine) -> list[str]:
 
 
 @pytest.mark.parametrize(("umask", "iptables"), [("077", "nft"), ("027", "legacy")])
-def test_it_becomes_a_cluster_and_is_as_it_was_after_a_reset(cp: Machine, umask: str, iptables: str) -> None:
+def test_init_succeeds_and_reset_restores_the_original_machine(
+    cp: Machine, umask: str, iptables: str
+) -> None:
     for tool in ("iptables", "ip6tables"):
         cp.run("update-alternatives", "--set", tool, f"/usr/sbin/{tool}-{iptables}")
-        cp.run(tool, "--list", "--numeric")  # its first use makes its lock file, whoever uses it
+        cp.run(tool, "--list", "--numeric")  # the first use by any program creates the lock file
     before = picture(cp)
     cp.run("sh", "-c", f"umask {umask}; exec kubeboot init --single")
     assert modes(cp) == ["755"] * len(MADE)

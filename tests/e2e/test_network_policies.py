@@ -1,4 +1,4 @@
-"""NetworkPolicies on real machines: who reaches whom, how soon, at what price, and without the enforcer."""
+"""NetworkPolicies on real machines: reachability, enforcement delay, overhead, and enforcer failures."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
 
 PAGE = Path(__file__).parents[2] / "docs" / "security.md"
 AT_ONCE = 2.0
-"""Seconds until a policy that the API server has accepted counts everywhere."""
+"""Maximum seconds until a policy that the API server has accepted is enforced everywhere."""
 HTTPD = """
   containers:
   - name: httpd
@@ -33,7 +33,7 @@ HTTPD = """
 
 @dataclasses.dataclass(frozen=True)
 class Pod:
-    """A web server that is a client too."""
+    """A web server pod that also acts as a client."""
 
     cp: Machine
     namespace: str
@@ -44,7 +44,7 @@ class Pod:
         return dict(found["status"])
 
     def reaches(self, other: Pod, port: int = 80) -> bool:
-        """Whether a new connection gets an answer."""
+        """Return whether a new connection to the other pod gets a response."""
         return self.runs("timeout", "1", "wget", "-qO-", f"http://{other.status()['podIP']}:{port}")
 
     def runs(self, *argv: str) -> bool:
@@ -58,7 +58,7 @@ def apply(cp: Machine, text: str) -> None:
 
 @contextmanager
 def policy(cp: Machine, spec: str, namespace: str = "shop") -> Iterator[None]:
-    """A NetworkPolicy with this spec, in YAML's flow style, for as long as the block."""
+    """Apply a NetworkPolicy with this spec, written in YAML flow style, during the block."""
     kind = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"
     apply(cp, f"{kind}metadata: {{name: tried, namespace: {namespace}}}\nspec: {spec}\n")
     try:
@@ -69,7 +69,7 @@ def policy(cp: Machine, spec: str, namespace: str = "shop") -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def pods(lab: Lab, cp: Machine) -> dict[str, Pod]:
-    """A server and a friend in one namespace, strangers in it and in another, on both machines."""
+    """Create a server, a friend and a stranger in one namespace, and a guest in another, on two machines."""
     cp.run("kubeboot", "init", "--single")
     lab["worker-1"].run(*join_command(cp))
     places = {
@@ -93,11 +93,11 @@ def pods(lab: Lab, cp: Machine) -> dict[str, Pod]:
 
 
 def reachable(pods: dict[str, Pod], port: int = 80) -> set[str]:
-    """Who reaches the server."""
+    """Return the names of the pods that can reach the server."""
     return {name for name, pod in pods.items() if name != "server" and pod.reaches(pods["server"], port)}
 
 
-def test_without_a_policy_everybody_reaches_everybody(pods: dict[str, Pod]) -> None:
+def test_without_a_policy_all_pods_reach_the_server(pods: dict[str, Pod]) -> None:
     assert reachable(pods) == reachable(pods, 8080) == {"friend", "stranger", "guest"}
 
 
@@ -122,7 +122,7 @@ FROM = "podSelector: {matchLabels: {is: server}}, ingress: [{from: "
     ],
     ids=["deny-all", "label", "namespace", "port"],
 )
-def test_a_policy_says_who_reaches_a_pod(
+def test_a_policy_controls_which_pods_reach_the_server(
     cp: Machine, pods: dict[str, Pod], spec: str, web: set[str], other: set[str]
 ) -> None:
     with policy(cp, spec):
@@ -133,7 +133,7 @@ def test_a_policy_says_who_reaches_a_pod(
     eventually("everybody is back", AT_ONCE * 5, lambda: len(reachable(pods)) == 3)
 
 
-def test_an_api_server_reaches_pods_of_other_machines_by_the_policy_of_the_page(
+def test_the_documented_policy_lets_an_api_server_reach_pods_on_other_machines(
     cp: Machine, pods: dict[str, Pod]
 ) -> None:
     found = re.search(r"^kubectl apply -f - <<END\n.*?^END$", PAGE.read_text(), re.DOTALL | re.MULTILINE)
@@ -154,14 +154,14 @@ def test_an_api_server_reaches_pods_of_other_machines_by_the_policy_of_the_page(
         kubectl(cp, "delete", "networkpolicy", "-n", "shop", "machines")
 
 
-def test_an_address_range_lets_one_pod_in(cp: Machine, pods: dict[str, Pod]) -> None:
+def test_an_ip_block_with_an_exception_blocks_only_that_pod(cp: Machine, pods: dict[str, Pod]) -> None:
     address = pods["guest"].status()["podIP"]
     block = f"{{{FROM}[{{ipBlock: {{cidr: 10.244.0.0/16, except: [{address}/32]}}}}]}}]}}"
     with policy(cp, block):
         eventually("the guest is out", AT_ONCE * 5, lambda: reachable(pods) == {"friend", "stranger"})
 
 
-def test_a_pod_that_may_only_ask_for_names(cp: Machine, pods: dict[str, Pod]) -> None:
+def test_an_egress_policy_can_allow_only_dns(cp: Machine, pods: dict[str, Pod]) -> None:
     dns = "{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}"
     spec = f"""
   podSelector: {{matchLabels: {{is: stranger}}}}
@@ -174,7 +174,7 @@ def test_a_pod_that_may_only_ask_for_names(cp: Machine, pods: dict[str, Pod]) ->
         assert pods["friend"].reaches(stranger), "who connects to it gets its answers"
 
 
-# Time: from the API server's answer until no new connection is accepted.
+# Enforcement delay: from the API server's response until new connections are refused.
 
 ATTEMPTS = """
 while :; do
@@ -184,8 +184,8 @@ done
 
 
 @pytest.mark.parametrize("count", [20, pytest.param(100, marks=pytest.mark.long)])
-def test_new_connections_are_refused_at_once(cp: Machine, pods: dict[str, Pod], count: int) -> None:
-    """With many pods that the policy selects. The machines share a kernel, and so its clock."""
+def test_new_connections_are_refused_promptly(cp: Machine, pods: dict[str, Pod], count: int) -> None:
+    """The policy selects many pods. The machines share a kernel, and therefore a clock."""
     crowd = f"""
 apiVersion: apps/v1
 kind: Deployment
@@ -211,7 +211,7 @@ spec:
         answered = _uptime(cp)
         cp.run("sleep", "6")
         accepted = [float(line) for line in cp.run("cat", "/run/accepted").out.split()]
-    cp.run("pkill", "-f", "[e]xec friend")  # and not itself
+    cp.run("pkill", "-f", "[e]xec friend")  # the brackets keep the pattern from matching itself
     kubectl(cp, "-n", "shop", "delete", "deployment", "crowd")
     assert len(accepted) > 10 and accepted[0] < answered, "they were accepted before"
     print(
@@ -224,7 +224,7 @@ def _uptime(machine: Machine) -> float:
     return float(machine.run("cat", "/proc/uptime").out.split()[0])
 
 
-# The enforcer ends, and so do its neighbours.
+# Failures of the enforcer, and restarts of kube-proxy and flannel.
 
 ONLY_FRIENDS = f"{{{FROM}[{{podSelector: {{matchLabels: {{is: friend}}}}}}]}}]}}"
 
@@ -234,13 +234,13 @@ def _pids(machine: Machine) -> list[str]:
 
 
 @pytest.mark.long
-def test_while_it_is_down_pods_with_a_policy_get_no_new_connections(
+def test_pods_with_a_policy_get_no_new_connections_while_the_enforcer_is_down(
     lab: Lab, cp: Machine, pods: dict[str, Pod]
 ) -> None:
     worker = lab["worker-1"]
     with policy(cp, ONLY_FRIENDS):
         eventually("only the friend", AT_ONCE * 5, lambda: reachable(pods) == {"friend"})
-        worker.run("systemctl", "stop", "kubelet")  # it would start it again
+        worker.run("systemctl", "stop", "kubelet")  # the kubelet would restart the enforcer
         worker.run("pkill", "-KILL", "-x", "netpol")
         try:
             eventually("nobody gets in", AT_ONCE * 5, lambda: not reachable(pods))
@@ -253,8 +253,8 @@ def test_while_it_is_down_pods_with_a_policy_get_no_new_connections(
 
 
 @pytest.mark.long
-def test_it_comes_back_by_itself(lab: Lab, cp: Machine, pods: dict[str, Pod]) -> None:
-    """Killed under a policy: it never lets a stranger in, and friends wait for a moment."""
+def test_a_killed_enforcer_restarts_automatically(lab: Lab, cp: Machine, pods: dict[str, Pod]) -> None:
+    """Denied pods are never let in, and allowed pods are blocked only briefly."""
     worker, let_in = lab["worker-1"], []
     with policy(cp, ONLY_FRIENDS):
         eventually("only the friend", AT_ONCE * 5, lambda: reachable(pods) == {"friend"})
@@ -275,7 +275,9 @@ def test_it_comes_back_by_itself(lab: Lab, cp: Machine, pods: dict[str, Pod]) ->
 @pytest.mark.parametrize(
     ("namespace", "labels"), [("kube-system", "k8s-app=kube-proxy"), ("kube-flannel", "app=flannel")]
 )
-def test_its_neighbours_restart(cp: Machine, pods: dict[str, Pod], namespace: str, labels: str) -> None:
+def test_a_policy_survives_a_restart_of_kube_proxy_or_flannel(
+    cp: Machine, pods: dict[str, Pod], namespace: str, labels: str
+) -> None:
     with policy(cp, ONLY_FRIENDS):
         eventually("only the friend", AT_ONCE * 5, lambda: reachable(pods) == {"friend"})
         kubectl(cp, "-n", namespace, "delete", "pods", "-l", labels)
@@ -283,7 +285,7 @@ def test_its_neighbours_restart(cp: Machine, pods: dict[str, Pod], namespace: st
         assert reachable(pods) == {"friend"}
 
 
-# The price.
+# Overhead.
 
 CONNECT = """
 import socket, statistics, sys, time
@@ -296,8 +298,10 @@ print(statistics.median(once() for _ in range(2000)) * 1e6)
 
 
 @pytest.mark.long
-def test_the_price_of_a_new_connection(lab: Lab, cp: Machine, pods: dict[str, Pod]) -> None:
-    """Medians of 2000 connections from pod to pod on one machine, in turns, without and with a policy."""
+def test_a_policy_adds_little_latency_to_a_new_connection(
+    lab: Lab, cp: Machine, pods: dict[str, Pod]
+) -> None:
+    """Compare medians of 2000 pod-to-pod connections on one machine, alternating the policy off and on."""
     worker, address = lab["worker-1"], pods["server"].status()["podIP"]
     client = next(c for c in worker.host.containers() if c.pod == "stranger" and c.pid and not c.sandbox)
 
@@ -320,7 +324,7 @@ def test_the_price_of_a_new_connection(lab: Lab, cp: Machine, pods: dict[str, Po
 
 
 @pytest.mark.long
-def test_its_memory(lab: Lab, pods: dict[str, Pod]) -> None:
+def test_the_enforcer_uses_less_than_100_mib(lab: Lab, pods: dict[str, Pod]) -> None:
     for machine in lab.machines:
         [pid] = _pids(machine)
         status = dict(
@@ -331,12 +335,12 @@ def test_its_memory(lab: Lab, pods: dict[str, Pod]) -> None:
         assert resident < 100
 
 
-# A cluster that has had none, and one that wants none.
+# Disabling and enabling enforcement.
 
 
 @pytest.mark.long
-def test_switched_off_and_on_again(lab: Lab, cp: Machine, pods: dict[str, Pod]) -> None:
-    """Off also where it has crashed, and the plan says what begins to count."""
+def test_enforcement_can_be_disabled_and_enabled_again(lab: Lab, cp: Machine, pods: dict[str, Pod]) -> None:
+    """Disabling also works where the enforcer has crashed. The plan lists policies that will take effect."""
     worker = lab["worker-1"]
     with policy(cp, ONLY_FRIENDS):
         worker.run("systemctl", "stop", "kubelet")

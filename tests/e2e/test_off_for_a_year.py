@@ -22,11 +22,11 @@ from tests.e2e.test_power_loss import answers
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
 SIGNED = datetime.timedelta(days=400)
-"""They are valid for a year."""
+"""The age of the certificates, which are valid for one year."""
 
 
 def expire(machine: Machine, authority: build.KeyPair) -> None:
-    """All certificates of the machine were signed that long ago."""
+    """Reissue all certificates of the machine as if they had been signed SIGNED ago."""
     host, now = machine.host, build.utc_now()
     signers = renew_certificates.read_signers(host, None)
     for certificate in renewal.read_certificates(host):
@@ -44,13 +44,13 @@ def expire(machine: Machine, authority: build.KeyPair) -> None:
 
 
 def ready(cp: Machine) -> set[str]:
-    """The Nodes that are Ready; none while the API does not answer."""
+    """Return the Ready Nodes, or an empty set while the API is unavailable."""
     path = '{range .items[*]}{.metadata.name}={.status.conditions[?(@.type=="Ready")].status} {end}'
     done = cp.run("kubectl", "--kubeconfig", ADMIN, "get", "nodes", "-o", f"jsonpath={path}", check=False)
     return {name for name, _, state in (word.partition("=") for word in done.out.split()) if state == "True"}
 
 
-def test_it_comes_back_by_itself_and_a_worker_joins_again(lab: Lab) -> None:
+def test_the_control_plane_recovers_automatically_and_a_worker_joins_again(lab: Lab) -> None:
     cp, worker = lab["cp-1"], lab["worker-1"]
     cp.run("kubeboot", "init")
     worker.run(*join_command(cp))

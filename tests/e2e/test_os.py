@@ -1,4 +1,4 @@
-"""Package updates and a reboot of every machine, while somebody uses the cluster."""
+"""Update packages and reboot every machine while the cluster is in use."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ package() { # NAME VERSION FILE [FIELD]
     >>Packages
 }
 """
-"""The beginning of a script that publishes packages on the machine itself."""
+"""The start of a script that publishes packages in a repository on the machine itself."""
 UPDATES = f"""rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
 {REPOSITORY}
 for name in kubelet kubeadm held; do package $name 1 /opt/$name; package $name 2 /opt/$name; done
@@ -48,7 +48,7 @@ echo edited >/etc/tool.conf
 
 
 def restart_policy(lab: Lab, machine: Machine, policy: str) -> None:
-    """A container ends when its systemd reboots; Docker stands in for the firmware."""
+    """Set Docker's restart policy, which stands in for firmware: a container exits when systemd reboots."""
     subprocess.run(("docker", "update", "--restart", policy, container(lab, machine)), check=True)
 
 
@@ -80,7 +80,7 @@ def failed_requests() -> list[str]:
 
 @contextmanager
 def used_from(lab: Lab, user: Machine, failed: list[str]) -> Iterator[None]:
-    """Requests to a Service and to the API, from a machine that does not reboot meanwhile."""
+    """Send requests to a Service and to the API from a machine that does not reboot during the block."""
     address = kubectl(lab["cp-1"], "get", "service", "web", "-o", "jsonpath={.spec.clusterIP}")
     user.put(KUBECTL[-1], lab["cp-1"].run("cat", KUBECTL[-1]).out.encode())
     eventually("the Service", 60, lambda: user.run("curl", "-sfm1", address, check=False).out)
@@ -93,7 +93,7 @@ def used_from(lab: Lab, user: Machine, failed: list[str]) -> Iterator[None]:
         failed += seen.failed
 
 
-def test_the_plan_names_the_updates_but_no_held_package(lab: Lab) -> None:
+def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab) -> None:
     shown = kubeboot(lab, "os", "upgrade", "--dry-run", "-o", "json", before=2).out
     machines = json.loads(shown.splitlines()[-1])["machines"]
     assert [(each["updates"], each["rebootReasons"]) for each in machines] == [(["image", "tool"], [])] * 5
@@ -107,7 +107,7 @@ def test_one_worker_is_updated_and_rebooted(lab: Lab, failed_requests: list[str]
     kubectl(lab["cp-1"], "delete", "--raw", "/api/v1/namespaces/default/configmaps?labelSelector=by=user")
 
 
-def test_the_others_follow_although_the_run_is_killed(
+def test_the_other_machines_are_updated_even_though_runs_are_killed(
     lab: Lab, tmp_path: Path, failed_requests: list[str]
 ) -> None:
     kubectl(lab["cp-1"], "cordon", "cp-2")

@@ -1,4 +1,4 @@
-"""A cluster with somebody's own pod network: these tests run in their order on the same machines."""
+"""A cluster with a user-managed pod network. These tests run in order on the same machines."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ INIT = ("kubeboot", "init", "--pod-network", "none")
 RANGES = {"cp-1": "10.50.1.0/24", "worker-1": "10.50.2.0/24"}
 BRIDGE = "own0"
 XTABLES_LOCK = "/run/xtables.lock"
-"""Every iptables on a machine uses it, also those of others."""
+"""Every iptables process on a machine uses this lock file, including those of other software."""
 PLUGINS = """
 {"cniVersion": "1.0.0", "name": "own", "plugins": [
   {"type": "bridge", "bridge": "%s", "isGateway": true, "hairpinMode": true,
@@ -33,12 +33,12 @@ PLUGINS = """
 
 @pytest.fixture(scope="module")
 def before(lab: Lab) -> dict[str, dict[str, str]]:
-    """What every machine was before kubeboot came."""
+    """Return a snapshot of every machine from before kubeboot ran."""
     return {machine.name: snapshot(machine) for machine in lab.machines}
 
 
 def install_network(lab: Lab) -> None:
-    """The bridge plugin, and a static route to the pods of each other machine."""
+    """Install the bridge plugin, and a static route to the pods of each other machine."""
     for machine in lab.machines:
         config = PLUGINS % (BRIDGE, RANGES[machine.name])
         machine.run("tee", "/etc/cni/net.d/10-own.conflist", stdin=config.encode())
@@ -53,7 +53,7 @@ def ready_nodes(cp: Machine) -> list[str]:
     return [n["metadata"]["name"] for n, c in conditions if c["type"] == "Ready" and c["status"] == "True"]
 
 
-def test_init_and_join_leave_the_network_to_its_owner(
+def test_init_and_join_install_no_pod_network(
     lab: Lab, cp: Machine, before: dict[str, dict[str, str]]
 ) -> None:
     done = cp.run(*INIT, "--config", "-", stdin=CONFIG)
@@ -62,7 +62,7 @@ def test_init_and_join_leave_the_network_to_its_owner(
     assert ready_nodes(cp) == []
 
 
-def test_pods_reach_each_other_by_that_network(lab: Lab, cp: Machine) -> None:
+def test_pods_reach_each_other_over_the_user_managed_network(lab: Lab, cp: Machine) -> None:
     install_network(lab)
     eventually("all Nodes are Ready", 60, lambda: len(ready_nodes(cp)) == 2)
     cp.run("kubectl", "--kubeconfig", ADMIN, "apply", "-f", "-", stdin=WEB.encode())
@@ -75,14 +75,14 @@ def test_pods_reach_each_other_by_that_network(lab: Lab, cp: Machine) -> None:
         fetch = ("kubectl", "--kubeconfig", ADMIN, "exec", pod["metadata"]["name"], "--", *FETCH)
         for each in pods:
             assert "It works" in cp.run(*fetch, f"http://{each['status']['podIP']}").out
-        # kube-proxy writes the rules for a pod up to a second after that is Ready
+        # kube-proxy writes a pod's rules up to a second after the pod is Ready
         by_name = (*fetch, "http://web.default.svc.cluster.local")
         eventually(
             "the Service's answer", 30, lambda ask=by_name: "It works" in cp.run(*ask, check=False).out
         )
 
 
-def test_services_are_in_iptables_and_nothing_is_flannel_s(lab: Lab, cp: Machine) -> None:
+def test_services_use_iptables_and_flannel_is_absent(lab: Lab, cp: Machine) -> None:
     for node in get(cp, "nodes")["items"]:  # type: ignore[attr-defined]
         assert "podCIDR" not in node["spec"]
     objects = kubectl(cp, "get", "all,configmaps,serviceaccounts,clusterroles,namespaces", "-A", "-o", "name")
@@ -94,7 +94,7 @@ def test_services_are_in_iptables_and_nothing_is_flannel_s(lab: Lab, cp: Machine
         assert machine.run("find", *places, "-iname", "*flannel*").out == ""
 
 
-def test_everything_is_well_and_the_same_commands_change_nothing(lab: Lab, cp: Machine) -> None:
+def test_the_machines_are_healthy_and_the_same_commands_change_nothing(lab: Lab, cp: Machine) -> None:
     assert {machine.name: ill(machine) for machine in lab.machines} == {"cp-1": [], "worker-1": []}
     for machine, command in ((cp, ["kubeboot", "init"]), (lab["worker-1"], join_command(cp))):
         assert json.loads(machine.run(*command, "-o", "json").out.splitlines()[-1])["changed"] == 0
@@ -102,7 +102,9 @@ def test_everything_is_well_and_the_same_commands_change_nothing(lab: Lab, cp: M
     assert (refused.code, "KB_IMMUTABLE" in refused.err) == (4, True)
 
 
-def test_reset_leaves_only_what_the_network_s_owner_made(lab: Lab, before: dict[str, dict[str, str]]) -> None:
+def test_reset_leaves_only_what_the_user_managed_network_created(
+    lab: Lab, before: dict[str, dict[str, str]]
+) -> None:
     for name in ("worker-1", "cp-1"):
         lab[name].run("kubeboot", "reset", "--yes", "--force")
         lab[name].run("ip", "link", "delete", BRIDGE)

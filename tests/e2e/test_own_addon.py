@@ -1,4 +1,4 @@
-"""The addon of docs/writing-addons.md on real machines, and an image that they lack."""
+"""The example addon from docs/writing-addons.md on real machines, and the error for a missing image."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from tests.e2e.test_ha import eventually, kubectl
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 
 IMAGE = "docker.io/library/busybox:1.37.0"
-"""Its busybox has httpd, which Alpine's lacks."""
+"""This image's busybox includes httpd, unlike Alpine's."""
 ENABLE = ("kubeboot", "addon", "enable", "hello", "--templates", "/root/addons")
 
 
 def cluster_wide(cp: Machine) -> set[str]:
-    """Every object without a namespace, but what comes and goes by itself."""
+    """Return all cluster-scoped objects, except transient ones."""
     kinds = kubectl(cp, "api-resources", "--namespaced=false", "--verbs=list", "-o", "name").split()
     kept = [
         kind for kind in kinds if not kind.startswith(("certificatesigningrequests", "componentstatuses"))
@@ -36,7 +36,7 @@ def cluster_wide(cp: Machine) -> set[str]:
 
 @contextlib.contextmanager
 def same_objects(cp: Machine) -> Iterator[None]:
-    """The list of cluster-wide objects is the same after the block."""
+    """Assert that the set of cluster-scoped objects is the same after the block."""
     before, after = cluster_wide(cp), set[str]()
 
     def is_same() -> bool:
@@ -52,7 +52,7 @@ def same_objects(cp: Machine) -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Machine:
-    """A control plane, with a worker; both have the image."""
+    """Create a cluster of a control plane and a worker that both have the image."""
     cp = lab["cp-1"]
     cp.run("kubeboot", "init")
     lab["worker-1"].run(*cp.run("kubeboot", "token", "create", "--print-join-command").out.split())
@@ -61,7 +61,7 @@ def cluster(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Machine:
 
 
 def give_image(lab: Lab, directory: pathlib.Path) -> None:
-    """Import the page's image on every machine, and wait until their Nodes report it."""
+    """Import the example's image on every machine, and wait until the Nodes report it."""
     archive = image_archive.write_busybox(IMAGE, directory)
     for machine in lab.machines:
         machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=archive)
@@ -74,14 +74,14 @@ def give_image(lab: Lab, directory: pathlib.Path) -> None:
 
 
 def give_files(cp: Machine, directory: pathlib.Path, image: str, more: str = "") -> None:
-    """The page's files, with another image, and more in addon.yaml."""
+    """Install the example's files with the given image, and append `more` to addon.yaml."""
     for path in (write_files(directory) / "hello").iterdir():
         text = path.read_text().replace(IMAGE, image)
         data = f"{text}{more if path.name == 'addon.yaml' else ''}".encode()
         cp.run("install", "-D", "/dev/stdin", f"/root/addons/hello/{path.name}", stdin=data)
 
 
-def test_an_image_that_no_machine_has_is_named_before_anything_changes(
+def test_a_missing_image_is_reported_before_anything_changes(
     cluster: Machine, tmp_path: pathlib.Path
 ) -> None:
     give_files(cluster, tmp_path, "docker.io/library/busybox:0.0.1")
@@ -91,7 +91,7 @@ def test_an_image_that_no_machine_has_is_named_before_anything_changes(
     assert "cp-1 lacks docker.io/library/busybox:0.0.1" in done.err
 
 
-def test_an_addon_made_by_the_documentation_alone(cluster: Machine, tmp_path: pathlib.Path) -> None:
+def test_the_example_addon_from_the_documentation_works(cluster: Machine, tmp_path: pathlib.Path) -> None:
     give_files(cluster, tmp_path, IMAGE)
     with same_objects(cluster):
         assert "create Deployment hello/hello" in cluster.run(*ENABLE, "--dry-run").out
@@ -109,7 +109,7 @@ def test_an_addon_made_by_the_documentation_alone(cluster: Machine, tmp_path: pa
         cluster.run("kubeboot", "addon", "disable", "hello")
 
 
-def test_a_page_with_a_login_of_its_own(cluster: Machine, tmp_path: pathlib.Path) -> None:
+def test_open_prints_a_token_for_a_page_with_its_own_login(cluster: Machine, tmp_path: pathlib.Path) -> None:
     page = "page: /api/v1/namespaces/hello/services/hello:80/proxy/index.json\nlogin: hello/default\n"
     give_files(cluster, tmp_path, IMAGE, page)
     cluster.run(*ENABLE)

@@ -1,4 +1,4 @@
-"""Machines that lack nftables, kmod, openssl and iproute2 get them from an apt repository on their disk."""
+"""Machines that lack nftables, kmod, openssl and iproute2 install them from a local apt repository."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.e2e.harness import Lab, Machine, difference, snapshot
 from tests.e2e.test_up import kubeboot, nodes
 
 RELEASE = platform.freedesktop_os_release().get("VERSION_CODENAME", "")
-"""The machines get this computer's release, whose packages `apt-get download` fetches."""
+"""The machines use the test host's release, because `apt-get download` fetches packages for it."""
 
 pytestmark = [
     pytest.mark.cluster,
@@ -27,11 +27,11 @@ pytestmark = [
 
 REMOVED = ("nftables", "kmod", "openssl")
 LIBRARIES = ("libnftables1", "libkmod2", "libssl3" if RELEASE == "bookworm" else "libssl3t64")
-"""Those packages need exactly their own versions of these."""
+"""The packages above depend on exact versions of these libraries."""
 REPOSITORY = "/srv/packages"
 SOURCE = f"deb [trusted=yes] file:{REPOSITORY} ./\n"
 STARTS_SERVICE = 'DPkg::Post-Invoke { "systemctl restart nftables.service || true"; };\n'
-"""Stands for a package that starts its service, which flushes all rules."""
+"""Simulates a package that starts its service, which flushes all nftables rules."""
 HOLD_LOCK = """\
 import fcntl, pathlib, signal
 lock = open("/var/lib/dpkg/lock-frontend", "w")
@@ -57,7 +57,7 @@ def index_entry(package: Path) -> str:
 
 @pytest.fixture(scope="module", autouse=True)
 def minimal(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """As cloud images, the machines have no package lists. worker-2 has neither `ip` nor Python."""
+    """Remove the packages, and the package lists as in cloud images. worker-2 also loses `ip` and Python."""
     directory = tmp_path_factory.mktemp("packages")
     subprocess.run(
         ("apt-get", "-qq", "download", *REMOVED, "iproute2", *LIBRARIES), cwd=directory, check=True
@@ -89,7 +89,7 @@ def await_success(machine: Machine, script: str) -> None:
         time.sleep(0.2)
 
 
-def test_without_the_flag_the_findings_name_apt_and_the_flag(cp: Machine) -> None:
+def test_without_the_flag_the_findings_suggest_apt_and_the_flag(cp: Machine) -> None:
     before = snapshot(cp)
     refused = cp.run("kubeboot", "init", check=False)
     assert refused.code == 3
@@ -113,7 +113,7 @@ def test_a_broken_repository_is_a_clear_error_and_installs_nothing(cp: Machine) 
     cp.run("test", "!", "-e", "/var/lib/kubeboot")
 
 
-def test_init_waits_for_the_lock_installs_and_makes_the_cluster(cp: Machine) -> None:
+def test_init_waits_for_the_dpkg_lock_installs_the_packages_and_creates_the_cluster(cp: Machine) -> None:
     cp.run("systemd-run", "--quiet", "--unit", "upgrades", "python3", "-c", HOLD_LOCK)
     await_success(cp, "test -e /run/lock-held")
     with ThreadPoolExecutor(1) as background:
@@ -129,14 +129,14 @@ def test_init_waits_for_the_lock_installs_and_makes_the_cluster(cp: Machine) -> 
     assert json.loads(again.out.splitlines()[-1])["changed"] == 0
 
 
-def test_join_takes_the_variable_and_installs_what_a_worker_needs(lab: Lab, cp: Machine) -> None:
+def test_join_reads_the_environment_variable_and_installs_what_a_worker_needs(lab: Lab, cp: Machine) -> None:
     command = shlex.split(cp.run("kubeboot", "token", "create", "--print-join-command").out)
     assert command[:2] == ["kubeboot", "join"]
     lab["worker-1"].run("env", "KUBEBOOT_INSTALL_PACKAGES=true", *command, "--timeout-scale", "3")
     assert installed(lab["worker-1"]) & set(REMOVED) == {"nftables", "kmod"}
 
 
-def test_up_installs_on_a_new_machine_and_on_a_member(lab: Lab) -> None:
+def test_up_installs_packages_on_a_new_machine_and_on_an_existing_node(lab: Lab) -> None:
     refused = kubeboot(lab, "up", "--limit", "worker-2", code=1)
     assert "FileExisting-ip" in refused.err and "--install-packages" in refused.err
     lab["worker-1"].run("apt-get", "-qq", "--yes", "purge", "kmod")

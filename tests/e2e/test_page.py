@@ -1,6 +1,6 @@
-"""From an empty machine to a page with HTTPS, by the commands of docs/addons.md alone, seen by a browser.
+"""Go from an empty machine to an HTTPS page in a browser, using only the commands in docs/addons.md.
 
-Then with the machine's own address, a certificate by ACME, and monitoring.
+Later tests add a LoadBalancer address, an ACME certificate and monitoring.
 """
 
 from __future__ import annotations
@@ -43,31 +43,31 @@ spec:
   - host: broken.example.com
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: broken, port: {number: 80}}}}]}
 """
-"""Nothing listens at its port."""
+"""An Ingress whose Service targets a port on which nothing listens."""
 
 
 def commands() -> str:
-    """What the page tells people to type."""
+    """Return the commands from docs/addons.md."""
     return PAGE.read_text().partition(SECTION)[2].split("```\n")[1]
 
 
 @pytest.fixture(scope="module")
 def typed(lab: Lab) -> str:
-    """What the commands have printed, typed by a user of the machine who may use sudo."""
+    """Run the commands as a user with sudo rights, and return their output."""
     done = lab["cp-1"].run("sudo", "-Hu", "vagrant", "sh", "-ec", f"cd\n{commands()}")
     return done.out + done.err
 
 
 @pytest.fixture(scope="module")
 def authority(typed: str, lab: Lab) -> bytes:
-    """The certificate that users import into their browsers."""
+    """Return the CA certificate that users import into their browsers."""
     path = "jsonpath={.data.ca\\.crt}"
     return base64.b64decode(
         kubectl(lab["cp-1"], "get", "secret", "cluster", "-n", "cert-manager", "-o", path)
     )
 
 
-def test_they_are_five() -> None:
+def test_the_documented_procedure_has_five_commands() -> None:
     lines = re.sub(r"<<END\n.*?\nEND\n", "\n", commands(), flags=re.DOTALL).splitlines()
     assert len(lines) == 5
     assert all(line.startswith(("sudo kubeboot ", "kubectl ")) for line in lines)
@@ -87,7 +87,7 @@ def test_a_browser_shows_the_page(typed: str, authority: bytes, lab: Lab, tmp_pa
     assert ill(lab["cp-1"]) == []
 
 
-def test_a_certificate_by_acme(typed: str, lab: Lab, tmp_path: Path) -> None:
+def test_a_certificate_is_issued_through_acme(typed: str, lab: Lab, tmp_path: Path) -> None:
     cp = lab["cp-1"]
     cp.run("kubeboot", "addon", "enable", "metallb", "--set", f"addresses=[{free_addresses(cp)}]",
            "--set", "controlPlanes=true")  # fmt: skip
@@ -125,7 +125,7 @@ def test_monitoring_shows_requests_errors_latency_and_certificates(
     with repeatedly(ask, 0.2), opened("monitoring", cp) as page:
 
         def values(query: str) -> dict[str, float]:
-            """The last ones that a graph shows, by their first label."""
+            """Return the latest value of each series in a graph, keyed by its first label."""
             found = json.loads(page.get(f"/api/v1/query_range?step=5&query={quote(query)}"))["data"]["result"]
             return {next(iter(each["metric"].values())): float(each["values"][-1][1]) for each in found}
 

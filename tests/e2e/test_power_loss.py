@@ -1,7 +1,7 @@
-"""The power goes at a random moment of some work, for the whole site or for one machine, and comes back.
+"""Cut and restore power to the whole site or to one machine, at a random moment during an operation.
 
-Then everything is there that was acknowledged, and the same command ends the work. doctor tells the truth: it
-names the machine that is off, what is broken afterwards, and nothing once the cluster is whole.
+Afterwards, no acknowledged write may be lost, and repeating the command must finish the operation. doctor
+must report the machine that is off, whatever is broken afterwards, and nothing once the cluster is healthy.
 
     tests/run --chaos -k power_goes                        # all twenty
     tests/run --chaos -k 'power_goes and snapshot-site'
@@ -40,18 +40,18 @@ CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 AUTHORITIES = ("sa", "encryption", "front-proxy-ca")
 NO_IMAGES = "ctr -n k8s.io images list -q | xargs ctr -n k8s.io images rm --sync"
 PATIENCE = 300.0
-"""Seconds for a machine to boot, and for a cluster to notice that it is gone, or to help itself."""
+"""Seconds allowed for a machine to boot, and for the cluster to detect an outage or recover from it."""
 ENDS = 900.0
 
 
 @dataclasses.dataclass(frozen=True)
 class Work:
-    """What `machine` is busy with when the power goes, `seconds` at most after its beginning."""
+    """An operation that is running when `machine` loses power, at most `seconds` after it starts."""
 
     machine: str
     seconds: float
     command: tuple[str, ...] = ()
-    """None: it only answers requests."""
+    """Empty if the machine only serves requests."""
 
 
 def at_machine(lab: Lab, name: str, *argv: str) -> tuple[str, ...]:
@@ -72,7 +72,7 @@ def image_import(lab: Lab, draw: random.Random) -> Work:
 
 
 def upgrade(lab: Lab, draw: random.Random) -> Work:
-    """To the next minor, or back from it."""
+    """Upgrade to the next minor version, or roll that upgrade back."""
     if not build.bundle_path(since="1.36").exists():
         pytest.skip("there is no minor before: vagrant/lab build --since 1.36")
     verb = ("apply", "1.37") if OLD in images(lab) else ("abort",)
@@ -94,7 +94,7 @@ WORKS: tuple[Callable[[Lab, random.Random], Work], ...] = (writes, image_import,
 
 @pytest.fixture(scope="module")
 def cluster(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    """Of the minor before if the bundle has it, so that it can be upgraded."""
+    """Create a cluster, of the previous minor version if the bundle has it, so that it can be upgraded."""
     if build.bundle_path(since="1.36").exists():
         make_old_cluster(lab, tmp_path_factory.mktemp("config"))
     else:
@@ -149,12 +149,15 @@ def test_power_goes(
 
 
 def rest(cluster: Cluster) -> None:
-    """Wait until every machine and component is as it should be, without help."""
+    """Wait until every machine and component is healthy, without intervention."""
     failover_cluster.await_(lambda: failover_cluster.unrest(cluster), PATIENCE, "a whole cluster")
 
 
 def write(api: Api, acknowledged: set[str]) -> None:
-    """From this computer: what runs in the network of a machine without power keeps its address in use."""
+    """Write a ConfigMap from the test host.
+
+    A client in the network namespace of a powered-off machine would keep that machine's address in use.
+    """
     with suppress(*failover_cluster.Unready):
         status, said = api.ask("POST", CONFIG_MAPS, {"metadata": {"generateName": "acknowledged-"}})
         if status == 201:
@@ -172,7 +175,7 @@ def together(act: Callable[[str], None], names: Sequence[str]) -> None:
 
 
 def power_on(lab: Lab, cluster: Cluster, name: str) -> None:
-    """Until it answers: the connection from before the outage ends only when it is used."""
+    """Power on a machine and wait for SSH. The connection from before the outage fails only when used."""
     failover_events.power_on(cluster.machine(name))
     eventually(f"{name} answers", PATIENCE, lambda: answers(lab[name]))
 
@@ -186,7 +189,7 @@ def answers(machine: Machine) -> bool:
 
 @contextmanager
 def doing(lab: Lab, work: Work) -> Iterator[subprocess.Popen[bytes]]:
-    """The work goes on within the block."""
+    """Run the operation in the background during the block."""
     command = work.command or ("true",)
     with subprocess.Popen(command, env=environment(lab), stderr=subprocess.DEVNULL) as running:
         try:
@@ -196,7 +199,7 @@ def doing(lab: Lab, work: Work) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def again(lab: Lab, work: Work) -> None:
-    """The same command comes to its end."""
+    """Repeat the command and assert that it succeeds."""
     done = subprocess.run(work.command, env=environment(lab), capture_output=True, text=True, timeout=ENDS)
     assert done.returncode == 0, f"{work.command}: {done.returncode}\n{done.stdout}\n{done.stderr}"
 
@@ -206,15 +209,15 @@ def environment(lab: Lab) -> dict[str, str]:
 
 
 def snapshots(machine: Machine) -> set[str]:
-    """The good ones."""
+    """Return the names of the machine's intact snapshots."""
     listed = json.loads(machine.run("kubeboot", "etcd", "snapshot", "list", "-o", "json").out)["snapshots"]
     return {one["name"] for one in listed if one["revision"] is not None}
 
 
 def errors(machine: Machine, *more: str) -> list[str]:
-    """What doctor says there that needs to be mended, and of `more` levels.
+    """Return doctor's errors on this machine, and its findings of the levels in `more`.
 
-    How full the disk is, is this computer's affair.
+    Disk findings are ignored, because they depend on the test host.
     """
     said = machine.run("kubeboot", "doctor", "-o", "json", check=False).out
     found = [one for one in json.loads(said)["findings"] if one["level"] in ("error", *more)]
@@ -222,9 +225,9 @@ def errors(machine: Machine, *more: str) -> list[str]:
 
 
 def errs_about_missing(lab: Lab, cluster: Cluster, missing: str) -> list[str]:
-    """How doctor elsewhere is wrong about a machine without power: it names that one, and no other.
+    """Return the mistakes of doctor on another machine, which must report only the powered-off machine.
 
-    The work goes on meanwhile, and a pod that it replaces is not ready for a while.
+    The operation continues meanwhile, and a pod that it replaces is temporarily not ready.
     """
     there = next(lab[name] for name in cluster.control_planes if name != missing)
     end = time.monotonic() + PATIENCE
@@ -242,7 +245,7 @@ def errs_about_missing(lab: Lab, cluster: Cluster, missing: str) -> list[str]:
 
 
 def conceals(lab: Lab, cluster: Cluster) -> list[str]:
-    """What is broken after the cluster had time to help itself, and no doctor names."""
+    """Return what is still broken after the cluster had time to recover, but is not reported by doctor."""
     end = time.monotonic() + PATIENCE
     while (broken := unready(lab)) and time.monotonic() < end:
         time.sleep(5)
@@ -251,7 +254,7 @@ def conceals(lab: Lab, cluster: Cluster) -> list[str]:
 
 
 def unready(lab: Lab) -> set[str]:
-    """Nodes and pods of the system, as the API has them; the API itself if it does not answer."""
+    """Return the Nodes and kube-system pods that are not ready, or `API` if the API does not respond."""
     done = lab["cp-1"].run(*KUBECTL, "get", "nodes,pods", "-n", "kube-system", "-o", "json", check=False)
     if done.code != 0:
         return {"API"}

@@ -1,4 +1,4 @@
-"""Host faults on a real machine, one at a time: each is found, a clean one has none, nothing is changed."""
+"""Preflight on a real machine: it finds each injected fault, passes a clean host, and changes nothing."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from tests.e2e.harness import Machine, difference, snapshot
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
 
 TRUE_HERE = {"CgroupV1", "EtcdDisk", "Resolver"}
-"""What is so on machines that are containers here: the kernel's control groups, a disk that others use, and
-Docker's resolver."""
+"""Findings expected on container machines: the kernel's cgroups, a shared disk and Docker's resolver."""
 HELP = """
 NAME=$(cat /etc/hostname)
 file() { mkdir -p "${1%/*}" && echo "${2:-}" >"$1"; }
@@ -46,7 +45,7 @@ time.sleep(600)' "$@" >/dev/null 2>&1 &
 
 
 def faults() -> list[list[str]]:
-    """Finding, seed, what takes it back, more arguments."""
+    """Return each fault as: finding name, command to inject it, command to undo it, extra arguments."""
     lines = Path(__file__).with_name("seeded_faults.txt").read_text().splitlines()
     return [[part.strip() for part in line.split("|")] for line in lines if not line.startswith("#")]
 

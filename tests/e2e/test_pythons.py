@@ -1,7 +1,7 @@
-"""kubeboot.pyz with real interpreters, and with an Ansible that belongs to another one. It needs no machines.
+"""kubeboot.pyz with real interpreters, and with Ansible installed for another Python. Needs no machines.
 
-The interpreters come from conda-forge by micromamba, and are cached. Without micromamba, those on the PATH
-are used, and the tests of the others are skipped.
+The interpreters are installed from conda-forge with micromamba, and are cached. Without micromamba, the
+interpreters on the PATH are used, and the tests for the other versions are skipped.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ CLUSTER = render.dump({**HEAD, "networking": {"dnsDomain": "from.stdin"}})
 
 
 def conda_environment(*packages: str) -> Path:
-    """An environment with these packages. It cannot be moved, so a file marks it as complete."""
+    """Return a conda environment with these packages. It cannot be moved, so a file marks it as complete."""
     prefix = cache.entry("python", cache.key_of(*packages))
     with cache.exclusive(prefix.name):
         if not (prefix / "ready").exists():
@@ -53,7 +53,7 @@ def conda_environment(*packages: str) -> Path:
 
 @functools.cache
 def python(version: str) -> Path:
-    """The interpreter of a version such as `3.9`, or `3.14t` for a free-threaded one."""
+    """Return the interpreter for a version such as `3.9`, or `3.14t` for a free-threaded build."""
     name = f"python{version}"
     if shutil.which("micromamba"):
         build = ("python-freethreading",) if version.endswith("t") else ()
@@ -67,7 +67,7 @@ def python(version: str) -> Path:
 
 @dataclasses.dataclass(frozen=True)
 class User:
-    """Somebody with the file, a home, and bin/ at the front of the PATH."""
+    """A user with kubeboot.pyz, a home directory, and its bin/ at the front of the PATH."""
 
     file: Path
     unpacked: Path
@@ -89,7 +89,7 @@ class User:
         )
 
     def run(self, version: str, *arguments: object, stdin: str = "", **more: str) -> str:
-        """The output of a command that succeeds, with warnings as errors."""
+        """Run a command that must succeed, with warnings as errors, and return its output."""
         done = self.start(python(version), "-W", "error", self.file, *arguments, stdin=stdin, **more)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
@@ -98,7 +98,7 @@ class User:
         (self.home / "bin" / (name or program.name)).symlink_to(program)
 
     def script(self, version: str, code: str) -> str:
-        """The output of code that has only the packages which the file unpacks for this version."""
+        """Run code with only the packages that kubeboot.pyz unpacks for this version. Return its output."""
         self.run(version, "version")
         (packages,) = self.unpacked.glob(f"pyz/*-cpython-{version.replace('.', '')}-*")
         done = self.start(python(version), "-S", "-W", "error", "-c", code, PYTHONPATH=str(packages))
@@ -108,7 +108,7 @@ class User:
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, Path]]:
-    """The file, and the directory that it unpacks to."""
+    """Build kubeboot.pyz, and yield its path and the directory that it unpacks to."""
     directory = tmp_path_factory.mktemp("pyz")
     yield build_release(directory / "tree"), directory / "cache"
     shutil.rmtree(directory)
@@ -161,8 +161,8 @@ print(json.dumps(pairs))
 
 
 @supported
-def test_keys_and_certificates_are_made(user: User, version: str) -> None:
-    """No command does this without changing the machine."""
+def test_keys_and_certificates_are_created(user: User, version: str) -> None:
+    """This test uses a script, because no command creates certificates without changing the machine."""
     pairs = json.loads(user.script(version, CERTIFICATES))
     assert [inspect.is_issued_by(leaf.encode(), ca.encode()) for leaf, ca in pairs] == [True, True]
 
@@ -193,7 +193,7 @@ def test_preflight_reports_this_machine(user: User, version: str) -> None:
 
 @functools.cache
 def old_ansible() -> Path:
-    """`ansible-inventory` of ansible-core 2.14 with Python 3.9, as in RHEL 9."""
+    """Return `ansible-inventory` from ansible-core 2.14 on Python 3.9, as in RHEL 9."""
     interpreter, requirement = python("3.9"), "ansible-core==2.14.18"
     prefix = cache.entry("ansible", cache.key_of(str(interpreter), requirement))
     with cache.exclusive(prefix.name):
@@ -220,7 +220,7 @@ def test_an_inventory_is_read_by_another_pythons_ansible_and_used_over_ssh(user:
         assert "42" in user.run(version, *command, stdin="a passphrase\n")
 
 
-def test_without_ansible_it_says_what_to_install(user: User) -> None:
+def test_without_ansible_the_error_explains_what_to_install(user: User) -> None:
     (user.home / "hosts").touch()
     interpreter = python(SUPPORTED[-1])
     if interpreter.with_name("ansible-inventory").exists():
@@ -251,7 +251,7 @@ def test_ctrl_c_reaches_the_second_interpreter(user: User, version: str) -> None
             stderr=subprocess.PIPE,
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
         ) as process,
-        (user.home / "pipe").open("w"),  # it returns when the command has opened the other end
+        (user.home / "pipe").open("w"),  # blocks until the command has opened the other end
     ):
         process.send_signal(signal.SIGINT)
         assert b"KB_INTERRUPTED" in process.communicate()[1]
@@ -265,11 +265,13 @@ from packagelib import advice, restart
 restart.USUAL_DIRECTORIES, advice.OS_RELEASE = (), ["os-release"]
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
-"""The file on a machine whose /usr/bin has no other Python."""
+"""Runs kubeboot.pyz as if /usr/bin had no other Python."""
 
 
 @unsupported
-def test_alone_it_names_the_package_and_unpacks_nothing(user: User, version: str) -> None:
+def test_without_a_supported_python_the_error_names_the_package_and_nothing_is_unpacked(
+    user: User, version: str
+) -> None:
     (user.home / "os-release").write_text('ID="rocky"\nVERSION_ID="9.6"\n')
     unused = user.home / "cache"
     done = user.start(python(version), "-c", ALONE, user.file, "version", PATH="", KUBEBOOT_CACHE=str(unused))

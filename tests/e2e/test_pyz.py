@@ -1,4 +1,4 @@
-"""kubeboot.pyz alone on a machine: a cluster from one file, a support file without its secrets, and back."""
+"""A machine with only kubeboot.pyz: create a cluster, write a support file without secrets, and reset."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ kubectl --kubeconfig /etc/kubernetes/admin.conf --namespace kube-system get secr
 
 @pytest.fixture(scope="module")
 def machine(cp: Machine) -> Machine:
-    """One machine, with the file and without the kubeboot that the lab gives to others."""
+    """Return a machine without the kubeboot that the lab normally installs."""
 
     cp.run("rm", "-f", "/usr/local/bin/kubeboot")
     return cp
@@ -37,24 +37,24 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def before(machine: Machine, built: Path) -> dict[str, str]:
-    """The machine with the file on it, unpacked once."""
+    """Copy kubeboot.pyz to the machine, run it once to unpack it, and return a snapshot."""
     machine.run("sh", "-c", f"cat > {FILE}", stdin=built.read_bytes())
     machine.run("python3", FILE, "version")
     return snapshot(machine)
 
 
-def test_it_unpacks_where_only_root_can_write(machine: Machine, before: dict[str, str]) -> None:
+def test_the_archive_unpacks_where_only_root_can_write(machine: Machine, before: dict[str, str]) -> None:
     assert machine.run("stat", "-c", "%a %U", "/var/cache/kubeboot/pyz").out == "700 root\n"
 
 
-def test_it_makes_a_cluster(machine: Machine, before: dict[str, str]) -> None:
+def test_init_creates_a_cluster(machine: Machine, before: dict[str, str]) -> None:
     done = machine.run("python3", FILE, "init", "--single", "--bundle", BUNDLE)
     assert "the cluster is ready" in done.err
     again = machine.run("python3", FILE, "init", "--single", "--bundle", BUNDLE)
     assert "nothing changed" in again.err
 
 
-def test_its_support_file_has_no_secret_of_the_machine(machine: Machine) -> None:
+def test_the_support_file_contains_no_secrets(machine: Machine) -> None:
     machine.run("python3", FILE, "support", "-o", "/root/support.tar.gz")
     canaries = machine.run("sh", "-c", CANARIES).out.split()
     assert len(canaries) > 30
@@ -64,7 +64,7 @@ def test_its_support_file_has_no_secret_of_the_machine(machine: Machine) -> None
     machine.run("rm", "/root/support.tar.gz")
 
 
-def test_it_takes_everything_back(machine: Machine, before: dict[str, str]) -> None:
+def test_reset_reverts_all_changes(machine: Machine, before: dict[str, str]) -> None:
     machine.run("python3", FILE, "reset", "--yes")
     left = [line for line in difference(before, snapshot(machine)) if "/var/cache/kubeboot/pyz" not in line]
     assert left == []

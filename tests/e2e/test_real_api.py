@@ -1,4 +1,4 @@
-"""What fakes cannot promise: a real API server takes what the steps make, and once is enough."""
+"""Behaviour that fakes cannot prove: a real API server accepts the steps' objects, and they do not drift."""
 
 from __future__ import annotations
 
@@ -63,13 +63,15 @@ def known(server: bare.Bare) -> Values:
 
 
 def all_objects(server: bare.Bare) -> tuple[Step, ...]:
-    """Every object of a new cluster, the add-ons' included, in an order that their namespaces allow."""
+    """Return steps for all objects of a new cluster, including addons, with namespaces before contents."""
     addons = [obj for image in ("kube-proxy", "coredns", "flannel") for obj in addon_objects(image, SPEC)]
     own = cluster_info.steps(SPEC, where(server), config.kubelet_config(SPEC))
     return (*own, *(objects.ensure_object(obj, "addon") for obj in addons))
 
 
-def test_every_object_is_taken_and_shows_no_drift_afterwards(server: bare.Bare, api: client.Client) -> None:
+def test_every_object_is_accepted_and_shows_no_drift_afterwards(
+    server: bare.Bare, api: client.Client
+) -> None:
     target, vals, steps = Target(FakeHost(), api), known(server), all_objects(server)
     for step in steps:
         if step.check(target.view, vals) != Ok():
@@ -79,7 +81,7 @@ def test_every_object_is_taken_and_shows_no_drift_afterwards(server: bare.Bare, 
     assert {step.id: check for step, check in zip(steps, found, strict=True) if check != Ok()} == {}
 
 
-def test_a_change_by_somebody_else_is_found_and_shown(server: bare.Bare, api: client.Client) -> None:
+def test_an_external_change_is_detected_and_shown_as_a_diff(server: bare.Bare, api: client.Client) -> None:
     target, vals = Target(FakeHost(), api), known(server)
     step = next(step for step in all_objects(server) if step.id == "cluster/kubelet-config")
     step.apply(target, vals)
@@ -93,7 +95,7 @@ def test_a_change_by_somebody_else_is_found_and_shown(server: bare.Bare, api: cl
     assert step.check(target.view, vals) == Ok()
 
 
-def test_what_somebody_has_edited_is_named_with_who_did_it(
+def test_an_edited_field_is_reported_with_its_field_manager(
     server: bare.Bare, api: client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     target, vals = Target(FakeHost(), api), known(server)
@@ -123,7 +125,7 @@ def test_what_somebody_has_edited_is_named_with_who_did_it(
         assert steps[name].check(target.view, vals) == Ok()
 
 
-def test_a_node_is_marked_beside_what_others_write(api: client.Client) -> None:
+def test_marking_a_node_keeps_the_taints_of_other_controllers(api: client.Client) -> None:
     target = Target(FakeHost(), api)
     taint = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
     api.create(
@@ -136,7 +138,7 @@ def test_a_node_is_marked_beside_what_others_write(api: client.Client) -> None:
     assert live is not None and taint in live["spec"]["taints"]
 
 
-def test_a_machine_joins_by_the_token_that_init_made(server: bare.Bare, api: client.Client) -> None:
+def test_a_machine_joins_with_the_token_that_init_created(server: bare.Bare, api: client.Client) -> None:
     target, vals = Target(FakeHost(), api), known(server)
     for step in all_objects(server):
         step.apply(target, vals)
@@ -161,7 +163,7 @@ def test_a_machine_joins_by_the_token_that_init_made(server: bare.Bare, api: cli
 
 
 def sign(api: client.Client, token: tokens.BootstrapToken) -> None:
-    """What kube-controller-manager, which is not here, would do."""
+    """Sign cluster-info as kube-controller-manager would. It does not run in these tests."""
     info = api.get("v1", "ConfigMap", "cluster-info", "kube-public")
     assert info is not None
     signature = {
@@ -185,7 +187,10 @@ ROUNDS = 200
 
 
 def changes(machine: str, endpoint: Endpoint, rounds: int) -> int:
-    """In a process of its own: hold the lease so often, and make what the API lets only one make."""
+    """In a separate process, repeatedly acquire the lease, then create and delete a shared object.
+
+    The API server rejects the creation if another process has the object at the same time.
+    """
     with contextlib.closing(client.connect(endpoint)) as api:
         for _ in range(rounds):
             with lease.held(api, machine, lease.Wait(pause=lambda seconds: time.sleep(seconds / 20))):
@@ -194,7 +199,7 @@ def changes(machine: str, endpoint: Endpoint, rounds: int) -> int:
     return rounds
 
 
-def test_of_two_machines_at_once_exactly_one_holds_the_lease(server: bare.Bare, api: client.Client) -> None:
+def test_only_one_of_two_concurrent_machines_holds_the_lease(server: bare.Bare, api: client.Client) -> None:
     spawn = multiprocessing.get_context("spawn")
     who = server.endpoint("root", "system:masters")
     with concurrent.futures.ProcessPoolExecutor(2, mp_context=spawn) as pool:
@@ -204,7 +209,7 @@ def test_of_two_machines_at_once_exactly_one_holds_the_lease(server: bare.Bare, 
     assert found is not None and not found["spec"].get("holderIdentity")
 
 
-def test_a_dead_machine_s_lease_frees_itself(api: client.Client) -> None:
+def test_the_lease_of_a_dead_machine_expires(api: client.Client) -> None:
     found = api.get(*lease.LEASE, lease.ETCD_MEMBERSHIP, "kube-system")
     assert lease._take(api, "cp-3", found)
     with (

@@ -1,4 +1,4 @@
-"""Certificates that live for minutes, on a real cluster: all works after several ends, without a restart."""
+"""Certificates valid for minutes, on a real cluster: it works across several expiries without a restart."""
 
 from __future__ import annotations
 
@@ -25,7 +25,11 @@ single: true
 certificates: {validityDays: 1}
 """
 LIFE = 12 * 60
-"""Seconds. With the ten minutes before, a third of it is seven: components see a new file within five."""
+"""The certificate lifetime in seconds.
+
+With ten minutes of backdating, a third of the validity is seven minutes. Components load a new file within
+five.
+"""
 DURATION = 26 * 60
 """Four certificates of each kind have expired by then."""
 SERVICE = f"[Service]\nEnvironment=KUBEBOOT_RENEWAL_VALIDITY={LIFE}\n"
@@ -44,7 +48,7 @@ spec:
 
 
 def expire_soon(machine: Machine) -> None:
-    """Each certificate is as after a long life: it has LIFE left."""
+    """Reissue each certificate as if it were almost a year old, with LIFE seconds left."""
     host, year = machine.host, datetime.timedelta(days=365)
     signers, now = renew_certificates.read_signers(host, None), build.utc_now()
     for certificate in renewal.read_certificates(host):
@@ -59,7 +63,7 @@ def expire_soon(machine: Machine) -> None:
 
 
 def renew_every_minute(machine: Machine) -> None:
-    """The machine's own script, service and timer, with other times."""
+    """Run the installed renewal script, service and timer with a shorter interval and validity."""
     for unit, text in ((certificate_timer.SERVICE, SERVICE), (certificate_timer.TIMER, TIMER)):
         machine.host.write(f"/etc/systemd/system/{unit}.d/test.conf", text.encode())
     machine.run("systemctl", "daemon-reload")
@@ -67,9 +71,9 @@ def renew_every_minute(machine: Machine) -> None:
 
 
 def processes(machine: Machine) -> str:
-    """The control plane's processes and the kubelet, with the times at which they were started.
+    """Return the control plane processes and the kubelet, with their start times.
 
-    Of haproxy the master alone: it has another worker after it has read its configuration again.
+    Only haproxy's master process is included, because a configuration reload replaces its worker.
     """
     names = "etcd,kube-apiserver,kube-controller,kube-scheduler,haproxy,kubelet"
     found = machine.run("ps", "-C", names, "-o", "pid=,ppid=,lstart=,comm=").out.splitlines()
@@ -78,14 +82,14 @@ def processes(machine: Machine) -> str:
 
 
 def use(machine: Machine) -> None:
-    """A new Deployment needs every component; its logs come from the kubelet by way of the API server."""
+    """Exercise every component: create a Deployment, and read its logs through the API server."""
     machine.run(*KUBECTL, "apply", "-f", "-", stdin=DEPLOYMENT)
     machine.run(*KUBECTL, "rollout", "status", "--timeout", "180s", "deployment/late")
     machine.run(*KUBECTL, "logs", "deployment/late")
     machine.run(*KUBECTL, "delete", "deployment", "late")
 
 
-def test_certificates_renew_themselves_and_nothing_restarts(lab: Lab) -> None:
+def test_certificates_are_renewed_automatically_and_nothing_restarts(lab: Lab) -> None:
     cp = lab["cp-1"]
     cp.run("kubeboot", "init", "--config", "-", stdin=CONFIG)
     before, begin = processes(cp), time.monotonic()

@@ -1,15 +1,16 @@
-"""kill -9: the same command again makes what a clean run makes.
+"""After kill -9, repeating the command gives the same result as a clean run.
 
-A clean run records every place at which kubeboot can be made to die (engine/failpoints.py). Of a tenth of the
-steps of init and of a join one place each is drawn at random; the runs die at whichever of them they come to
-first, each the rerun of the one before; the last is not killed and must leave what the clean run left. A run
-that dies may have done another step of the draw already: that one's turn comes once more, on a bare machine.
+A clean run records every failure point at which kubeboot can be killed (engine/failpoints.py). For a tenth of
+the steps of init and of join, one failure point each is chosen at random. Each run is a rerun of the previous
+one, and is killed at the first chosen point that it reaches. The last run is not killed, and must leave the
+same state as the clean run. A killed run may already have completed another chosen step; that step is tried
+again on a clean machine.
 
-With --chaos every step of init and of both joins is killed by itself: one kill, one rerun, compared with the
-clean run; then the reset of that machine is killed at one of its steps, run again, and compared with the
-machine before kubeboot came. Without it the draw is always the same. KUBEBOOT_SEED makes or repeats another,
-KUBEBOOT_SLICE=2/5 runs every fifth case from the second on, KUBEBOOT_ONLY=EXPRESSION those whose place it
-finds.
+With --chaos, every step of init and of both kinds of join is tested separately: one kill, one rerun, and a
+comparison with the clean run. The reset of that machine is then killed at one of its steps, repeated, and
+compared with the machine's original state. Without --chaos, the random choice is always the same.
+KUBEBOOT_SEED selects or repeats another choice, KUBEBOOT_SLICE=2/5 runs every fifth case starting with the
+second, and KUBEBOOT_ONLY=EXPRESSION runs the cases whose failure point matches.
 """
 
 from __future__ import annotations
@@ -42,19 +43,19 @@ grep -rlaF -f /root/canaries /var/lib/kubeboot /var/log/kubeboot /tmp /root/conf
 wc -l </root/canaries
 rm -f /root/canaries /root/configmaps
 """
-"""Where a line of a private key, or the token's secret, has got to; the last line counts the canaries."""
+"""Lists files that contain a private key line or the token's secret. The last line counts the canaries."""
 SHOWN = """
 kubeboot init --token "$1" >/dev/null 2>/root/said & pid=$!
 sleep 1
 while kill -0 $pid 2>/dev/null; do tr '\\0' ' ' </proc/$pid/cmdline; echo; sleep 0.2; done 2>/dev/null
 wait $pid; code=$?; [ $code = 0 ] || cat /root/said; rm -f /root/said; exit $code
 """
-"""Run init with a token on its command line, and print what the process list shows of it."""
+"""Runs init with a token on its command line, and prints that command line from the process list."""
 
 
 @pytest.fixture(scope="module")
 def lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
-    """With --chaos two clusters side by side, each with room for a further control plane."""
+    """Boot the lab. With --chaos, it fits two clusters, each with a spare control plane."""
     counts = (4, 2) if request.config.getoption("--chaos") else (1, 1)
     with Lab.up(request, *counts) as made:
         yield made
@@ -66,7 +67,7 @@ def cp(lab: Lab) -> Machine:
 
 
 def nothing() -> None:
-    """What a cluster that went with its machine has to forget of it."""
+    """Do nothing: a single-machine cluster is removed with its machine, so it needs no cleanup."""
 
 
 @pytest.fixture(scope="module")
@@ -75,13 +76,13 @@ def first(cp: Machine) -> Trial:
 
 
 def inits(lab: Lab) -> list[Trial]:
-    """Two machines, each a cluster of its own."""
+    """Return trials of `init` on two machines, each a separate cluster."""
     machines = (lab["cp-1"], lab["cp-2"])
     return killing.side_by_side([partial(Trial.clean, cp, INIT, cp, nothing) for cp in machines])
 
 
 def worker(cp: Machine, joins: Machine) -> Trial:
-    """A worker that joins a cluster of one; it may not delete its own Node."""
+    """Return a trial of a worker joining a single-node cluster. A worker cannot delete its own Node."""
     cp.run(*INIT)
     command = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
     delete = ("kubectl", "--kubeconfig", ADMIN, "delete", "node", joins.name, "--ignore-not-found")
@@ -89,7 +90,7 @@ def worker(cp: Machine, joins: Machine) -> Trial:
 
 
 def further(cp: Machine, joins: Machine) -> Trial:
-    """A control plane that joins a cluster of one; once it has gone, the first votes alone again."""
+    """Return a trial of a second control plane joining. After its reset, the first is the only voter."""
     command = cp.run(*INIT, "--upload-certs").out.splitlines()[1].split()
 
     def alone() -> None:
@@ -99,7 +100,7 @@ def further(cp: Machine, joins: Machine) -> Trial:
 
 
 def chain(trial: Trial, seed: int) -> None:
-    """A tenth of the steps, in as few chains of runs as reach them all."""
+    """Kill the command at a tenth of its steps, using as few chains of reruns as possible."""
     each = killing.one_of_each(trial.places, seed)
     left = random.Random(seed).sample(each, len(each) // TENTH)  # noqa: S311
     number, began = len(left), time.monotonic()
@@ -110,7 +111,7 @@ def chain(trial: Trial, seed: int) -> None:
 
 
 def deaths(trial: Trial, places: Sequence[str]) -> list[str]:
-    """Where runs died on a bare machine, each the rerun of the one before, until one came to its end."""
+    """Starting from a clean machine, kill and rerun until a run finishes. Return where runs were killed."""
     left, died = list(places), []
     while left and (place := killing.killed(trial.machine, left, *trial.argv)):
         left.remove(place)
@@ -120,11 +121,11 @@ def deaths(trial: Trial, places: Sequence[str]) -> list[str]:
     return died
 
 
-def test_a_tenth_of_init_s_steps(first: Trial, seed: int) -> None:
+def test_init_resumes_after_kills_at_a_tenth_of_its_steps(first: Trial, seed: int) -> None:
     chain(first, seed)
 
 
-def test_a_tenth_of_a_join_s_steps(lab: Lab, seed: int) -> None:
+def test_join_resumes_after_kills_at_a_tenth_of_its_steps(lab: Lab, seed: int) -> None:
     cp = lab["cp-1"]
     chain(worker(cp, lab["worker-1"]), seed)
     cp.run(*killing.RESET)
@@ -141,7 +142,7 @@ def test_no_secret_is_shown_or_left_behind(cp: Machine, first: Trial) -> None:
 
 
 def everywhere(trials: Sequence[Trial], cases: Sequence[Case], tally: Tally) -> None:
-    """Every case that is asked for."""
+    """Run every selected case, and assert that none fails."""
     mine = killing.mine(cases)
     wrong = killing.failures(trials, mine)
     tally(len(mine) - len(wrong), len(mine))

@@ -1,4 +1,4 @@
-"""External runtimes pull through the CRI: a containerd at a socket of its own, and Docker."""
+"""External runtimes pull images through the CRI: containerd at a custom socket, and Docker."""
 
 from __future__ import annotations
 

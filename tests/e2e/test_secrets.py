@@ -1,7 +1,8 @@
-"""Canaries: no key or token in the list of processes, logs, journals, /tmp, ConfigMaps, support files.
+"""No key or token leaks into the process list, logs, journals, /tmp, ConfigMaps or support files.
 
-What the commands are given (tokens, the certificate key) is looked for in all processes' arguments ten times
-a second while they run; with the private keys of all machines it is looked for everywhere else afterwards.
+While the commands run, all process arguments are searched ten times per second for the secrets passed to them
+(tokens and the certificate key). Afterwards, all other locations are searched for these secrets and for the
+private keys of all machines.
 """
 
 from __future__ import annotations
@@ -34,12 +35,12 @@ grep -rlaF -f {CANARIES} /var/lib/kubeboot /var/log /tmp /var/tmp /run/kubeboot*
 wc -c </root/journal; wc -c </root/packed
 rm -f /root/journal /root/objects /root/packed
 """
-"""The files in which canaries are; at the end how much of the journal and the support file was looked at."""
+"""Lists the files that contain canaries, then the sizes of the journal and the support file searched."""
 
 
 @pytest.fixture(scope="module")
 def lab(lab: Lab) -> Lab:
-    """Machines that watch for secrets in every process's arguments."""
+    """Start a watcher on each machine that searches all process arguments for secrets."""
     for machine in lab.machines:
         know(lab, TOKEN.partition(".")[2], KEY)
         machine.run("systemd-run", "--quiet", "--unit", "watch", "sh", "-c", WATCH)
@@ -47,19 +48,19 @@ def lab(lab: Lab) -> Lab:
 
 
 def know(lab: Lab, *canaries: str) -> None:
-    """What is looked for on every machine, from now on."""
+    """Add canaries to the search list on every machine."""
     for machine in lab.machines:
         machine.run("sh", "-c", f"cat >>{CANARIES}", stdin="".join(f"{c}\n" for c in canaries).encode())
 
 
 def place(machine: Machine, name: str, text: str) -> str:
-    """A file of root's with a secret, as a careful operator has it."""
+    """Write a secret to a file that only root can read, as a careful operator would."""
     machine.run("sh", "-c", f"umask 077; cat >/root/{name}", stdin=text.encode())
     return f"/root/{name}"
 
 
 def join(lab: Lab, name: str, *more: str) -> None:
-    """With a token of its own, from a file."""
+    """Join a machine with a new token that is passed in a file."""
     cp = lab["cp-1"]
     words = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
     token = words[words.index("--token") + 1]
@@ -71,7 +72,7 @@ def join(lab: Lab, name: str, *more: str) -> None:
 
 
 def leaks(machine: Machine) -> list[str]:
-    """Where canaries are, and are not to be."""
+    """Return the files and command lines into which a canary has leaked."""
     machine.run("kubeboot", "support", "-o", BUNDLE)
     *found, journal, packed = machine.run("sh", "-c", FIND, check=False).out.split()
     machine.run("rm", BUNDLE)
@@ -97,7 +98,7 @@ def test_no_command_shows_or_leaves_a_secret(lab: Lab) -> None:
     assert {machine.name: leaks(machine) for machine in lab.machines} == {m.name: [] for m in lab.machines}
 
 
-def test_no_reset_leaves_one(lab: Lab) -> None:
+def test_reset_leaves_no_secret(lab: Lab) -> None:
     for name in ("worker-1", "cp-2", "cp-1"):
         lab[name].run("kubeboot", "reset", "--yes")
         assert leaks(lab[name]) == []

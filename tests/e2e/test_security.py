@@ -1,4 +1,4 @@
-"""A cluster as an auditor finds it: new, then with the hardened profile, to which `init` moves it."""
+"""Audit a new cluster, and audit it again after `init` switches it to the hardened profile."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.e2e.test_cluster import ADMIN, eventually, join_command, kubectl
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
 
 OPEN = {"1.1.12"}
-"""docs/security.md has the reasons."""
+"""The checks that are expected to fail. docs/security.md explains why."""
 PUBLIC = (
     "/livez",
     "/readyz",
@@ -37,7 +37,7 @@ spec:
 
 @pytest.fixture(scope="module")
 def company(cp: Machine) -> build.KeyPair:
-    """A company's root. The cluster's authority is one below it, as docs/certificates.md says."""
+    """Return a company root CA, and install a cluster CA signed by it, as in docs/certificates.md."""
     now, keys = build.utc_now(), [build.new_key() for _ in range(2)]
     root, own = (
         build.KeyPair(build.authority(name, key, days=3650, at=now), pem.encode_key(key))
@@ -53,7 +53,7 @@ def put(machine: Machine, path: str, data: bytes) -> None:
 
 
 def count(lab: Lab) -> set[str]:
-    """The checks that fail; how many pass is printed."""
+    """Print how many checks pass, and return those that fail."""
     failed = benchmark.failed(lab["cp-1"], lab["worker-1"])
     total = len(benchmark.SCORED)
     print(f"\nCIS benchmark 1.12: {total - len(failed)} of {total} scored checks pass, not {sorted(failed)}")
@@ -61,7 +61,7 @@ def count(lab: Lab) -> set[str]:
 
 
 def apply(cp: Machine, name: str, *, host_pid: bool = False, namespace: str = "default") -> str:
-    """What kubectl says of a pod."""
+    """Apply a pod and return kubectl's output."""
     text = POD.format(name=name, host_pid=json.dumps(host_pid), namespace=namespace)
     done = cp.run("kubectl", "--kubeconfig", ADMIN, "apply", "-f", "-", stdin=text.encode(), check=False)
     return done.out + done.err
@@ -71,13 +71,13 @@ def is_running(cp: Machine, name: str) -> bool:
     return kubectl(cp, "get", "pod", name, "-o", "jsonpath={.status.phase}") == "Running"
 
 
-def test_a_new_cluster_passes(lab: Lab, cp: Machine, company: build.KeyPair) -> None:
+def test_a_new_cluster_passes_the_cis_benchmark(lab: Lab, cp: Machine, company: build.KeyPair) -> None:
     cp.run("kubeboot", "init")
     lab["worker-1"].run(*join_command(cp))
     assert count(lab) == OPEN
 
 
-def test_anonymous_requests_reach_health_and_discovery_alone(cp: Machine) -> None:
+def test_anonymous_requests_reach_only_health_and_discovery(cp: Machine) -> None:
     def status(path: str) -> str:
         return cp.run("curl", "-sko", "/dev/null", "-w", "%{http_code}", f"https://127.0.0.1:6443{path}").out
 
@@ -85,7 +85,9 @@ def test_anonymous_requests_reach_health_and_discovery_alone(cp: Machine) -> Non
     assert {status(path) for path in ("/version", "/api", "/metrics", "/openapi/v2")} == {"401"}
 
 
-def test_clients_of_the_companys_other_authorities_are_refused(cp: Machine, company: build.KeyPair) -> None:
+def test_client_certificates_from_the_company_root_ca_are_refused(
+    cp: Machine, company: build.KeyPair
+) -> None:
     client = bare.issue(company, profiles.Profile("another-department", ("system:masters",)))
     put(cp, "/root/client.pem", client.certificate + client.key)
     for url in (f"https://{cp.address}:6443/api/v1/nodes", f"https://{cp.address}:{PORT}/pods"):
@@ -93,7 +95,7 @@ def test_clients_of_the_companys_other_authorities_are_refused(cp: Machine, comp
         assert cp.run("curl", "-so", "/dev/null", *argv).out == "401", url
 
 
-def test_the_audit_log_has_who_used_a_secret_and_not_what_is_in_it(cp: Machine) -> None:
+def test_the_audit_log_records_access_to_a_secret_but_not_its_content(cp: Machine) -> None:
     kubectl(cp, "create", "secret", "generic", "canary", "--from-literal=word=c4n4ry")
     kubectl(cp, "get", "secret", "canary")
     log = cp.run("cat", AUDIT_LOG).out
@@ -107,7 +109,7 @@ def _is_canary(entry: dict[str, dict[str, str]]) -> bool:
     return entry.get("objectRef", {}).get("name") == "canary"
 
 
-def test_a_pod_beyond_baseline_runs_with_a_warning(cp: Machine) -> None:
+def test_a_pod_that_violates_baseline_runs_with_a_warning(cp: Machine) -> None:
     said = apply(cp, "curious", host_pid=True)
     assert "would violate PodSecurity" in said and "pod/curious created" in said
     assert "Warning" not in apply(cp, "ordinary")
@@ -124,7 +126,7 @@ def test_the_cluster_moves_to_the_hardened_profile(lab: Lab, cp: Machine) -> Non
     assert ill(cp) == []
 
 
-def test_it_refuses_what_baseline_does_not_allow_and_lets_the_rest_run(cp: Machine) -> None:
+def test_the_hardened_profile_rejects_baseline_violations_and_runs_other_pods(cp: Machine) -> None:
     said = apply(cp, "nosy", host_pid=True)
     assert "violates PodSecurity" in said and "created" not in said
     assert "created" in apply(cp, "nosy", host_pid=True, namespace="kube-system")

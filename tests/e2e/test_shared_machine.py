@@ -1,4 +1,4 @@
-"""`reset` and `down` on a machine whose Docker and containerd packages came or went after kubeboot."""
+"""`reset` and `down` on a machine where Docker or containerd was installed or removed after kubeboot."""
 
 from __future__ import annotations
 

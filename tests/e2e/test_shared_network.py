@@ -1,4 +1,4 @@
-"""A pod network that other people and programs change: these tests run in order on the same machines."""
+"""A pod network that administrators and other software modify. These tests run in order."""
 
 from __future__ import annotations
 
@@ -88,9 +88,7 @@ def test_other_software_can_read_the_files(lab: Lab, cp: Machine) -> None:
     assert_kubeconfigs_work_alone(cp)
 
 
-def test_lost_packets_are_found_and_the_mtu_is_set_and_taken_back(
-    lab: Lab, cp: Machine, tmp_path: Path
-) -> None:
+def test_packet_loss_is_detected_and_the_mtu_is_set_and_unset(lab: Lab, cp: Machine, tmp_path: Path) -> None:
     worker, config = lab["worker-1"], tmp_path / "cluster.yaml"
     chained = json.loads(worker.run("cat", cni_config.PATH).out)
     chained["plugins"].append({"type": "mesh"})
@@ -125,7 +123,7 @@ def test_leaked_addresses_are_counted_and_freed(lab: Lab, cp: Machine) -> None:
     assert worker.run("ls", directory).out == before
 
 
-def test_inputs_that_changed_after_the_start_are_named_and_repaired(lab: Lab, cp: Machine) -> None:
+def test_inputs_that_changed_after_startup_are_reported_and_repaired(lab: Lab, cp: Machine) -> None:
     cp.run("systemctl", "stop", "names")
     use_name_server(lab, lab["worker-1"])
     cp.put("/etc/containerd/conf.d/log.toml", b"version = 3\n[debug]\nlevel = 'warn'\n")
@@ -137,7 +135,9 @@ def test_inputs_that_changed_after_the_start_are_named_and_repaired(lab: Lab, cp
     assert all(ADDRESS in answer for answer in in_pods(cp, "nslookup", "-type=a", f"{NAME}."))
 
 
-def test_the_file_of_a_flag_must_exist_and_can_go_stale(lab: Lab, cp: Machine, tmp_path: Path) -> None:
+def test_a_file_that_a_flag_refers_to_must_exist_and_is_reported_when_stale(
+    lab: Lab, cp: Machine, tmp_path: Path
+) -> None:
     config = tmp_path / "cluster.yaml"
     config.write_text(HEAD + OWN_FILE)
     assert "/srv/own/labels.yaml" in kubeboot(lab, "up", "--config", str(config), code=1).err
@@ -149,7 +149,7 @@ def test_the_file_of_a_flag_must_exist_and_can_go_stale(lab: Lab, cp: Machine, t
     await_health(cp, seconds=60)
 
 
-def test_kubeconfigs_work_alone_after_a_ca_rotation(lab: Lab, cp: Machine) -> None:
+def test_kubeconfigs_are_self_contained_after_a_ca_rotation(lab: Lab, cp: Machine) -> None:
     kubeboot(lab, "certs", "rotate-ca", "ca", before=2)
     assert_kubeconfigs_work_alone(cp)
 

@@ -1,4 +1,4 @@
-"""Snapshots by schedule on a real machine: made by the timer, copied to a server, and restored."""
+"""Scheduled snapshots on a real machine: created by the timer, uploaded to a server, and restored."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def saved(machine: Machine) -> list[dict[str, Any]]:
 
 @pytest.fixture(scope="module")
 def server(cp: Machine) -> str:
-    """An S3-compatible server on the machine itself, and a cluster that saves a snapshot every minute."""
+    """Start an S3-compatible server on the machine, and a cluster that saves a snapshot every minute."""
     identity = tls.issued(tls.authority("s3"), "server", "127.0.0.1")
     write(cp, "/root/s3.pem", identity.certificate + identity.key)
     write(cp, "/root/s3.crt", tls.authority("s3").certificate)
@@ -60,7 +60,7 @@ def server(cp: Machine) -> str:
     return BUCKET
 
 
-def test_the_timer_makes_snapshots_and_the_server_gets_them(cp: Machine, server: str) -> None:
+def test_the_timer_creates_and_uploads_snapshots(cp: Machine, server: str) -> None:
     kubectl(cp, "create", "configmap", "kept")
     before = len(saved(cp))
     eventually(
@@ -82,13 +82,13 @@ def settled(cp: Machine) -> bool:
     return cp.run("systemctl", "is-active", snapshots.SERVICE, check=False).out == "inactive\n"
 
 
-def test_another_schedule_is_taken_over(cp: Machine, server: str) -> None:
+def test_a_new_schedule_is_applied(cp: Machine, server: str) -> None:
     init(cp, "@yearly")
     assert "*-01-01" in cp.run("systemctl", "show", "-p", "TimersCalendar", snapshots.TIMER).out
     assert ill(cp) == []
 
 
-def test_a_refused_copy_is_a_finding_until_one_is_accepted(cp: Machine, server: str) -> None:
+def test_a_rejected_upload_is_reported_until_an_upload_succeeds(cp: Machine, server: str) -> None:
     write(cp, KEY, s3.CREDENTIALS.replace(s3.KEY, "OTHER").encode())
     done = cp.run("kubeboot", "etcd", "snapshot", "save", check=False)
     assert done.code == 1 and "403 InvalidAccessKeyId" in done.err and "is saved" in done.err
@@ -99,7 +99,7 @@ def test_a_refused_copy_is_a_finding_until_one_is_accepted(cp: Machine, server: 
     assert ill(cp) == []
 
 
-def test_the_latest_one_brings_everything_back(cp: Machine, server: str) -> None:
+def test_the_latest_snapshot_is_restored(cp: Machine, server: str) -> None:
     kubectl(cp, "delete", "configmap", "kept")
     kubectl(cp, "create", "configmap", "later")
     cp.run("kubeboot", "etcd", "snapshot", "restore", "latest", "--yes")
@@ -108,8 +108,8 @@ def test_the_latest_one_brings_everything_back(cp: Machine, server: str) -> None
     assert ill(cp) == []
 
 
-def test_a_machine_that_joined_since_stays(lab: Lab, cp: Machine, server: str) -> None:
-    """Its kubelet registers only when it starts, and its pods have addresses of its Node's range."""
+def test_a_restore_keeps_a_node_that_joined_after_the_snapshot(lab: Lab, cp: Machine, server: str) -> None:
+    """A kubelet registers only at startup, and its pods have addresses from its Node's pod CIDR."""
     join = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
     lab["worker-1"].run(*join)
     query = ("get", "node", "worker-1", "-o", "jsonpath={.metadata.uid} {.spec.podCIDR}")
@@ -121,7 +121,7 @@ def test_a_machine_that_joined_since_stays(lab: Lab, cp: Machine, server: str) -
     kubectl(cp, "delete", "pod", "web", "--now")
 
 
-def test_secrets_by_a_key_that_was_changed_since_are_readable(cp: Machine, server: str) -> None:
+def test_restored_secrets_are_readable_after_an_encryption_key_rotation(cp: Machine, server: str) -> None:
     kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
     cp.run("kubeboot", "etcd", "snapshot", "save", "/root/before.db")
     cp.run("kubeboot", "certs", "rotate-ca", "encryption")
@@ -130,7 +130,7 @@ def test_secrets_by_a_key_that_was_changed_since_are_readable(cp: Machine, serve
     assert kubectl(cp, "get", "secret", "db", "-o", "jsonpath={.data.password}") == "MQ=="
 
 
-def test_a_reset_leaves_them_and_says_where(cp: Machine, server: str) -> None:
+def test_reset_keeps_the_snapshots_and_prints_their_location(cp: Machine, server: str) -> None:
     done = cp.run("kubeboot", "reset", "--yes")
     assert "etcd snapshots remain in /var/lib/etcd-snapshots (3)" in done.err
     assert len(cp.run("ls", "-A", "/var/lib/etcd-snapshots").out.split()) == 3

@@ -23,7 +23,7 @@ OF_THE_CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-sched
 
 @pytest.fixture(scope="module")
 def sites(lab: Lab) -> StandIns:
-    """They run on the machine that is no part of the cluster."""
+    """Start the upstream stand-ins on the machine that is not part of the cluster."""
     sites = StandIns.start(lab, lab["lb-1"], lock.load())
     for name in ("cp-1", "worker-1"):
         sites.connect(lab[name])
@@ -41,7 +41,7 @@ def join_command(cp: Machine) -> list[str]:
 
 
 def ready_systems(cp: Machine) -> dict[str, str]:
-    """The Debian release of each Node that is Ready."""
+    """Return the Debian release of each Ready Node."""
     columns = "N:.metadata.name,R:.status.conditions[?(@.type=='Ready')].status,O:.status.nodeInfo.osImage"
     rows = map(
         str.split, kubectl(cp, "get", "nodes", "--no-headers", f"-ocustom-columns={columns}").splitlines()
@@ -49,7 +49,7 @@ def ready_systems(cp: Machine) -> dict[str, str]:
     return {row[0]: row[-1].strip("()") for row in rows if row[1] == "True"}
 
 
-def test_a_registry_that_answers_429_stops_init_before_any_change(cp: Machine, sites: StandIns) -> None:
+def test_a_429_from_a_registry_stops_init_before_any_change(cp: Machine, sites: StandIns) -> None:
     before = snapshot(cp)
     sites.limit(cp, "ghcr.io")
     refused = cp.run("kubeboot", "init", check=False)
@@ -77,7 +77,7 @@ def test_a_second_run_downloads_nothing(cp: Machine, sites: StandIns) -> None:
     assert sites.requests(cp) == asked
 
 
-def test_a_worker_downloads_what_it_needs_although_docker_hub_is_at_its_limit(
+def test_a_worker_downloads_what_it_needs_despite_the_docker_hub_rate_limit(
     cp: Machine, worker: Machine, sites: StandIns
 ) -> None:
     sites.limit(worker, DOCKER_HUB)
@@ -90,14 +90,14 @@ def test_a_worker_downloads_what_it_needs_although_docker_hub_is_at_its_limit(
     assert sites.megabytes(worker) < sites.megabytes(cp) - 50
 
 
-def test_a_pod_on_debian_13_answers_debian_12_through_its_service(worker: Machine, sites: StandIns) -> None:
+def test_debian_12_reaches_a_pod_on_debian_13_through_its_service(worker: Machine, sites: StandIns) -> None:
     metrics = worker.run(
         "curl", "-fsS", "--retry", "10", "--retry-all-errors", "http://10.96.0.10:9153/metrics"
     )
     assert "coredns_build_info" in metrics.out
 
 
-def test_a_worker_joins_from_a_directory_when_upstream_is_gone(
+def test_a_worker_joins_from_a_directory_when_upstream_is_unavailable(
     cp: Machine, worker: Machine, sites: StandIns
 ) -> None:
     sites.limit(worker)

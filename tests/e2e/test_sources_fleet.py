@@ -1,4 +1,4 @@
-"""`up` without a bundle: three control planes on Debian 13 with a virtual IP, and both ways of delivery."""
+"""`up` without a bundle: three control planes on Debian 13 with a virtual IP, and both delivery modes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def sites(lab: Lab) -> StandIns:
-    """They run on the machine that is no part of the cluster."""
+    """Start the upstream stand-ins on the machine that is not part of the cluster."""
     return StandIns.start(lab, lab["lb-1"], lock.load())
 
 
@@ -34,7 +34,7 @@ def workstation(lab: Lab, sites: StandIns, tmp_path_factory: pytest.TempPathFact
     return Workstation(lab, directory, sites.workstation(directory))
 
 
-def test_the_workstation_downloads_for_machines_that_reach_no_site(
+def test_the_workstation_downloads_for_machines_without_internet_access(
     workstation: Workstation, site: Site, sites: StandIns
 ) -> None:
     workstation.manage(*NAMES)

@@ -1,4 +1,4 @@
-"""A fleet from one workstation, by inventories/lab alone: made, grown, changed, shrunk, taken down."""
+"""Create, grow, reconfigure, shrink and tear down a cluster from a workstation, using inventories/lab."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, worker
 
 INVENTORY = TOP / "inventories" / "lab"
 QUICK = 60.0
-"""Seconds for a run with nothing to do, on machines that are busy with other things."""
+"""Maximum seconds for a run that has nothing to do, on busy machines."""
 
 
 def kubeboot(
@@ -31,9 +31,9 @@ def kubeboot(
     before: int = 1,
     **more: str,
 ) -> Done:
-    """Run it here, as a person would at a workstation, whose `home` it is; says how long it took.
+    """Run kubeboot on the test host as a workstation user would, and print how long it took.
 
-    `before`: how many words come before the inventory.
+    `home`: the user's home directory. `before`: the number of arguments that precede the inventory option.
     """
     environment = {**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP), **more}
     environment |= {"HOME": str(home)} if home else {}
@@ -47,7 +47,7 @@ def kubeboot(
 
 
 def nodes(lab: Lab) -> dict[str, dict[str, str]]:
-    """Labels by the name of each Node that is Ready."""
+    """Return the labels of each Ready Node, by name."""
     argv = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "get", "nodes", "-o", "json")
     found = json.loads(lab["cp-1"].run(*argv).out)["items"]
     return {
@@ -61,7 +61,7 @@ def journal(lab: Lab, name: str) -> str:
     return lab[name].run("sha256sum", "/var/lib/kubeboot/journal.jsonl").out
 
 
-def test_the_fleet_is_made_and_no_key_is_shown_or_left(lab: Lab, tmp_path: Path) -> None:
+def test_up_creates_the_cluster_without_leaking_a_key(lab: Lab, tmp_path: Path) -> None:
     kubeboot(lab, "plan", code=10)
     with canaries.watching() as shown:
         made = kubeboot(lab, "up", "-vv", TMPDIR=str(tmp_path))
@@ -84,13 +84,13 @@ def test_a_second_run_changes_nothing(lab: Lab) -> None:
     assert "nothing would change" in kubeboot(lab, "plan").out
 
 
-def test_a_local_init_finds_nothing_but_its_own_bundle_to_verify(lab: Lab) -> None:
+def test_a_local_init_would_only_verify_its_own_bundle(lab: Lab) -> None:
     plan = lab["cp-1"].run("kubeboot", "init", "--dry-run", "--skip-phases", "token").out
     left = [line.split()[1] for line in plan.splitlines() if line[:4].strip() in ("+", "~", "-", "?", "!")]
     assert left == ["artifacts/verify"], plan
 
 
-def test_a_machine_is_added_and_only_that_is_touched(lab: Lab) -> None:
+def test_adding_a_machine_leaves_the_others_unchanged(lab: Lab) -> None:
     counts = ("--control-planes", "2", "--workers", "2")
     subprocess.run((str(LAB), "up", *counts, "--name", lab.name), check=True)
     before = {name: journal(lab, name) for name in ("cp-2", "worker-1")}
@@ -99,7 +99,7 @@ def test_a_machine_is_added_and_only_that_is_touched(lab: Lab) -> None:
     assert {name: journal(lab, name) for name in before} == before
 
 
-def test_a_setting_that_changes_is_rolled_out(lab: Lab, tmp_path: Path) -> None:
+def test_a_changed_setting_is_rolled_out(lab: Lab, tmp_path: Path) -> None:
     config = tmp_path / "cluster.yaml"
     config.write_text("apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubelet: {maxPods: 99}\n")
     told = kubeboot(lab, "plan", "--config", str(config), code=10).out
@@ -129,7 +129,7 @@ def test_a_machine_that_left_the_inventory_is_removed(lab: Lab, tmp_path: Path) 
     kubeboot(lab, "plan", *more, inventory=smaller)
 
 
-def test_the_fleet_is_taken_down(lab: Lab) -> None:
+def test_down_removes_the_cluster(lab: Lab) -> None:
     assert "KB_USAGE" in kubeboot(lab, "down", code=2).err
     kubeboot(lab, "down", "--yes")
     for name in ("cp-1", "worker-1"):

@@ -1,4 +1,4 @@
-"""A fleet with etcd and a balancer on machines of their own, playbooks, and a second workstation."""
+"""`up` with dedicated etcd and load balancer machines, playbook hooks, and a second workstation."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def config(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 def without(lab: Lab, folder: Path, *names: str) -> Path:
-    """The lab's inventory less some machines."""
+    """Return the lab's inventory without these machines."""
     argv = (str(LAB), "inventory", "--name", lab.name)
     found = json.loads(subprocess.run(argv, check=True, capture_output=True, text=True).stdout)
     for group in (group for name, group in found.items() if name != "_meta"):
@@ -72,7 +72,7 @@ def without(lab: Lab, folder: Path, *names: str) -> Path:
     return script
 
 
-def test_all_of_it_is_made_in_one_run(lab: Lab, clean: dict[str, dict[str, str]], config: str) -> None:
+def test_up_sets_up_all_roles_in_one_run(lab: Lab, clean: dict[str, dict[str, str]], config: str) -> None:
     told = kubeboot(lab, "plan", "--config", config, code=10).out
     assert "hook/before_host" in told and "Join as a load balancer" in told
     said = kubeboot(lab, "up", "-v", "--config", config).err
@@ -118,7 +118,9 @@ def variables(lab: Lab) -> dict[str, dict[str, str]]:
     return dict(listed["_meta"]["hostvars"])
 
 
-def test_a_member_leaves(lab: Lab, clean: dict[str, dict[str, str]], config: str, tmp_path: Path) -> None:
+def test_an_etcd_member_that_left_the_inventory_is_removed(
+    lab: Lab, clean: dict[str, dict[str, str]], config: str, tmp_path: Path
+) -> None:
     smaller = without(lab, tmp_path, "etcd-3")
     assert "etcd-3" in kubeboot(lab, "plan", "--config", config, inventory=smaller, code=10).out
     kubeboot(lab, "up", "--yes", "--config", config, inventory=smaller)
@@ -130,12 +132,12 @@ def test_a_member_leaves(lab: Lab, clean: dict[str, dict[str, str]], config: str
     kubeboot(lab, "plan", "--config", config, inventory=smaller)
 
 
-def test_it_comes_back(lab: Lab, config: str) -> None:
+def test_the_removed_etcd_member_joins_again(lab: Lab, config: str) -> None:
     kubeboot(lab, "up", "--config", config)
     assert members(lab["etcd-2"]) == dict.fromkeys(ALL[:3], True)
 
 
-def test_the_fleet_is_taken_down(lab: Lab, clean: dict[str, dict[str, str]], config: str) -> None:
+def test_down_removes_the_cluster(lab: Lab, clean: dict[str, dict[str, str]], config: str) -> None:
     kubeboot(lab, "down", "--yes", "--config", config)
     for name in ("etcd-1", "lb-1", "cp-1", "worker-1"):
         assert "kubelet" not in snapshot(lab[name])["units"]

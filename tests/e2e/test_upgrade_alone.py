@@ -1,6 +1,6 @@
-"""The API of a cluster with one control plane pauses during an upgrade, and services do not.
+"""With a single control plane, an upgrade interrupts the API but not Services.
 
-Pods that tolerate everything are scheduled to cordoned Nodes, and end no drain by that.
+Pods that tolerate all taints are rescheduled to cordoned Nodes, which must not block a drain.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ spec:
 """
 
 
-def test_a_service_answers_throughout(lab: Lab, tmp_path: Path) -> None:
+def test_a_service_responds_throughout_the_upgrade(lab: Lab, tmp_path: Path) -> None:
     make_old_cluster(lab, tmp_path)
     lab["cp-1"].run(*KUBECTL, "apply", "-f", "-", stdin=OPERATOR.encode())
     with in_use(lab) as (web, api):

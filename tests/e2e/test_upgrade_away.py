@@ -1,4 +1,4 @@
-"""A worker that was off while its cluster got the next version, without a registry."""
+"""A worker that was powered off while its cluster was upgraded, with no registry available."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def ready(lab: Lab) -> str:
     return next(str(c["status"]) for c in worker_node(lab)["status"]["conditions"] if c["type"] == "Ready")
 
 
-def test_it_takes_no_pods_until_it_is_upgraded(lab: Lab, tmp_path: Path) -> None:
+def test_the_worker_stays_cordoned_until_it_is_upgraded(lab: Lab, tmp_path: Path) -> None:
     make_old_cluster(lab, tmp_path)
     cp, worker = lab["cp-1"], lab["worker-1"]
     power(lab, worker, "kill")

@@ -1,4 +1,4 @@
-"""An upgrade over three minors drains each worker once, and can be rolled back."""
+"""An upgrade across three minor versions drains each worker once, and can be rolled back."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 FIRST = lock.load(minor="1.34").kubernetes
 
 
-def test_a_run_that_is_killed_between_two_minors_is_unfinished(lab: Lab, tmp_path: Path) -> None:
+def test_an_upgrade_killed_between_two_minor_versions_is_reported_as_unfinished(
+    lab: Lab, tmp_path: Path
+) -> None:
     config = tmp_path / "old.yaml"
     config.write_text(f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubernetesVersion: {FIRST}\n")
     kubeboot(lab, "up", "--config", str(config))
@@ -42,7 +44,7 @@ def test_each_worker_is_drained_once(lab: Lab) -> None:
     kubeboot(lab, "plan")
 
 
-def test_it_goes_back_to_a_minor_that_the_kubelets_have_skipped(lab: Lab) -> None:
+def test_abort_rolls_back_to_a_minor_version_that_the_kubelets_skipped(lab: Lab) -> None:
     kubectl(lab["cp-1"], "delete", "deployment/web", "pdb/web")
     kubeboot(lab, "upgrade", "abort", before=2)
     assert set(versions(lab).values()) == {OLD} and NEW not in images(lab)

@@ -1,4 +1,4 @@
-"""The scheduler of the new version does not start, after etcd has changed on the only control plane."""
+"""The new scheduler fails to start after etcd has been upgraded on the only control plane."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ systemd-run --unit refuse sh -c 'while sleep 0.3; do
   done
 done'
 """
-"""Ends every scheduler but the one that runs now."""
+"""Kills every scheduler whose binary differs from the one that is currently running."""
 
 
 def etcd_tag(cp: Machine) -> str:
@@ -29,7 +29,7 @@ def etcd_tag(cp: Machine) -> str:
     return next(line.rpartition(":")[2].strip() for line in manifest.splitlines() if " image: " in line)
 
 
-def test_etcd_stays_the_rest_returns_and_the_next_run_finishes(lab: Lab, tmp_path: Path) -> None:
+def test_everything_but_etcd_is_rolled_back_and_the_next_run_finishes(lab: Lab, tmp_path: Path) -> None:
     make_old_cluster(lab, tmp_path)
     cp = lab["cp-1"]
     cp.run(*KUBECTL, "create", "configmap", "kept", "--from-literal=a=b")

@@ -1,4 +1,4 @@
-"""An upgrade that is killed again and again, and continued from other directories: the end is the same."""
+"""An upgrade that is killed repeatedly and resumed from other home directories gives the same result."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ STEPS = (
     "Stop the static pods that the kubelet will recreate",
     "Install kubelet",
 )
-"""In their order. After some of them the only API server is stopped, or the kubelet."""
+"""The steps at which to kill, in order. After some, the only API server or the kubelet is stopped."""
 STAGES = (
     "Record the upgrade",
     "Start the API server again",
     "Wait for the addons on every Node",
     "Wait for cp-1 to run v1.37.3",
 )
-"""The last step of each."""
+"""The last step of each stage."""
 
 
 @pytest.fixture(scope="module")
 def old(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """A cluster of the minor before, with data."""
+    """Create a cluster of the previous minor version, with some data."""
     make_old_cluster(lab, tmp_path_factory.mktemp("config"))
     lab["cp-1"].run(*KUBECTL, "create", "configmap", "kept", "--from-literal=a=b")
     return lab
@@ -54,7 +54,7 @@ def test_each_run_continues_where_the_last_one_was_killed(old: Lab, tmp_path: Pa
     require_whole(old, NEW, OLD)
 
 
-def test_it_returns_from_each_stage(old: Lab, tmp_path: Path) -> None:
+def test_abort_rolls_back_from_each_stage(old: Lab, tmp_path: Path) -> None:
     if OLD not in images(old):
         kubeboot(old, "upgrade", "abort", before=2)
     require_whole(old, OLD, NEW)
@@ -65,7 +65,7 @@ def test_it_returns_from_each_stage(old: Lab, tmp_path: Path) -> None:
         require_whole(old, OLD, NEW)
 
 
-def test_it_continues_after_the_machine_lost_its_power(old: Lab, tmp_path: Path) -> None:
+def test_the_upgrade_resumes_after_a_power_loss(old: Lab, tmp_path: Path) -> None:
     for number, step in enumerate(STEPS[2::3]):
         with upgrading_until(old, step, tmp_path / str(number)) as run:
             power(old, old["cp-1"], "kill")
@@ -76,7 +76,7 @@ def test_it_continues_after_the_machine_lost_its_power(old: Lab, tmp_path: Path)
 
 
 def require_whole(lab: Lab, version: str, other: str) -> None:
-    """The cluster has this version and its data, and needs nothing."""
+    """Assert that the cluster runs this version, still has its data, and is healthy."""
     assert set(versions(lab).values()) == {version} and other not in images(lab)
     kept = (*KUBECTL, "get", "configmap", "kept", "-o", "jsonpath={.data.a}")
     assert lab["cp-1"].run(*kept).out == "b"
@@ -91,7 +91,7 @@ def upgrading_until(lab: Lab, step: str, home: Path) -> AbstractContextManager[s
 
 @contextmanager
 def running_until(lab: Lab, argv: tuple[str, ...], step: str, home: Path) -> Iterator[subprocess.Popen[str]]:
-    """A command by somebody who has never seen this cluster, when the step has ended."""
+    """Run a command with a new home directory, and yield the process once `step` has finished."""
     home.mkdir()
     own = {"HOME": str(home), "PYTHONPATH": str(TOP), "KUBEBOOT_LAB": lab.name}
     shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(cache.root().parent)}

@@ -1,4 +1,4 @@
-"""etcd and the load balancer on machines of their own get the next Kubernetes version, and go back."""
+"""Upgrade and roll back a cluster with dedicated etcd and load balancer machines."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def etcd_version(lab: Lab) -> str:
 @pytest.mark.parametrize(
     ("command", "version", "etcd"), [(("apply", "1.37"), NEW, "3.7."), (("abort",), OLD, "3.6.")]
 )
-def test_every_machine_has_the_version(
+def test_every_machine_runs_the_expected_version(
     lab: Lab, tmp_path: Path, command: tuple[str, ...], version: str, etcd: str
 ) -> None:
     cp = lab["cp-1"]

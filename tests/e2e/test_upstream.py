@@ -1,8 +1,8 @@
-"""Upstream's own files and images: `tests/run --upstream`, on a computer with internet access.
+"""Test the real upstream files and images. Run `tests/run --upstream` on a host with internet access.
 
-This computer downloads, and `kubeboot up` sends everything to the lab's machines, which reach nothing. With
-KUBEBOOT_TEST_STAND_INS=1 the stand-ins take upstream's place. That tests this module and not upstream: what
-the lab has not built is a placeholder there, and Headlamp cannot run.
+The test host downloads everything, and `kubeboot up` sends it to the lab's machines, which have no internet
+access. With KUBEBOOT_TEST_STAND_INS=1, stand-ins replace upstream. That mode tests this module rather than
+upstream: anything that the lab has not built is a placeholder, and Headlamp cannot run.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def workstation(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Workstati
 
 
 def everything(lab: Lab, names: list[str]) -> Mapping[str, object]:
-    """The fields of a cluster with a virtual IP and these addons."""
+    """Return the configuration fields of a cluster with a virtual IP and these addons."""
     network = lab["cp-1"].address.rpartition(".")[0]
     options = {"metallb": {"addresses": [f"{network}.150-{network}.159"]}}
     return {
@@ -68,17 +68,19 @@ def test_every_pin_is_published_for_both_architectures(lab: Lab, workstation: Wo
     print(f"{KNOWN} has {len(known.files)} files and {len(known.images)} images for the shipped lock")
 
 
-def test_they_make_a_cluster_with_a_virtual_ip_and_all_addons(lab: Lab, workstation: Workstation) -> None:
+def test_upstream_artifacts_create_a_cluster_with_a_virtual_ip_and_all_addons(
+    lab: Lab, workstation: Workstation
+) -> None:
     workstation.manage("cp-1", "worker-1")
     workstation.configure({"locked": True}, **everything(lab, RUNNABLE))
     workstation.run("up", "--timeout-scale=3")
     virtual = lab["cp-1"].address.rpartition(".")[0] + ".100"
     assert virtual in lab["cp-1"].run("ip", "-brief", "address").out
-    lab["cp-1"].run("rm", "/etc/kubeboot/cluster.yaml")  # it names the lab's bundle
+    lab["cp-1"].run("rm", "/etc/kubeboot/cluster.yaml")  # this file refers to the lab's bundle
 
 
 @pytest.mark.parametrize("name", addons.shipped())
-def test_the_addon_answers_its_health_check(lab: Lab, name: str) -> None:
+def test_the_addon_passes_its_health_check(lab: Lab, name: str) -> None:
     if name not in RUNNABLE:
         pytest.skip("the stand-ins have a placeholder for its image")
     state = json.loads(lab["cp-1"].run("kubeboot", "addon", "show", name, "-o", "json").out)

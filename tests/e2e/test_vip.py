@@ -1,4 +1,4 @@
-"""The virtual address of three control planes: on one machine at a time, whatever happens to that one."""
+"""The virtual IP of three control planes is on one machine at a time, however that machine fails."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from tests.e2e.test_ha import NAMES, eventually, kubectl
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3)]
 
 EVERY = 0.05
-"""Seconds between two looks at all machines."""
+"""Seconds between two polls of all machines."""
 PROBED = 15.0
-"""Seconds of writes after the strike."""
+"""Seconds for which writes continue after the failure is injected."""
 GAP = 8.0
-"""Seconds between two acknowledged writes while the address moves: 3.6 are VRRP's own."""
+"""Maximum seconds between two acknowledged writes during a failover. VRRP itself takes 3.6."""
 AFTER_THAW = 3.0
-"""Seconds that a machine may keep the address which wakes up and learns that another one has it."""
+"""Maximum seconds that a thawed machine may keep the virtual IP after another has taken it over."""
 ADMIN = "/etc/kubernetes/admin.conf"
 
 
 @dataclasses.dataclass(frozen=True)
 class Site:
-    """The machines, and the address as the kernel of each of them has it: also of one that is frozen."""
+    """The machines, and which of them have the virtual IP according to the kernel, even when frozen."""
 
     lab: Lab
     virtual: str
@@ -49,7 +49,7 @@ class Site:
         return f"kubeboot-{self.lab.name}-{name}"
 
     def tables(self) -> dict[str, Path]:
-        """Each running machine's own routing table, which lists its addresses."""
+        """Return the path of each running machine's routing table, which lists its addresses."""
         pids = {n: self.docker("inspect", "-f", "{{.State.Pid}}", self.container(n)) for n in NAMES}
         return {name: Path(f"/proc/{pid}/net/fib_trie") for name, pid in pids.items() if pid != "0"}
 
@@ -65,14 +65,14 @@ class Site:
         return any(line.strip() == f"|-- {self.virtual}" and "LOCAL" in below for line, below in pairs)
 
     def holder(self) -> str:
-        """The one machine that has it now."""
+        """Return the only machine that has the virtual IP."""
         found = self.holders(self.tables())
         assert len(found) == 1, found
         return next(iter(found))
 
     @contextmanager
     def watched(self) -> Iterator[list[tuple[float, frozenset[str]]]]:
-        """Who had it, every few milliseconds."""
+        """Record which machines have the virtual IP, every EVERY seconds during the block."""
         seen: list[tuple[float, frozenset[str]]] = []
         tables = self.tables()
         with repeatedly(lambda: seen.append((time.monotonic(), self.holders(tables))), EVERY):
@@ -80,12 +80,12 @@ class Site:
 
 
 def shared(seen: list[tuple[float, frozenset[str]]]) -> float:
-    """For how many seconds more than one machine had it."""
+    """Return the number of seconds for which more than one machine had the virtual IP."""
     return sum(b[0] - a[0] for a, b in itertools.pairwise(seen) if len(a[1]) > 1)
 
 
 def moved(site: Site, away: str, seconds: float) -> float:
-    """Until another machine has it, whatever the old one believes."""
+    """Wait until another machine has the virtual IP, even if `away` still has it. Return the seconds."""
     tables = site.tables()
     return eventually("another has the address", seconds, lambda: site.holders(tables) - {away})
 
@@ -105,7 +105,7 @@ def cluster(site: Site) -> None:
             pool.submit(site.lab[name].run, *join).result()
 
 
-def test_one_machine_has_it_and_it_leads_to_the_api(site: Site, cluster: None) -> None:
+def test_one_machine_has_the_virtual_ip_and_it_serves_the_api(site: Site, cluster: None) -> None:
     assert site.holder() == "cp-1"
     for name in NAMES:
         conf = site.lab[name].run("grep", "server:", ADMIN).out.split()[-1]
@@ -117,7 +117,7 @@ def other(site: Site, than: str) -> Machine:
     return next(machine for machine in site.lab.machines if machine.name != than)
 
 
-def test_it_moves_when_its_machine_dies_and_writes_go_on(site: Site, cluster: None) -> None:
+def test_the_virtual_ip_moves_when_its_machine_dies_and_writes_continue(site: Site, cluster: None) -> None:
     dies = site.holder()
     machine = other(site, dies)
     places = tuple(Place(machine.name, mode, site.virtual) for mode in MODES)
@@ -137,14 +137,14 @@ def test_it_moves_when_its_machine_dies_and_writes_go_on(site: Site, cluster: No
 
 
 def runs(machine: Machine, program: str) -> bool:
-    """A machine that boots does not answer at first."""
+    """Return whether the program is running. A booting machine is unreachable at first."""
     try:
         return machine.run("pgrep", "-x", program, check=False).code == 0
     except errors.Unreachable:
         return False
 
 
-def test_who_comes_back_does_not_take_it(site: Site, cluster: None) -> None:
+def test_a_returning_machine_does_not_take_the_virtual_ip_back(site: Site, cluster: None) -> None:
     has = site.holder()
     gone = next(name for name in NAMES if name not in site.tables())
     site.docker("start", site.container(gone))
@@ -156,7 +156,7 @@ def test_who_comes_back_does_not_take_it(site: Site, cluster: None) -> None:
     assert {holders for _, holders in seen} == {frozenset({has})}
 
 
-def test_it_moves_when_haproxy_is_gone(site: Site, cluster: None) -> None:
+def test_the_virtual_ip_moves_when_haproxy_is_removed(site: Site, cluster: None) -> None:
     has = site.holder()
     manifest = "/etc/kubernetes/manifests/haproxy.yaml"
     with site.watched() as seen:
@@ -167,7 +167,7 @@ def test_it_moves_when_haproxy_is_gone(site: Site, cluster: None) -> None:
     assert shared(seen) == 0, f"shared for {shared(seen):.2f} s"
 
 
-def test_a_frozen_machine_gives_it_up_when_it_thaws(site: Site, cluster: None) -> None:
+def test_a_frozen_machine_releases_the_virtual_ip_when_it_thaws(site: Site, cluster: None) -> None:
     has = site.holder()
     site.docker("pause", site.container(has))
     try:
@@ -185,7 +185,7 @@ def test_a_frozen_machine_gives_it_up_when_it_thaws(site: Site, cluster: None) -
     assert len(seen[-1][1]) == 1
 
 
-def test_a_killed_keepalived_begins_without_it(site: Site, cluster: None) -> None:
+def test_a_killed_keepalived_restarts_without_duplicating_the_virtual_ip(site: Site, cluster: None) -> None:
     has = site.holder()
     with site.watched() as seen:
         site.lab[has].run("pkill", "-KILL", "keepalived")
@@ -195,7 +195,7 @@ def test_a_killed_keepalived_begins_without_it(site: Site, cluster: None) -> Non
     assert len(seen[-1][1]) == 1
 
 
-def test_reset_hands_it_over(site: Site, cluster: None) -> None:
+def test_reset_hands_over_the_virtual_ip(site: Site, cluster: None) -> None:
     has = site.holder()
     with site.watched() as seen:
         site.lab[has].run("kubeboot", "reset", "--yes")

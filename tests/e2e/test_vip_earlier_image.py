@@ -14,7 +14,7 @@ from tests.e2e.harness import Lab, Machine
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
 
 
-def test_the_machine_takes_the_address(lab: Lab, cp: Machine) -> None:
+def test_the_machine_acquires_the_virtual_ip(lab: Lab, cp: Machine) -> None:
     virtual = cp.address.rpartition(".")[0] + ".100"
     earlier.share_bundle(lab, lock.load(previous=True))
     cp.put(earlier.CONFIG, earlier.HEAD.encode())

@@ -1,8 +1,8 @@
-"""What the lab's containers cannot have: a kernel, swap, a clock, AppArmor, logind and reboots of their own.
+"""Test what lab containers cannot have: their own kernel, swap, clock, AppArmor, logind and reboots.
 
-One virtual machine with Debian 13, in this order: swap and what brings it back; the clock; then a cluster
-from nothing to nothing, with privileged and confined pods, a NetworkPolicy, and two reboots. Where QEMU has
-to translate, it needs two idle cores. Only `tests/run --vm` runs it.
+The tests run in order on one Debian 13 virtual machine: swap and everything that re-enables it; the clock;
+then a cluster from init to reset, with privileged and confined pods, a NetworkPolicy and two reboots. Under
+QEMU emulation they need two idle cores. Only `tests/run --vm` runs them.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from tests.fakes.host import FakeHost
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
 HOST = "10.0.2.2"
-"""The computer's loopback, as a machine behind QEMU's NAT sees it."""
+"""The test host's loopback address, as seen from behind QEMU's NAT."""
 MODULES = ("br_netfilter", "overlay", "nf_conntrack")
 SWAP = r"""
 for file in /swap1 /swap2 /swap3; do
@@ -62,7 +62,7 @@ ln -s ../swap3.swap "$3/swap.target.wants/"
 GENERATOR
 chmod 755 /etc/systemd/system-generators/partitions
 """
-"""At the next boot: swap by /etc/fstab, by a unit, by a generator (as systemd's for partitions), and zram."""
+"""Enables swap at the next boot: by fstab, a unit, a generator (like systemd's for partitions) and zram."""
 BRING_IT_BACK = {f"SwapReturns-{name}" for name in ("fstab", "swap2.swap", "swap3.swap", "zram")}
 
 NAME_SERVER, NAME, ADDRESS = "192.0.2.53", "behind-the-stub.example", "192.0.2.80"
@@ -80,7 +80,7 @@ printf '[Resolve]\\nDNS={NAME_SERVER}\\n' >/etc/systemd/resolved.conf.d/name-ser
 systemctl enable --quiet --now name-server.service
 systemctl restart systemd-resolved.service
 """
-"""A name server, read from stdin, of which only systemd-resolved knows."""
+"""Starts a DNS server, read from stdin, that only systemd-resolved is configured to use."""
 
 IDLE = "trap exit TERM WINCH; sleep 86400 & wait"
 MAY_MOUNT = {"capabilities": {"add": ["SYS_ADMIN"]}}
@@ -93,7 +93,7 @@ PODS = (
         container("none", IDLE, securityContext={**MAY_MOUNT, "appArmorProfile": {"type": "Unconfined"}}),
     ),
 )
-"""The containers of `profiles` differ in their AppArmor profile, and in nothing else."""
+"""The containers of `profiles` differ only in their AppArmor profile."""
 POLICY = {
     "apiVersion": "networking.k8s.io/v1",
     "kind": "NetworkPolicy",
@@ -111,7 +111,10 @@ kubelet: {shutdownGracePeriod: 120s, shutdownGracePeriodCriticalPods: 60s}
 """
 
 UNTIL_THE_NEXT_BOOT = {"+ units: systemd-networkd-wait-online.service"}
-"""The kubelet's unit asked for it, and it has done its work: docs/troubleshooting.md, "What reset leaves"."""
+"""The kubelet's unit pulled in this unit, which has finished.
+
+See "What reset leaves" in docs/troubleshooting.md.
+"""
 
 
 @pytest.fixture(scope="module")
@@ -121,14 +124,14 @@ def vm(cp: Machine) -> Machine:
 
 @pytest.fixture(scope="module")
 def before(vm: Machine) -> dict[str, str]:
-    """The machine before kubeboot changes it, with a name server behind the stub of systemd-resolved."""
+    """Start a DNS server behind the systemd-resolved stub, and return a snapshot from before kubeboot."""
     vm.run("sh", "-euc", BEHIND_THE_STUB, stdin=Path(__file__).with_name("name_server.py").read_bytes())
     return snapshot(vm)
 
 
 @pytest.fixture(scope="module")
 def cluster(before: dict[str, str], vm: Machine) -> Machine:
-    """The machine once it is a cluster of its own."""
+    """Create a single-node cluster on the machine."""
     init(vm)
     return vm
 
@@ -141,7 +144,7 @@ def with_pods(cluster: Machine) -> Machine:
 
 @pytest.fixture
 def wrong_clock(vm: Machine) -> Iterator[Callable[[int], None]]:
-    """Move the machine's clock by so many seconds, kept by nobody; right again, and kept, afterwards."""
+    """Disable NTP and yield a function that offsets the clock. Restore the clock and NTP afterwards."""
     keep_time(vm, "false")
     yield lambda seconds: set_clock(vm, time.time() + seconds)
     set_clock(vm, time.time())
@@ -149,7 +152,7 @@ def wrong_clock(vm: Machine) -> Iterator[Callable[[int], None]]:
 
 
 def keep_time(vm: Machine, word: str) -> None:
-    """Whether a service keeps the clock; the bus's own patience of 25 s is too short when busy."""
+    """Enable or disable NTP. The default D-Bus timeout of 25 s is too short on a busy machine."""
     vm.run("env", "SYSTEMD_BUS_TIMEOUT=600s", "timedatectl", "set-ntp", word)
 
 
@@ -158,14 +161,14 @@ def set_clock(vm: Machine, seconds: float) -> None:
 
 
 def findings(vm: Machine) -> dict[str, dict[str, str]]:
-    """What preflight says, by name."""
+    """Return the preflight findings by name."""
     done = vm.run("kubeboot", "preflight", "-o", "json", check=False)
     assert done.code in (0, 3), done.err
     return {found["name"]: found for found in json.loads(done.out)["findings"]}
 
 
 def reboot(vm: Machine) -> None:
-    """Until SSH answers from another boot."""
+    """Reboot, and wait until SSH responds with a new boot ID."""
     last = boot_id(vm)
     with contextlib.suppress(errors.KubebootError):
         vm.run("systemctl", "reboot", check=False)
@@ -186,7 +189,7 @@ def swaps(vm: Machine) -> list[str]:
     return vm.run("cat", "/proc/swaps").out.splitlines()[1:]
 
 
-def test_the_kernel_is_a_machine_s_own(vm: Machine) -> None:
+def test_the_machine_has_its_own_kernel(vm: Machine) -> None:
     assert vm.run("stat", "-f", "-c", "%T", "/sys/fs/cgroup").out.strip() == "cgroup2fs"
     assert vm.run("systemctl", "is-system-running", "--wait").out.strip() == "running"
     assert "VERSION_CODENAME=trixie" in vm.run("cat", "/etc/os-release").out
@@ -197,7 +200,7 @@ def test_the_kernel_is_a_machine_s_own(vm: Machine) -> None:
     assert not found.keys() & {"CgroupV1", "AppArmor", "NetworkPolicies"}
 
 
-def test_swap_is_found_with_all_that_brings_it_back_and_the_fixes_outlast_a_reboot(vm: Machine) -> None:
+def test_all_sources_of_swap_are_detected_and_the_fixes_survive_a_reboot(vm: Machine) -> None:
     vm.run("sh", "-euc", SWAP)
     reboot(vm)
     assert len(swaps(vm)) == 4
@@ -214,7 +217,7 @@ def test_swap_is_found_with_all_that_brings_it_back_and_the_fixes_outlast_a_rebo
     assert [name for name in findings(vm) if "Swap" in name] == []
 
 
-def test_a_clock_that_nobody_keeps_is_told_and_the_fix_mends_it(vm: Machine) -> None:
+def test_disabled_time_sync_is_reported_and_the_suggested_fix_works(vm: Machine) -> None:
     assert "TimeSync" not in findings(vm)
     keep_time(vm, "false")
     found = findings(vm)
@@ -224,7 +227,7 @@ def test_a_clock_that_nobody_keeps_is_told_and_the_fix_mends_it(vm: Machine) -> 
     assert "TimeSync" not in findings(vm)
 
 
-def test_a_clock_of_years_ago_is_an_error(vm: Machine, wrong_clock: Callable[[int], None]) -> None:
+def test_a_clock_that_is_years_behind_is_an_error(vm: Machine, wrong_clock: Callable[[int], None]) -> None:
     wrong_clock(-10 * 365 * 86_400)
     assert findings(vm)["Clock"]["level"] == "error"
 
@@ -232,7 +235,7 @@ def test_a_clock_of_years_ago_is_an_error(vm: Machine, wrong_clock: Callable[[in
 @pytest.mark.parametrize(
     ("seconds", "code", "told"), [(600, 3, "ClockSkew"), (-600, 3, "ClockSkew"), (-1800, 5, "clock")]
 )
-def test_a_clock_that_is_not_the_cluster_s_stops_a_join(
+def test_clock_skew_against_the_cluster_stops_a_join(
     vm: Machine, wrong_clock: Callable[[int], None], seconds: int, code: int, told: str
 ) -> None:
     with bare.running() as server, contextlib.closing(server.client()) as api:
@@ -246,7 +249,7 @@ def test_a_clock_that_is_not_the_cluster_s_stops_a_join(
 
 
 def furnish(server: bare.Bare, api: client.Client) -> tokens.BootstrapToken:
-    """Everything that a machine which joins looks at, and the token for it."""
+    """Create all objects that a joining machine reads, and return a bootstrap token."""
     target, vals = Target(FakeHost(), api), real.known(server)
     [step] = real.bootstrap_token.steps(real.CP)
     for each in (*real.all_objects(server), step):
@@ -256,13 +259,13 @@ def furnish(server: bare.Bare, api: client.Client) -> tokens.BootstrapToken:
     return made
 
 
-def test_init_until_dns_answers(cluster: Machine) -> None:
+def test_init_creates_a_cluster_with_working_dns(cluster: Machine) -> None:
     assert dns(cluster) == "10.96.0.1"
     assert in_its_place(cluster)
 
 
 def in_its_place(vm: Machine) -> bool:
-    """Modules are in the kernel, pods in systemd's slice of the one hierarchy, and nobody swaps."""
+    """Check that the modules are loaded, pods are in systemd's cgroup v2 slice, and swap is off."""
     assert modules(vm).issuperset(MODULES)
     vm.run("test", "-d", "/sys/fs/cgroup/kubepods.slice/kubepods-burstable.slice")
     assert vm.run("cat", "/proc/sys/net/bridge/bridge-nf-call-iptables").out.strip() == "1"
@@ -286,7 +289,7 @@ def test_containerd_s_apparmor_profile_denies_what_a_capability_allows(with_pods
     assert "permission denied" in refusal.lower()
 
 
-def test_the_cluster_s_own_pods_run_confined(cluster: Machine) -> None:
+def test_the_system_pods_are_confined_by_apparmor(cluster: Machine) -> None:
     programs = "etcd,kube-apiserver,kube-proxy,flanneld,coredns"
     labels = cluster.run("ps", "-C", programs, "-o", "comm:20=,label:60=").out.splitlines()
     confined = {(name, "cri-containerd.apparmor.d (enforce)") for name in programs.split(",")}
@@ -319,7 +322,7 @@ def test_a_network_policy_is_enforced_through_the_queue_of_nftables(with_pods: M
 
 
 def witness(name: str) -> dict[str, Any]:
-    """A pod that notes on the machine's disk how it is stopped. Its signal handlers take five seconds.
+    """Return a pod that logs to the machine's disk how it is stopped. Its signal handlers take five seconds.
 
     systemd sends SIGTERM. The kubelet sends the image's stop signal, which for httpd is SIGWINCH.
     """
@@ -351,7 +354,7 @@ def await_cluster(vm: Machine) -> None:
     assert in_its_place(vm)
 
 
-def test_at_a_reboot_systemd_stops_the_pods_and_all_of_it_comes_back(cluster: Machine) -> None:
+def test_at_a_reboot_systemd_stops_the_pods_and_the_cluster_recovers(cluster: Machine) -> None:
     kubectl(cluster, "delete", "pods", "--all")
     start_witness(cluster, "by-systemd")
     begun = float(cluster.run("date", "+%s").out)
@@ -373,7 +376,7 @@ def test_with_a_grace_period_the_kubelet_delays_a_reboot_and_stops_the_pods_itse
 
 
 def last_word(vm: Machine) -> float:
-    """When the boot before this one ended, by the machine's clock."""
+    """Return the time of the previous boot's last journal entry, by the machine's clock."""
     line = vm.run("journalctl", "-b", "-1", "-n", "1", "-o", "json", "--no-pager").out
     return int(json.loads(line)["__REALTIME_TIMESTAMP"]) / 1e6
 
@@ -388,13 +391,13 @@ def test_a_second_run_changes_nothing(cluster: Machine) -> None:
 
 
 def kept(vm: Machine) -> dict[str, str]:
-    """Of a snapshot what no pod changes that restarts because the machine is slow."""
+    """Return the snapshot sections that are not affected by pods restarting on a slow machine."""
     found = snapshot(vm)
     return {name: found[name] for name in ("contents", "links", "nftables", "sysctls", "units")}
 
 
-def test_a_second_run_in_a_hurry_takes_no_time_from_the_pods(cluster: Machine) -> None:
-    """What --timeout-scale gave the static pods for starting is no drift."""
+def test_a_second_run_without_timeout_scale_keeps_the_pods_startup_timeouts(cluster: Machine) -> None:
+    """The longer startup time that --timeout-scale gave the static pods is not drift."""
     done = cluster.run("kubeboot", "init", "--single", "--dry-run", check=False)
     assert "kube-apiserver.yaml" not in done.out + done.err
 

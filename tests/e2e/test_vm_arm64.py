@@ -1,4 +1,4 @@
-"""One cluster on an emulated arm64 machine with Debian 13, made by kubeboot.pyz from cross-compiled parts."""
+"""A cluster on an emulated arm64 Debian 13 machine, created by kubeboot.pyz from cross-compiled binaries."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_kubeboot_is_the_file_that_users_download(cp: Machine) -> None:
     assert cp.run("find", "/var/cache/kubeboot/pyz", "-name", "*-aarch64-linux-gnu.so").out
 
 
-def test_init_until_dns_answers(cluster: Machine) -> None:
+def test_init_creates_a_cluster_with_working_dns(cluster: Machine) -> None:
     assert dns(cluster) == "10.96.0.1"
     node = json.loads(kubectl(cluster, "get", "node", "cp-1", "-o", "json"))
     assert node["status"]["nodeInfo"]["architecture"] == "arm64"

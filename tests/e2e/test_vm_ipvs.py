@@ -54,7 +54,7 @@ def count_ipvs_connections(cp: Machine) -> int:
 
 @contextmanager
 def undisturbed(cp: Machine) -> Iterator[None]:
-    """Within the block, IPVS serves every request, and neither kube-proxy nor the workload changes."""
+    """Assert that IPVS serves every request in the block, and kube-proxy and the workload are unchanged."""
 
     def read_state() -> tuple[object, ...]:
         proxy = ("daemonset/kube-proxy", "configmap/kube-proxy", "-o", "jsonpath={.items[*].spec}{..data}")
@@ -70,12 +70,12 @@ def undisturbed(cp: Machine) -> Iterator[None]:
     virtual.eventually("the statistics of IPVS", 30, lambda: count_ipvs_connections(cp) >= expected)
 
 
-def test_it_is_adopted_without_a_failed_request(lab: Lab, cp: Machine) -> None:
+def test_the_cluster_is_adopted_without_a_failed_request(lab: Lab, cp: Machine) -> None:
     with undisturbed(cp):
         virtual.from_workstation(lab, "adopt", "--yes", *SLOW)
 
 
-def test_it_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine) -> None:
+def test_the_cluster_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine) -> None:
     with undisturbed(cp):
         virtual.from_workstation(lab, "upgrade", "apply", "1.37", "--yes", *SLOW)
     assert versions(lab) == {cp.name: NEW}

@@ -14,7 +14,7 @@ from tests.e2e.harness import TOP, Lab, Machine
 from tests.e2e.test_up import INVENTORY
 
 SLOW = ("--timeout-scale", "10", "--ignore-preflight-errors", "EtcdDisk")
-"""Where QEMU translates, even a synced write takes the CPU a tenth of a second."""
+"""Under QEMU emulation, even a synced write takes a tenth of a second of CPU time."""
 PATIENCE = 1800.0
 IMAGE = "httpd:2.4-alpine"
 """A web server with busybox."""
@@ -30,14 +30,14 @@ WITHOUT_ELECTIONS = {
     name: {"extraArgs": [{"name": "leader-elect", "value": "false"}]}
     for name in ("controllerManager", "scheduler")
 }
-"""They exit if they cannot renew a lease within ten seconds, and each restart slows the machine further."""
+"""These components exit if a lease renewal takes over ten seconds, and each restart adds more load."""
 
 
 def init(vm: Machine) -> None:
-    """Make the machine a cluster of its own.
+    """Create a single-node cluster on the machine.
 
-    The API server exits if its startup hooks take more than a minute, so pods get priority for the CPU. That
-    slows SSH down, so the priority is lifted afterwards, until systemd reloads or the machine reboots.
+    The API server exits if its startup hooks take more than a minute, so pods get CPU priority. That slows
+    down SSH, so the priority is removed afterwards, until systemd reloads or the machine reboots.
     """
     slices = ("system.slice", "user.slice")
     for unit in slices:
@@ -48,7 +48,7 @@ def init(vm: Machine) -> None:
 
 
 def from_workstation(lab: Lab, *argv: str) -> None:
-    """Run kubeboot on this computer with the lab's inventory, and without a time limit."""
+    """Run kubeboot on the test host with the lab's inventory, and without a time limit."""
     command = (sys.executable, "-m", "kubeboot", *argv, "-i", str(INVENTORY))
     subprocess.run(command, env={**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP)}, check=True)
 
@@ -61,7 +61,7 @@ def eventually(what: str, seconds: float, look: Callable[[], bool]) -> None:
 
 
 def dns(vm: Machine) -> str:
-    """What the cluster's name server says of the API's Service, asked without kubeboot."""
+    """Resolve the `kubernetes` Service through the cluster DNS, without using the kubeboot command."""
     done = vm.run("python3", "-", stdin=ASK.encode(), check=False)
     return done.out.strip() or done.err.strip().rpartition("\n")[2]
 
@@ -71,19 +71,19 @@ def kubectl(vm: Machine, *argv: str) -> str:
 
 
 def create(vm: Machine, *objects: Mapping[str, Any]) -> None:
-    """Without validation: kubectl gives up on the OpenAPI document before this API server has made it."""
+    """Create objects without validation: kubectl times out before this API server has built its OpenAPI."""
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
     vm.run(*_KUBECTL, "create", "--validate=false", "-f", "-", stdin=text.encode())
 
 
 def container(name: str, script: str = "", **fields: object) -> dict[str, Any]:
-    """A container that runs this shell script, or else the web server."""
+    """Return a container that runs this shell script, or else the web server."""
     command = {"command": ["sh", "-c", script]} if script else {}
     return {"name": name, "image": IMAGE, "imagePullPolicy": "IfNotPresent", **command, **fields}
 
 
 def pod(name: str, *containers: Mapping[str, Any], **fields: object) -> dict[str, Any]:
-    """A pod with the label `is: NAME`."""
+    """Return a pod with the label `is: NAME`."""
     metadata = {"name": name, "labels": {"is": name}}
     return {
         "apiVersion": "v1",
@@ -103,5 +103,5 @@ def start(vm: Machine, *pods: Mapping[str, Any]) -> None:
 
 
 def inside(vm: Machine, name: str, script: str, *options: str) -> str:
-    """What a shell script prints in a pod, errors included. A failure of kubectl itself fails the test."""
+    """Run a shell script in a pod, and return its output and errors. A kubectl failure fails the test."""
     return kubectl(vm, "exec", name, *options, "--", "sh", "-c", f"({script}) 2>&1; true").strip()
