@@ -77,7 +77,7 @@ def test_the_summary_names_the_slowest_step_and_missed_limits(capsys: pytest.Cap
     assert "35.0 s" in said and "longest pole: cp-2, etcd/promoted (9.0 s)" in said
     assert "MISSED x on cp-2: took 3.0 s, the bar is 2 s" in said
     whole = json.loads(json.dumps(failover_main.summary(found, commands)))
-    assert whole["events"]["x"] | {"median": 2.0} == whole["events"]["x"]
+    assert whole["events"]["x"]["median"] == 2.0
     assert (whole["events"]["x"]["held"], whole["events"]["x"]["count"]) == (1, 2)
 
 

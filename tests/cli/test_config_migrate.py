@@ -13,6 +13,12 @@ from kubeboot.config.loader import Sources
 from tests.cli.support import run
 
 EXAMPLES = pathlib.Path(__file__).parents[1] / "golden" / "cli-kubeadm-examples"
+REFUSED = {
+    "full-init": "networking.podSubnet",
+    "join-defaults": "unsafeSkipCAVerification",
+    "join-doc": "unsafeSkipCAVerification",
+}
+"""The examples that kubeboot refuses, each with a field that the error names."""
 POLICY = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata}]\n"
 HEAD = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
 
@@ -23,9 +29,10 @@ def test_the_migrated_file_is_equivalent_to_the_kubeadm_file(
 ) -> None:
     ran = run("config", "migrate", str(path))
     assert "Traceback" not in ran.err
-    if ran.code:
-        assert (ran.code, ran.out) == (4, "")
+    if path.stem in REFUSED:
+        assert (ran.code, ran.out) == (4, "") and REFUSED[path.stem] in ran.err
         return
+    assert ran.code == 0, ran.err
     made = tmp_path / "cluster.yaml"
     made.write_text(ran.out)
     purpose = Purpose(joins_cluster="join" in path.stem, include_files=False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import re
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 from unittest import mock
@@ -121,6 +122,7 @@ def test_events_from_many_threads_are_delivered_one_at_a_time() -> None:
     class Slow(reporters.SilentReporter):
         def show(self, event: Event) -> None:
             inside.append(1)
+            time.sleep(0.0005)  # lets the other threads run
             most.append(len(inside))
             inside.pop()
 

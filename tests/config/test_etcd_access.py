@@ -126,7 +126,7 @@ def ids(plan: Plan) -> set[str]:
 def test_init_creates_neither_etcd_nor_its_certificates() -> None:
     found = ids(init.plan(external(), NODE, FakeSource(), ()))
     assert not [step for step in found if step.startswith(NO_ETCD)]
-    assert {"pki/ca", "pki/front-proxy-ca", "control-plane/ready", "cluster/kubeadm-config"} & found
+    assert {"pki/ca", "pki/front-proxy-ca", "control-plane/ready", "cluster/kubeadm-config"} <= found
 
 
 def test_init_installs_the_supplied_etcd_credentials() -> None:

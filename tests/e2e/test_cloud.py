@@ -39,7 +39,7 @@ def test_the_cloud_controller_initializes_the_nodes_and_coredns_starts(lab: Lab)
     lab["worker-1"].run("tee", "/root/node.yaml", stdin=NODE.encode())
     cp.run("kubeboot", "init", "--config", "/root/cluster.yaml")
     pods = kubectl(cp, "get", "pods", "-n", "kube-system", "-l", "k8s-app=kube-dns", "-o", "json")
-    assert all(pod["status"]["phase"] == "Running" for pod in json.loads(pods)["items"])
+    assert {pod["status"]["phase"] for pod in json.loads(pods)["items"]} == {"Running"}
     join = cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
     lab["worker-1"].run(*join, "--config", "/root/node.yaml")
     nodes = json.loads(kubectl(cp, "get", "nodes", "-o", "json"))["items"]

@@ -84,7 +84,7 @@ def test_a_control_plane_that_joins_again_changes_nothing(lab: Lab, first: list[
     assert "nothing" in (done.out + done.err).lower(), done.err
 
 
-def test_every_machine_uses_every_control_plane_within_a_minute(lab: Lab, first: list[str]) -> None:
+def test_every_machine_uses_every_control_plane_within_90_seconds(lab: Lab, first: list[str]) -> None:
     every = {f"{lab[name].address}:6443" for name in NAMES}
     machines = [lab[name] for name in (*NAMES, "worker-1")]
     took = eventually("all in use", 90, lambda: all(servers(machine) == every for machine in machines))

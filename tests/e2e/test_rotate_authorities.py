@@ -65,7 +65,8 @@ def test_the_etcd_ca_rotation_is_rolled_back_and_repeated_without_a_failed_reque
     print(f"API: {len(api.good)} writes, {len(api.failed)} failed, longest gap {api.gap:.1f} s")
     assert api.gap < 5
     require_whole(lab)
-    assert {machine.run("cat", name).out for machine in lab.machines[:3]} != {authority}
+    [rotated] = {machine.run("cat", name).out for machine in lab.machines[:3]}
+    assert rotated != authority
 
 
 def require_whole(lab: Lab) -> None:

@@ -91,6 +91,7 @@ def test_a_bug_is_raised_after_the_other_steps_have_finished() -> None:
     host.fail_at("/etc/a", ZeroDivisionError("a bug"))
     with pytest.raises(ZeroDivisionError):
         go(host, put("a"), put("b"))
+    assert host.stat("/etc/b") is not None
 
 
 def test_a_run_terminates_if_its_event_handler_raises() -> None:

@@ -40,7 +40,7 @@ APT = [
 @pytest.fixture
 def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
     monkeypatch.setenv("KUBEBOOT_LAB_STATE", str(tmp_path))
-    made = Lab("t", "qemu", str(tmp_path), "192.168.56.0/24", "", (CP,))
+    made = Lab("t", "qemu", str(tmp_path), "192.168.56.0/24", (CP,))
     machine_state.save(made)
     return made
 

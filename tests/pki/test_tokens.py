@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kubeboot import errors
-from kubeboot.pki import pem, sealed, tokens
+from kubeboot.pki import build, pem, sealed, tokens
 from kubeboot.pki.tokens import BootstrapToken
 from tests.fakes.pki import authority
 
@@ -204,6 +204,7 @@ def test_the_list_of_sealed_files() -> None:
     assert len(sealed.FILES) == 8
 
 
-def test_public_keys_are_found_whatever_their_kind() -> None:
-    key = pem.private_key(authority().key)
+@pytest.mark.parametrize("algorithm", ["ECDSA-P256", "RSA-2048"])
+def test_public_keys_are_found_whatever_their_kind(algorithm: str) -> None:
+    key = build.new_key(algorithm)
     assert pem.spki(pem.public_keys(pem.encode_public_key(key.public_key()))[0]) == pem.spki(key.public_key())
