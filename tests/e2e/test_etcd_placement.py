@@ -120,11 +120,13 @@ def test_control_planes_use_the_same_etcd_endpoints_and_run_no_local_etcd(
 
 def test_a_rerun_and_doctor_find_nothing_to_do(lab: Lab, cluster: list[str]) -> None:
     access = exported(lab["etcd-1"], "control-planes")
-    wrong = lab["cp-1"].run("kubeboot", "init", check=False)
-    assert wrong.code == 3 and "EtcdPlacement" in wrong.out + wrong.err
-    lab["cp-1"].run("kubeboot", "init", "--external-etcd", "-", stdin=access)
-    again = lab["cp-2"].run(*cluster[1].split(), "-o", "json").out
-    assert json.loads(again.splitlines()[-1])["changed"] == 0
+    reruns = (
+        lab["cp-1"].run("kubeboot", "init", "-o", "json"),  # the cluster's configuration names its etcd
+        lab["cp-1"].run("kubeboot", "init", "--external-etcd", "-", "-o", "json", stdin=access),
+        lab["cp-2"].run(*cluster[1].split(), "-o", "json"),
+    )
+    for rerun in reruns:
+        assert json.loads(rerun.out.splitlines()[-1])["changed"] == 0, rerun.out
     end = time.monotonic() + 60  # CoreDNS is spread over the control planes when one joins
     while (done := lab["cp-2"].run("kubeboot", "doctor", check=False)).code:
         assert time.monotonic() < end, done.out + done.err
