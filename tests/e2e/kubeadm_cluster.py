@@ -82,6 +82,8 @@ PROXY = {
     "conntrack": {"maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
 }
 KUBECTL = peers.KUBECTL.split()
+WAIT_FOR_ENDPOINT = f"until {peers.KUBECTL} get --raw /readyz; do sleep 1; done"
+"""kubeadm waits only for the local API server. A virtual IP may become reachable later."""
 UPLOAD = ("kubeadm", "init", "phase", "upload-certs", "--upload-certs", "--config", CONFIG)
 
 
@@ -116,6 +118,7 @@ def make(
     own |= {"etcd": {"local": {"imageTag": etcd_image}}} if etcd_image else {}
     _configure(cp, deep_merge(own, settings or {}), domain, proxy_mode)
     cp.run("sh", "-c", peers.INIT)
+    cp.run("timeout", "120", "sh", "-c", WAIT_FOR_ENDPOINT)
     if cp.container:
         patch = ("--type", "json", "--patch", json.dumps([UNPRIVILEGED]))
         cp.run(*KUBECTL, "-n", "kube-system", "patch", "daemonset", "kube-proxy", *patch)

@@ -113,7 +113,9 @@ def install_balancer(lab: Lab, machine: Machine) -> None:
     config = "/etc/keepalived/keepalived.conf"
     write(machine, config, KEEPALIVED % (link, virtual_address(lab)))
     rights = {"capabilities": {"add": ["NET_ADMIN", "NET_BROADCAST", "NET_RAW"]}}
-    pod = static_pod("keepalived", catalog.image("keepalived").name, config, config, securityContext=rights)
+    command = ["keepalived", "--dont-fork", "--log-console", f"--use-file={config}"]
+    image = catalog.image("keepalived").name
+    pod = static_pod("keepalived", image, config, config, command=command, securityContext=rights)
     write(machine, f"{MANIFESTS}/keepalived.yaml", pod)
     machine.run(
         "ctr", "-n", "k8s.io", "images", "import", "-", stdin=kubeadm_cluster.read_image("keepalived")
