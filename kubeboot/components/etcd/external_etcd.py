@@ -74,11 +74,15 @@ def certificate_files(etcd: ExternalEtcd) -> Mapping[str, str]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureClientFile(file_steps.EnsureFile):
-    """Outside of the cluster's PKI a correct file keeps its owner and mode: etcd itself may read it too."""
+    """A correct file that the user has provided stays as it is, because etcd itself may read it too.
+
+    It is the user's if it is outside of the cluster's PKI, is a symbolic link, or belongs to another user.
+    """
 
     def check(self, view: View, values: Values) -> Check:
-        is_provided = not _is_below(self.path, (PKI,)) and view.host.read(self.path) == self.data
-        return Ok() if is_provided else super().check(view, values)
+        stat = view.host.stat(self.path)
+        is_provided = stat and (not _is_below(self.path, (PKI,)) or stat.kind == "link" or stat.uid != 0)
+        return Ok() if is_provided and view.host.read(self.path) == self.data else super().check(view, values)
 
 
 def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> tuple[Step, ...]:

@@ -17,6 +17,8 @@ FLANNEL, FLANNEL_CONFIG = "DaemonSet kube-flannel/kube-flannel-ds", "ConfigMap k
 PROXY_CONFIG = "ConfigMap kube-system/kube-proxy"
 KUBELET_FLAGS, KUBELET_CONFIG, KUBELET_UNIT = "kubelet flags", "kubelet configuration", "kubelet.service"
 SYSCTLS, FILES, NODE, NEW_OBJECTS = "sysctls", "files", "Node", "new objects"
+PERMISSIONS = "permissions"
+"""The field that differs if a file has the right content, but another mode or owner."""
 
 _ADDONS = f"{COREDNS}|{PROXY}|{FLANNEL}"
 _LINUX = [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "In", "values": ["linux"]}]}]
@@ -173,7 +175,7 @@ CHANGES = (
         "runtime/cni-*|kubelet/kubectl": always,
     }),
     Rule("certificates and kubeconfigs work through haproxy, and only root reads keys and data", FILES, {
-        "pki/*|kubeconfig/*|etcd/data-dir": always,
+        f"pki/*|kubeconfig/*|etcd/data-dir|*.{PERMISSIONS}": always,
     }),
     Rule("labels record that a Node runs haproxy, and which addresses it has", NODE, {
         "labels.kubeboot.*": always,

@@ -7,6 +7,7 @@ from typing import Any
 
 from kubeboot.actions.setup.existing_settings import read_fields
 from kubeboot.components.adoption import adopted_pods
+from kubeboot.components.etcd.external_etcd import EnsureClientFile
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.network import cni_config
 from kubeboot.components.node.node_registration import MarkNode
@@ -23,6 +24,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.preflight.model import Finding
+from kubeboot.steps.files import EnsureFile
 from kubeboot.steps.kernel import EnsureSysctl
 from kubeboot.steps.restarts import MANIFEST_DIR
 
@@ -35,6 +37,10 @@ _CNI_CONFIG = Subject(
     cni_config.PATH,
     "CNIConfig",
     "to keep the file, adopt the cluster with `networking: {podNetwork: none}` in --config FILE",
+)
+_FIX_ETCD_CLIENT = (
+    "kubeboot gives all API servers the same files for etcd; ignore this error to replace them with those "
+    "of the first control plane"
 )
 
 
@@ -74,15 +80,24 @@ def _describe(host: HostView, step: Step, result: StepFinished) -> Iterator[Diff
             Subject(intended.SYSCTLS, f"Sysctl-{step.key}", fix), (step.key,), current, step.value
         )
     elif result.state == "drift":
-        path = step.exact_file()
-        fix = f"kubeboot writes a file with this name; move yours, for example with `mv {path} {path}.own`"
-        subject = Subject(intended.FILES, f"File-{(path or step.id).replace('/', '-')}", fix)
-        if result.change == "create":
-            yield Difference(subject, (path or step.id,), None, "created")
-        else:
-            yield Difference(
-                subject, (path or step.id,), "as found", "kubeboot's" if path else result.summary
-            )
+        yield _file_difference(host, step, result)
+
+
+def _file_difference(host: HostView, step: Step, result: StepFinished) -> Difference:
+    path = step.exact_file()
+    name = path or step.id
+    fix = f"kubeboot writes a file with this name; move yours, for example with `mv {name} {name}.own`"
+    subject = Subject(
+        intended.FILES,
+        f"File-{name.replace('/', '-')}",
+        _FIX_ETCD_CLIENT if isinstance(step, EnsureClientFile) else fix,
+    )
+    if result.change == "create":
+        return Difference(subject, (name,), None, "created")
+    stat = host.stat(name) if path else None
+    if isinstance(step, EnsureFile) and stat and stat.kind == "file" and host.read(name) == step.data:
+        return Difference(subject, (name, intended.PERMISSIONS), f"{stat.mode:04o}", f"{step.mode:04o}")
+    return Difference(subject, (name,), "as found", "kubeboot's" if path else result.summary)
 
 
 def _plugins(data: bytes) -> dict[str, Any]:
