@@ -137,6 +137,22 @@ def test_init_installs_the_supplied_etcd_credentials() -> None:
     assert "external-etcd.key" not in repr(key) and key.mode == 0o600  # type: ignore[attr-defined]
 
 
+@pytest.mark.parametrize(
+    ("owner", "is_link", "expected"),
+    [("root:root", False, Drift), ("990:990", False, Ok), ("root:root", True, Ok)],
+)
+def test_a_client_key_in_the_pki_is_left_alone_if_it_is_the_users(
+    owner: str, is_link: bool, expected: type
+) -> None:
+    path, host = "/etc/kubernetes/pki/own-etcd/client.key", FakeHost()
+    host.write("/srv/client.key" if is_link else path, b"key", 0o644, owner)
+    if is_link:
+        host.symlink(path, "/srv/client.key")
+    for content, result in ((b"key", expected), (b"another key", Drift)):
+        [step] = external_etcd.steps(external(key_file=path), NODE, {"external-etcd.key": content})
+        assert isinstance(step.check(Target(host, NoApi()).view, Values()), result)
+
+
 def plans_before(plan: Plan, step: str) -> set[str]:
     edges = engine_plan.predecessors(plan)
     return {name for _, name in edges[next(n for n in edges if n[1] == step)]}

@@ -149,6 +149,13 @@ def test_the_plan_after_the_adoption_has_no_changes(adopted: KubeadmSite) -> Non
     assert adopted.differences() == {}
 
 
+def test_a_file_that_differs_only_in_its_permissions_is_an_intended_change(adopted: KubeadmSite) -> None:
+    site, path = KubeadmSite(), "/etc/kubernetes/resolv.conf"
+    site.hosts["w-1"].write(path, adopted.text("w-1", path).encode(), 0o666)
+    plan = site.preview()
+    assert plan.findings == () and f"{path}.permissions" in {each.field for each in plan.changes}
+
+
 @pytest.fixture(scope="module")
 def refused() -> AdoptionPlan:
     site = KubeadmSite()
