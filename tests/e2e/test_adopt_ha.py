@@ -22,7 +22,7 @@ from tests.e2e.adoption import Event, edit, without_failed_requests
 from tests.e2e.harness import Lab, Machine, await_health, ill, members, repeatedly
 from tests.e2e.test_ha import ADMIN, NAMES, eventually, kubectl
 from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import OLD, using
+from tests.e2e.test_upgrade import OLD, delete_written, using
 
 pytestmark = [
     pytest.mark.cluster,
@@ -180,7 +180,7 @@ def adopted(lab: Lab, hosts: Path, decided: tuple[str, ...]) -> tuple[set[str], 
     assert [each for each in failed if any(word in each for word in ("orbidden", "tls", "x509"))] == []
     assert len(failed) <= 4, "only while the kubelet of that pod starts"
     assert adoption.started(lab["cp-1"]) == started
-    kubectl(user, "delete", "--raw", "/api/v1/namespaces/default/configmaps?labelSelector=by%3Duser")
+    delete_written(user)
     return before, adoption.manifests(lab)
 
 

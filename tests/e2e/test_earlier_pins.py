@@ -16,7 +16,7 @@ from tests.e2e import earlier
 from tests.e2e.harness import Lab, await_health
 from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, in_use, versions
+from tests.e2e.test_upgrade import NEW, delete_written, in_use, versions
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
@@ -103,7 +103,7 @@ def test_up_installs_the_newly_pinned_versions_without_a_failed_request(
 
 
 def test_upgrade_installs_the_new_patch_release_without_a_failed_request(lab: Lab) -> None:
-    kubectl(lab["cp-1"], "delete", "configmaps", "-l", "by=user")
+    delete_written(lab["cp-1"])
     with in_use(lab) as (web, api):
         kubeboot(lab, "upgrade", "apply", "1.37", before=2)
     assert set(versions(lab).values()) == {NEW}

@@ -98,6 +98,12 @@ def in_use(lab: Lab, *api_server: str) -> Iterator[tuple[Seen, Seen]]:
         print(f"{name}: longest gap {seen.gap:.1f} s, ended {seen.gap_ended}")
 
 
+def delete_written(machine: Machine) -> None:
+    """Delete the API client's ConfigMaps. One request may time out before it has deleted thousands."""
+    argv = (*KUBECTL, "delete", "--raw", "/api/v1/namespaces/default/configmaps?labelSelector=by%3Duser")
+    eventually("the deletion of the ConfigMaps", 600, lambda: machine.run(*argv, check=False).code == 0)
+
+
 def versions(lab: Lab) -> dict[str, str]:
     found = json.loads(lab["cp-1"].run(*KUBECTL, "get", "nodes", "-o", "json").out)["items"]
     return {node["metadata"]["name"]: node["status"]["nodeInfo"]["kubeletVersion"] for node in found}
