@@ -49,6 +49,12 @@ def configmaps(machine: Machine) -> set[str]:
     return set(kubectl(machine, "get", "configmaps", "-o", "name", check=False).split())
 
 
+def changed_steps(machine: Machine, *argv: str, stdin: bytes | None = None) -> set[str]:
+    """Run a kubeboot command, and return the ids of the steps that changed something."""
+    events = map(json.loads, machine.run(*argv, "-o", "json", stdin=stdin).out.splitlines())
+    return {event["step"] for event in events if event.get("state") == "changed"}
+
+
 def exported(machine: Machine, whom: str) -> bytes:
     return machine.run("kubeboot", "etcd", "export", "--for", whom, "-").out.encode()
 
@@ -120,13 +126,11 @@ def test_control_planes_use_the_same_etcd_endpoints_and_run_no_local_etcd(
 
 def test_a_rerun_and_doctor_find_nothing_to_do(lab: Lab, cluster: list[str]) -> None:
     access = exported(lab["etcd-1"], "control-planes")
-    reruns = (
-        lab["cp-1"].run("kubeboot", "init", "-o", "json"),  # the cluster's configuration names its etcd
-        lab["cp-1"].run("kubeboot", "init", "--external-etcd", "-", "-o", "json", stdin=access),
-        lab["cp-2"].run(*cluster[1].split(), "-o", "json"),
-    )
-    for rerun in reruns:
-        assert json.loads(rerun.out.splitlines()[-1])["changed"] == 0, rerun.out
+    assert changed_steps(lab["cp-1"], "kubeboot", "init") == set()
+    # Each export contains a new client certificate.
+    changed = changed_steps(lab["cp-1"], "kubeboot", "init", "--external-etcd", "-", stdin=access)
+    assert changed == {"pki/external-etcd-crt", "pki/external-etcd-key"}
+    assert changed_steps(lab["cp-2"], *cluster[1].split()) == set()
     end = time.monotonic() + 60  # CoreDNS is spread over the control planes when one joins
     while (done := lab["cp-2"].run("kubeboot", "doctor", check=False)).code:
         assert time.monotonic() < end, done.out + done.err
