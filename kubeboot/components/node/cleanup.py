@@ -234,8 +234,12 @@ def _remove_all(target: Target) -> errors.KubebootError | None:
     for container in sorted(_pods(target.view), key=lambda c: c.sandbox):
         try:
             target.host.remove_container(container.id)
-        except (CommandFailed, errors.TimedOut) as error:
+        except CommandFailed as error:
             failure = error
+        except errors.TimedOut as error:
+            failure = error
+            for pid in _shims(target.view, container.id):  # containerd cleans up after a shim that has died
+                target.host.kill(pid, signal.SIGKILL)
     return failure
 
 
@@ -308,11 +312,13 @@ class ShimsEnded:
         return ""
 
 
-def _shims(view: View) -> tuple[int, ...]:
+def _shims(view: View, sandbox: str | None = None) -> tuple[int, ...]:
+    """Return the PIDs of the shims of all pods, or of one pod sandbox."""
+    arguments = {containerd.NAMESPACE, sandbox} - {None}
     return tuple(
         process.pid
         for process in view.host.processes()
-        if process.name.startswith(containerd.SHIM) and containerd.NAMESPACE in process.cmdline
+        if process.name.startswith(containerd.SHIM) and arguments.issubset(process.cmdline)
     )
 
 

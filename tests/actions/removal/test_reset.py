@@ -233,6 +233,26 @@ def test_all_pod_containers_are_removed_even_if_a_shim_dies_meanwhile(error: Exc
     assert host.container_table == {}
 
 
+def test_a_shim_that_hangs_is_killed_so_that_its_sandbox_can_be_removed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    host = FakeHost()
+    pods(host, "sandbox", "a")
+    for pid, sandbox in ((7, "sandbox"), (8, "another")):
+        command = ("/usr/bin/containerd-shim-runc-v2", "-namespace", "k8s.io", "-id", sandbox)
+        host.process_table[pid] = Process(pid, "containerd-shim", "", command)
+    remove = host.remove_container
+
+    def remove_unless_the_shim_hangs(id: str) -> None:
+        if 7 in host.process_table:
+            raise errors.TimedOut("ctr did not finish")
+        remove(id)
+
+    monkeypatch.setattr(host, "remove_container", remove_unless_the_shim_hangs)
+    sweeping("sweep/pods").apply(Target(host, NoApi()), Values())
+    assert host.container_table == {} and 8 in host.process_table
+
+
 def test_an_orphaned_shim_is_killed_and_a_shim_of_another_namespace_is_kept() -> None:
     host = FakeHost()
     ours = ("/usr/local/bin/containerd-shim-runc-v2", "-namespace", "k8s.io", "-id", "x")
