@@ -15,7 +15,7 @@ from kubeboot.steps import waits as step_waits
 from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes import entries
 from tests.fakes.commands import INIT, after, init_plan
-from tests.fakes.drift import announced, look, rerun
+from tests.fakes.drift import announced, look, rerun, rerun_until
 from tests.fakes.world import World
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -178,6 +178,20 @@ def test_a_dry_run_reports_what_the_rerun_does(name: str) -> None:
     others = [step for step in (*UNITS, *PODS) if step not in said]
     assert not any(restarted(step, before, now) for step in others), "nothing else was restarted"
     assert look(world, plan) == {}, "and then nothing is left"
+
+
+@pytest.mark.parametrize("name", [name for name, (_, restarts) in DRIFTS.items() if restarts & UNITS.keys()])
+def test_a_restart_is_not_lost_if_the_run_is_killed_after_the_repair(name: str) -> None:
+    change, [service] = DRIFTS[name]
+    world, plan = after(INIT)(), INIT.steps
+    change(world)
+    before = processes(world)
+    rerun_until(world, plan, service)
+    assert service in look(world, plan)
+    assert service in rerun(world, plan)
+    assert world.host.unit(UNITS[service]).active == "active"
+    assert restarted(service, before, processes(world))
+    assert look(world, plan) == {}
 
 
 def later(plan: Plan, days: int) -> Plan:

@@ -15,7 +15,7 @@ from kubeboot.config.spec import Audit, ClusterSpec, LoadBalancer, VirtualIp
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.steps.restarts import MANIFEST_DIR
-from tests.fakes.drift import announced, look, rerun
+from tests.fakes.drift import announced, look, rerun, rerun_until
 from tests.fakes.source import FakeSource
 from tests.fakes.world import World
 
@@ -49,8 +49,8 @@ FILES = {"keepalived": keepalived.CONFIG, "kube-apiserver": derived.AUDIT_POLICY
 
 
 @pytest.mark.parametrize("kind", FILES)
-@pytest.mark.parametrize("kill", ["", "between"])
-def test_a_pod_that_may_have_read_a_manually_edited_file_is_restarted(kind: str, kill: str) -> None:
+@pytest.mark.parametrize("interruption", ["none", "before the write", "after the write"])
+def test_a_pod_that_may_have_read_a_manually_edited_file_is_restarted(kind: str, interruption: str) -> None:
     world, plan = World("cp-1"), files_and_pod(kind)
     host = world.host
     config, manifest = FILES[kind], f"{MANIFEST_DIR}/{kind}.yaml"
@@ -61,11 +61,14 @@ def test_a_pod_that_may_have_read_a_manually_edited_file_is_restarted(kind: str,
         host.write(config, text)
         said = look(world, plan)
         assert announced(said) == {plan.steps[-1].id}
-        if kill:
+        if interruption == "before the write":
             host.fail_at(config)
             with pytest.raises(AssertionError):
                 rerun(world, plan)
             host.faults.clear()
+        elif interruption == "after the write":
+            rerun_until(world, plan, plan.steps[-1].id)
+            assert host.read(config) == good
         done = rerun(world, plan)
         assert set(done) >= {plan.steps[-1].id} and host.read(config) == good
         assert host.read(manifest) not in seen, "another manifest than ever: the kubelet cannot miss it"

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import threading
+
+import pytest
+
 from kubeboot.engine import journal
 from kubeboot.engine.dry_run import preview
 from kubeboot.engine.events import Event, StepFinished
+from kubeboot.engine.failpoints import FailpointCallback
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import CLUSTER
+from tests.fakes.commands import go
+from tests.fakes.deaths import Killed, Killer
 from tests.fakes.world import World
 
 
@@ -28,6 +35,13 @@ def rerun(world: World, plan: Plan) -> dict[str, StepFinished]:
     assert run(plan, sites, events.append, timeout_scale=0.02).failures == ()
     found = (event for event in events if isinstance(event, StepFinished))
     return {event.step: event for event in found if event.state == "changed"}
+
+
+def rerun_until(world: World, plan: Plan, step: str) -> None:
+    """Run the plan, and kill the run just before this step changes anything."""
+    stop = threading.Event()
+    with pytest.raises(Killed):
+        go(plan, world, FailpointCallback(Killer((step, "journal"), stop)), stop)
 
 
 def announced(found: dict[str, StepFinished]) -> set[str]:
