@@ -13,8 +13,8 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.harness import TOP, Lab, Machine, ill
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import TOP, Lab, Machine, eventually, ill
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import INVENTORY, kubeboot
 from tests.e2e.test_upgrade import using
 

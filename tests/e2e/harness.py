@@ -134,6 +134,17 @@ def repeatedly(target: Callable[[], object], every: float) -> Iterator[None]:
         thread.join()
 
 
+def eventually(what: str, seconds: float, condition: Callable[[], object], every: float = 0.5) -> float:
+    """Poll until `condition` returns a true value, and return the elapsed seconds."""
+    began = time.monotonic()
+    while not (result := condition()):
+        assert time.monotonic() - began < seconds, (
+            f"timed out after {seconds:.0f} s waiting for {what}; the last result was {result!r}"
+        )
+        time.sleep(every)
+    return time.monotonic() - began
+
+
 def ill(machine: Machine) -> list[str]:
     """Return doctor's errors and drop-in warnings, except disk errors, which depend on the test host."""
     found = machine.run("kubeboot", "doctor", check=False).out.splitlines()

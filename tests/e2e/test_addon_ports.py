@@ -7,10 +7,9 @@ import urllib.parse
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, eventually, ill
 from tests.e2e.test_cluster import join_command, kubectl
 from tests.e2e.test_firewall import RULES
-from tests.e2e.test_ha import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]
 

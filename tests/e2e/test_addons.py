@@ -21,8 +21,8 @@ import pytest
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.e2e.browser import Visit, visit
-from tests.e2e.harness import Lab, Machine, ill
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, Machine, eventually, ill
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_own_addon import same_objects
 
 pytestmark = [

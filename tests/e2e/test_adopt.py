@@ -16,8 +16,8 @@ import yaml
 from tests.bench import machines
 from tests.e2e import adoption, kubeadm_cluster
 from tests.e2e.adoption import edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_ha import ADMIN, eventually, kubectl
+from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.test_ha import ADMIN, kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, OLD, versions
 

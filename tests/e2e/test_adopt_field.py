@@ -19,8 +19,8 @@ from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.e2e import adoption, image_archive, kubeadm_cluster
 from tests.e2e.adoption import edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_ha import ADMIN, NAMES, eventually, kubectl
+from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.test_ha import ADMIN, NAMES, kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import NEW, OLD, versions
 from tests.fakes import flannel_release

@@ -19,8 +19,8 @@ import pytest
 
 from tests.e2e import adoption, kubeadm_cluster, kubernetes_specs
 from tests.e2e.adoption import Event, edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health, ill, members, repeatedly
-from tests.e2e.test_ha import ADMIN, NAMES, eventually, kubectl
+from tests.e2e.harness import Lab, Machine, await_health, eventually, ill, members, repeatedly
+from tests.e2e.test_ha import ADMIN, NAMES, kubectl
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import OLD, delete_written, using
 

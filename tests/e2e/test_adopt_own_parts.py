@@ -14,8 +14,8 @@ from kubeboot import render
 from tests.bench import machines
 from tests.e2e import adoption, kubeadm_cluster
 from tests.e2e.adoption import Event, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_interrupted import power
 from tests.e2e.test_other_pod_network import BRIDGE, PLUGINS
 from tests.e2e.test_up import kubeboot

@@ -7,8 +7,7 @@ import time
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, Machine, eventually
 from tests.e2e.test_power_loss import answers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, ipv6=True)]

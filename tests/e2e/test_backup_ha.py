@@ -10,9 +10,8 @@ import pytest
 
 from kubeboot.components.etcd import defragmentation
 from tests.e2e import restoring
-from tests.e2e.harness import Lab, members
+from tests.e2e.harness import Lab, eventually, members
 from tests.e2e.restoring import PASSPHRASE, destroy, etcdctl, write_inventory
-from tests.e2e.test_ha import eventually
 from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=6, workers=2)]

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.e2e import debian_packages
-from tests.e2e.harness import TOP, Lab, Machine, difference, ill, snapshot
-from tests.e2e.test_ha import eventually, kubectl, servers
+from tests.e2e.harness import TOP, Lab, Machine, difference, eventually, ill, snapshot
+from tests.e2e.test_ha import kubectl, servers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 

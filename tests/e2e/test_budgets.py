@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, eventually
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import KUBECTL, make_old_cluster
 

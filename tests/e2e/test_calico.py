@@ -7,8 +7,8 @@ import json
 import pytest
 
 from tests.e2e import calico
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_cluster import ADMIN, FETCH, eventually, join_command
+from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.test_cluster import ADMIN, FETCH, join_command
 from tests.e2e.test_dual_stack import WEB, items
 from tests.e2e.test_ha import kubectl
 from tests.e2e.test_other_pod_network import CONFIG, INIT

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, difference, restarts, snapshot
+from tests.e2e.harness import Lab, Machine, difference, eventually, restarts, snapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2)]
 
@@ -68,14 +68,6 @@ def kubectl(cp: Machine, *argv: str) -> str:
 def get(cp: Machine, *argv: str) -> dict[str, object]:
     found: dict[str, object] = json.loads(kubectl(cp, "get", "-o", "json", *argv))
     return found
-
-
-def eventually(what: str, seconds: float, look: object) -> None:
-    """Poll until `look` returns a true value. On timeout, report its last result."""
-    end = time.monotonic() + seconds
-    while not (found := look()):  # type: ignore[operator]
-        assert time.monotonic() < end, f"{what}: not within {seconds:.0f} s, last {found!r}"
-        time.sleep(0.5)
 
 
 def join_command(cp: Machine) -> list[str]:

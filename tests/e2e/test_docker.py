@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 
 from tests.e2e import runtimes
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, Machine, await_health, eventually
 from tests.e2e.test_packages import RELEASE
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, versions

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, ill
-from tests.e2e.test_cluster import ADMIN, eventually, get, join_command, kubectl
+from tests.e2e.harness import Lab, Machine, eventually, ill
+from tests.e2e.test_cluster import ADMIN, get, join_command, kubectl
 from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1, ipv6=True)]

@@ -10,8 +10,8 @@ from lablib import lock
 
 from tests.e2e import earlier
 from tests.e2e.earlier import NEWEST, PATIENT
-from tests.e2e.harness import Lab, Machine, difference, snapshot
-from tests.e2e.test_cluster import ADMIN, eventually
+from tests.e2e.harness import Lab, Machine, difference, eventually, snapshot
+from tests.e2e.test_cluster import ADMIN
 from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]

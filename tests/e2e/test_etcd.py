@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, members
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, Machine, eventually, members
+from tests.e2e.test_ha import kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=5)]
 

@@ -12,9 +12,8 @@ import pytest
 from kubeboot import render
 from kubeboot.pki import profiles
 from tests.e2e import bare
-from tests.e2e.harness import Lab, Machine, await_health, difference, members, snapshot
+from tests.e2e.harness import Lab, Machine, await_health, difference, eventually, members, snapshot
 from tests.e2e.test_etcd import scaled, status
-from tests.e2e.test_ha import eventually
 
 pytestmark = [
     pytest.mark.cluster,

@@ -8,8 +8,8 @@ import re
 import pytest
 
 from tests.e2e import debian_packages
-from tests.e2e.harness import Lab, Machine, difference, snapshot
-from tests.e2e.test_cluster import eventually, get, join_command
+from tests.e2e.harness import Lab, Machine, difference, eventually, snapshot
+from tests.e2e.test_cluster import get, join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 

@@ -14,7 +14,7 @@ from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_events import EVENTS, power_off
 from tests.bench.failover_probe import Place
 from tests.bench.prober import MODES
-from tests.e2e.harness import Lab, Machine, members
+from tests.e2e.harness import Lab, Machine, eventually, members
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=4, workers=1)]
 
@@ -42,14 +42,6 @@ def first(lab: Lab) -> list[str]:
 
 def kubectl(machine: Machine, *argv: str, stdin: bytes | None = None) -> str:
     return machine.run("kubectl", "--kubeconfig", ADMIN, *argv, stdin=stdin).out
-
-
-def eventually(what: str, seconds: float, look: object) -> float:
-    began = time.monotonic()
-    while not look():  # type: ignore[operator]
-        assert time.monotonic() - began < seconds, f"{what}: not within {seconds:.0f} s"
-        time.sleep(0.5)
-    return time.monotonic() - began
 
 
 def servers(machine: Machine) -> set[str]:

@@ -14,9 +14,9 @@ import pytest
 
 from kubeboot import render
 from tests.e2e import component_programs
-from tests.e2e.harness import Lab, Machine, ill
+from tests.e2e.harness import Lab, Machine, eventually, ill
 from tests.e2e.test_addons import free_addresses, gives_addresses
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_own_addon import same_objects
 
 pytestmark = [

@@ -7,10 +7,9 @@ import time
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine
+from tests.e2e.harness import Lab, Machine, eventually
 from tests.e2e.test_cluster import join_command, kubectl
 from tests.e2e.test_dual_stack import IPV6, check_network
-from tests.e2e.test_ha import eventually
 
 pytestmark = [
     pytest.mark.cluster,

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, Machine, eventually
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_interrupted import container, power
 from tests.e2e.test_up import kubeboot, nodes
 from tests.e2e.test_upgrade import KUBECTL, WEB, using

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, difference, ill, snapshot
-from tests.e2e.test_cluster import ADMIN, FETCH, eventually, get, join_command, kubectl
+from tests.e2e.harness import Lab, Machine, difference, eventually, ill, snapshot
+from tests.e2e.test_cluster import ADMIN, FETCH, get, join_command, kubectl
 from tests.e2e.test_dual_stack import WEB
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]

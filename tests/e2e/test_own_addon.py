@@ -15,8 +15,8 @@ import pytest
 
 from tests.components.optional_addons.test_own_addon import write_files
 from tests.e2e import image_archive
-from tests.e2e.harness import Lab, Machine, ill
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, Machine, eventually, ill
+from tests.e2e.test_ha import kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 

@@ -16,10 +16,10 @@ import pytest
 from kubeboot.pki import build as pki
 from tests.e2e import acme_server
 from tests.e2e.browser import tab, visit
-from tests.e2e.harness import TOP, Lab, ill, repeatedly
+from tests.e2e.harness import TOP, Lab, eventually, ill, repeatedly
 from tests.e2e.test_addons import apply, free_addresses, opened, panels
 from tests.e2e.test_gateway import answers, enable
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.test_ha import kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, addons=True)]
 

@@ -27,8 +27,7 @@ from kubeboot.errors import KubebootError
 from tests.bench import failover_cluster, failover_events
 from tests.bench.failover_cluster import Cluster
 from tests.bench.observe import Api
-from tests.e2e.harness import TOP, Lab, Machine, repeatedly
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import TOP, Lab, Machine, eventually, repeatedly
 from tests.e2e.test_interrupted import container
 from tests.e2e.test_up import INVENTORY, kubeboot
 from tests.e2e.test_upgrade import KUBECTL, OLD, images, make_old_cluster

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.harness import Lab, await_health
+from tests.e2e.harness import Lab, await_health, eventually
 from tests.e2e.test_cluster import FETCH
-from tests.e2e.test_ha import eventually
 from tests.e2e.test_rotate_ca import PKI, in_use, killed_at, rotate, starts
 from tests.e2e.test_up import kubeboot
 from tests.e2e.test_upgrade import KUBECTL, using

@@ -9,8 +9,8 @@ import pytest
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.pki import build, pem, profiles
 from tests.e2e import bare, benchmark
-from tests.e2e.harness import Lab, Machine, ill
-from tests.e2e.test_cluster import ADMIN, eventually, join_command, kubectl
+from tests.e2e.harness import Lab, Machine, eventually, ill
+from tests.e2e.test_cluster import ADMIN, join_command, kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from kubeboot.components.network import cni_config, pod_addresses
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_cluster import ADMIN, FETCH, eventually, get, join_command, kubectl
+from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.test_cluster import ADMIN, FETCH, get, join_command, kubectl
 from tests.e2e.test_power_loss import answers
 from tests.e2e.test_up import kubeboot
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from tests.e2e.harness import Lab
+from tests.e2e.harness import Lab, eventually
 from tests.e2e.sites.fleet import Workstation
 from tests.e2e.sites.stand_ins import StandIns
-from tests.e2e.test_ha import NAMES, eventually, kubectl
+from tests.e2e.test_ha import NAMES, kubectl
 from tests.e2e.test_vip import ADMIN, Site, moved
 
 pytestmark = [

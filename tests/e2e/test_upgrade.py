@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, Machine, eventually
 from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]

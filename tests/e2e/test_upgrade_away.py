@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.test_ha import eventually
+from tests.e2e.harness import Lab, await_health, eventually
 from tests.e2e.test_interrupted import power
 from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, make_old_cluster, versions
 

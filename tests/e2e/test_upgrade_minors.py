@@ -15,10 +15,10 @@ import pytest
 from lablib import build, build_layers, lock
 
 from tests.e2e import image_archive, kubeadm_cluster
-from tests.e2e.harness import Lab, Machine, await_health, repeatedly
-from tests.e2e.test_ha import eventually, kubectl
+from tests.e2e.harness import Lab, await_health, repeatedly
+from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, images, in_use, versions
+from tests.e2e.test_upgrade import NEW, delete_written, images, in_use, versions
 from tests.e2e.test_upgrade_killed import upgrading_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
@@ -75,17 +75,11 @@ def losing_nothing(lab: Lab, *api_server: str) -> Iterator[None]:
     """Assert that no Service request fails during the block, and that no acknowledged write is lost."""
     with in_use(lab, *api_server) as (web, api):
         yield
-    cp, written = lab["cp-1"], "/api/v1/namespaces/default/configmaps?labelSelector=by=user"
+    cp = lab["cp-1"]
     stored = kubectl(cp, "get", "configmaps", "-l", "by=user", "-o", "name").split()
-    eventually("the writes to be deleted", 300, lambda: _delete(cp, written))
+    delete_written(cp)
     assert len(api.good) > 100 and {f"configmap/written-{number}" for number in api.good} <= {*stored}
     assert len(web.good) > 100 and web.failed == []
-
-
-def _delete(cp: Machine, collection: str) -> bool:
-    """Delete a collection and return whether that succeeded. A request times out after a minute."""
-    command = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "delete", "--raw", collection)
-    return cp.run(*command, check=False).code == 0
 
 
 def import_kubeadms_etcd(lab: Lab, directory: Path) -> None:

@@ -18,8 +18,8 @@ from tests.bench import failover_probe
 from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_probe import Place
 from tests.bench.prober import MODES
-from tests.e2e.harness import Lab, Machine, repeatedly
-from tests.e2e.test_ha import NAMES, eventually, kubectl
+from tests.e2e.harness import Lab, Machine, eventually, repeatedly
+from tests.e2e.test_ha import NAMES, kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3)]
 

@@ -6,10 +6,10 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from tests.e2e import harness
 from tests.e2e.harness import TOP, Lab, Machine
 from tests.e2e.test_up import INVENTORY
 
@@ -53,11 +53,9 @@ def from_workstation(lab: Lab, *argv: str) -> None:
     subprocess.run(command, env={**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP)}, check=True)
 
 
-def eventually(what: str, seconds: float, look: Callable[[], bool]) -> None:
-    end = time.monotonic() + seconds
-    while not look():
-        assert time.monotonic() < end, f"{what}: not within {seconds:.0f} s"
-        time.sleep(2)
+def eventually(what: str, seconds: float, condition: Callable[[], object]) -> None:
+    """Poll slowly, because each attempt takes CPU time from the emulated machine."""
+    harness.eventually(what, seconds, condition, every=2)
 
 
 def dns(vm: Machine) -> str:
