@@ -314,11 +314,11 @@ class ShimsEnded:
 
 def _shims(view: View, sandbox: str | None = None) -> tuple[int, ...]:
     """Return the PIDs of the shims of all pods, or of one pod sandbox."""
-    arguments = {containerd.NAMESPACE, sandbox} - {None}
     return tuple(
         process.pid
         for process in view.host.processes()
-        if process.name.startswith(containerd.SHIM) and arguments.issubset(process.cmdline)
+        if process.name.startswith(containerd.SHIM) and containerd.NAMESPACE in process.cmdline
+        if sandbox is None or sandbox in process.cmdline
     )
 
 
