@@ -195,14 +195,23 @@ def resolve_links(view: View, path: str) -> str:
     return path
 
 
-def describe_mode_drift(stat: Stat, mode: int, owner: str) -> str | None:
-    """How mode and owner differ, as text; None if they do not. An owner other than root must be numeric."""
-    differences = [f"mode {stat.mode:04o} → {mode:04o}"] if stat.mode != mode else []
+def permission_changes(stat: Stat, mode: int, owner: str) -> Mapping[str, tuple[str, str]]:
+    """Return the current and the desired value of the mode and of the owner, where they differ.
+
+    An owner other than root is compared only if it is numeric.
+    """
+    changes = {"mode": (f"{stat.mode:04o}", f"{mode:04o}")} if stat.mode != mode else {}
     desired_owner = {"root:root": "0:0"}.get(owner, owner)
     current_owner = f"{stat.uid}:{stat.gid}"
     if desired_owner.replace(":", "").isdigit() and desired_owner != current_owner:
-        differences.append(f"owner {current_owner} → {desired_owner}")
-    return ", ".join(differences) or None
+        changes["owner"] = (current_owner, desired_owner)
+    return changes
+
+
+def describe_mode_drift(stat: Stat, mode: int, owner: str) -> str | None:
+    """Describe how the mode and the owner differ, or return None if they do not."""
+    changes = permission_changes(stat, mode, owner).items()
+    return ", ".join(f"{field} {current} → {desired}" for field, (current, desired) in changes) or None
 
 
 # Data directories of the cluster's processes. They are in the journal before they are filled, so that `reset`

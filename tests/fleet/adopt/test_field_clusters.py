@@ -151,9 +151,10 @@ def test_the_plan_after_the_adoption_has_no_changes(adopted: KubeadmSite) -> Non
 
 def test_a_file_that_differs_only_in_its_permissions_is_an_intended_change(adopted: KubeadmSite) -> None:
     site, path = KubeadmSite(), "/etc/kubernetes/resolv.conf"
-    site.hosts["w-1"].write(path, adopted.text("w-1", path).encode(), 0o666)
+    site.hosts["w-1"].write(path, adopted.text("w-1", path).encode(), 0o666, "990:991")
     plan = site.preview()
-    assert plan.findings == () and f"{path}.permissions" in {each.field for each in plan.changes}
+    assert plan.findings == ()
+    assert {each.field for each in plan.changes} >= {f"{path}.permissions.mode", f"{path}.permissions.owner"}
 
 
 @pytest.fixture(scope="module")

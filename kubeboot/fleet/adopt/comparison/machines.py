@@ -24,7 +24,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.preflight.model import Finding
-from kubeboot.steps.files import EnsureFile
+from kubeboot.steps.files import EnsureFile, permission_changes
 from kubeboot.steps.kernel import EnsureSysctl
 from kubeboot.steps.restarts import MANIFEST_DIR
 
@@ -80,10 +80,10 @@ def _describe(host: HostView, step: Step, result: StepFinished) -> Iterator[Diff
             Subject(intended.SYSCTLS, f"Sysctl-{step.key}", fix), (step.key,), current, step.value
         )
     elif result.state == "drift":
-        yield _file_difference(host, step, result)
+        yield from _compare_file(host, step, result)
 
 
-def _file_difference(host: HostView, step: Step, result: StepFinished) -> Difference:
+def _compare_file(host: HostView, step: Step, result: StepFinished) -> Iterator[Difference]:
     path = step.exact_file()
     name = path or step.id
     fix = f"kubeboot writes a file with this name; move yours, for example with `mv {name} {name}.own`"
@@ -92,12 +92,14 @@ def _file_difference(host: HostView, step: Step, result: StepFinished) -> Differ
         f"File-{name.replace('/', '-')}",
         _FIX_ETCD_CLIENT if isinstance(step, EnsureClientFile) else fix,
     )
+    stat = host.stat(path) if path else None
     if result.change == "create":
-        return Difference(subject, (name,), None, "created")
-    stat = host.stat(name) if path else None
-    if isinstance(step, EnsureFile) and stat and stat.kind == "file" and host.read(name) == step.data:
-        return Difference(subject, (name, intended.PERMISSIONS), f"{stat.mode:04o}", f"{step.mode:04o}")
-    return Difference(subject, (name,), "as found", "kubeboot's" if path else result.summary)
+        yield Difference(subject, (name,), None, "created")
+    elif isinstance(step, EnsureFile) and stat and stat.kind == "file" and host.read(name) == step.data:
+        for field, (current, desired) in permission_changes(stat, step.mode, step.owner).items():
+            yield Difference(subject, (name, intended.PERMISSIONS, field), current, desired)
+    else:
+        yield Difference(subject, (name,), "as found", "kubeboot's" if path else result.summary)
 
 
 def _plugins(data: bytes) -> dict[str, Any]:
