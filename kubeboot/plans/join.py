@@ -104,10 +104,16 @@ def plan_control_plane(
     source: Source,
     cluster: ClusterFacts,
     shared_files: Mapping[str, bytes],
+    *,
+    has_api_server: bool = False,
 ) -> Plan:
     """Plan all phases of `kubeboot join --control-plane`, up to a voting etcd member and a Ready Node.
 
     `shared_files` are the certificates and keys that all control planes share, by name.
+
+    `has_api_server`: the machine already has an API server manifest. As in `init`, it is then updated before
+    the kubelet restarts. If a manifest is replaced just after the kubelet has started, the kubelet waits
+    minutes for the volumes of the old pod, and does not start the new one.
     """
     catalog = source.catalog()
     backends = control_plane_backends(spec, node, cluster)
@@ -115,6 +121,11 @@ def plan_control_plane(
     load_balancer = tuple(_load_balancer_steps(spec, node, backends, catalog, requires=_IMAGES))
     pod_network = flannel.api_kubeconfig_steps(spec, node)
     before_kubelet = step_order.ids(pod_network) | joining_member.before_kubelet(spec)
+    before_api_server = _IMAGES
+    if has_api_server:
+        before_kubelet |= {control_plane_pods.API_SERVER}
+    elif spec.etcd.external is None:
+        before_api_server |= {joining_member.PROMOTED}  # a learner rejects most requests
     steps: tuple[Step, ...] = (
         *every_machine.steps(spec, node, source),
         *shared_certs.steps(node.name, shared_files),
@@ -127,7 +138,7 @@ def plan_control_plane(
             spec, node, catalog, _BEFORE_ETCD | (step_order.ids(load_balancer) & _HAPROXY_SERVERS)
         ),
         cluster_description.step(spec, node, endpoint.control_plane_endpoint(spec, node.address)),
-        *_after_promotion(spec, control_plane_pods.steps(spec, node, catalog)),
+        *_control_plane_steps(spec, node, catalog, before_api_server),
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane_pods.READY}),
         *defragmentation.steps(spec, node, after={control_plane_pods.READY}),
@@ -172,15 +183,16 @@ def control_plane_backends(
     return (own, *others)
 
 
-def _after_promotion(spec: ClusterSpec, steps: tuple[Step, ...]) -> Iterator[Step]:
-    """Start the API server only after the local etcd member is promoted: a learner rejects most requests.
+def _control_plane_steps(
+    spec: ClusterSpec, node: NodeSettings, catalog: Catalog, requires: frozenset[StepRef]
+) -> Iterator[Step]:
+    """Yield the steps for the control plane's static pods. The API server waits for `requires`.
 
     The RBAC roles are already in etcd, so steps that wait for them in `init` wait for the API server here.
     """
-    promoted = frozenset({joining_member.PROMOTED} if spec.etcd.external is None else ())
-    for step in steps:
-        if step.id == "control-plane/kube-apiserver":
-            yield dataclasses.replace(step, requires=step.requires | _IMAGES | promoted)
+    for step in control_plane_pods.steps(spec, node, catalog):
+        if step.id == control_plane_pods.API_SERVER:
+            yield dataclasses.replace(step, requires=step.requires | requires)
         elif control_plane_pods.RBAC_READY in step.requires:
             yield dataclasses.replace(step, requires=step.requires | {control_plane_pods.READY})
         else:

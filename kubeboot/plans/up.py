@@ -131,9 +131,11 @@ def plan_control_plane(
     cluster: ClusterFacts,
     shared_files: Mapping[str, bytes],
     lead: bool = False,
+    *,
+    has_api_server: bool = False,
 ) -> Plan:
     """Plan a machine like `kubeboot join --control-plane`. `lead`: it also runs the cluster-wide steps."""
-    plan = join.plan_control_plane(spec, node, source, cluster, shared_files)
+    plan = join.plan_control_plane(spec, node, source, cluster, shared_files, has_api_server=has_api_server)
     shared = cluster_steps(spec, node, source, plan) if lead else ()
     super_admin = kubeconfigs.super_admin_step(spec, node, endpoint.admin_endpoint(spec, node.address))
     return dataclasses.replace(plan, steps=(*plan.steps, super_admin, *shared)).without(_VERIFIED_ON_TRANSFER)

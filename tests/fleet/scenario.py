@@ -180,9 +180,10 @@ class Scenario:
         if role == "load_balancer":
             host.write(haproxy_machine.KUBECONFIG, b"")
             host.write(f"{_PKI}ca.crt", first.files[f"{_PKI}ca.crt"].data)
-        if role == "etcd":
-            manifest = "/etc/kubernetes/manifests/etcd.yaml"
-            host.write(manifest, first.files[manifest].data.replace(b"192.0.2.11", address.encode()))
+        pod = {"etcd": "etcd", "control_plane": "kube-apiserver"}.get(role)
+        if pod and host is not first:
+            manifest = f"/etc/kubernetes/manifests/{pod}.yaml"
+            host.write(manifest, first.files[manifest].data.replace(b"192.0.2.11", address.encode()), 0o600)
         return host
 
     def _describe(self) -> None:

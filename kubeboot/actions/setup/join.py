@@ -15,6 +15,7 @@ from kubeboot.actions.setup import existing_settings, moved_machine, packages, p
 from kubeboot.actions.setup.open_firewalls import open_way_to
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -184,7 +185,10 @@ def _plan(machine: _Machine, source: Source) -> Plan:
     if node.role == "load_balancer":
         return join_plan.plan_load_balancer(spec, node, source, cluster)
     cluster = kube_cluster.with_unavailable(cluster, machine.surroundings.peers)
-    return join_plan.plan_control_plane(spec, node, source, cluster, machine.shared_files)
+    has_api_server = control_plane_pods.has_api_server(machine.host)
+    return join_plan.plan_control_plane(
+        spec, node, source, cluster, machine.shared_files, has_api_server=has_api_server
+    )
 
 
 def _access(machine: _Machine, emit: Emit) -> tuple[Api, ClusterAccess]:

@@ -11,6 +11,7 @@ from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, preflight
+from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings, Role
@@ -152,7 +153,10 @@ class TaskFactory:
         node = dataclasses.replace(
             node, other_addresses=(*node.other_addresses, *cluster.second_addresses(machine.facts))
         )
-        plan = up.plan_control_plane(wanted.spec, node, source, wanted, cluster.shared_files, is_lead)
+        has_api_server = control_plane_pods.has_api_server(machine.view())
+        plan = up.plan_control_plane(
+            wanted.spec, node, source, wanted, cluster.shared_files, is_lead, has_api_server=has_api_server
+        )
         plan = self._complete(machine, node, plan, after=("after_init", *AFTER) if is_lead else AFTER)
         api = cluster.api if is_lead else self._own_api(machine, node)
         return Task(machine, node.name, plan, api, others, node, is_member, former, cluster.shared_files)
