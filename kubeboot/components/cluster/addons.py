@@ -185,7 +185,7 @@ def _object_steps(
 def _replace_held_pods(addon: Addon, workload: StepRef, obj: Object) -> Step:
     return ReplaceHeldPods(
         id=f"{addon.phase}/held-pods",
-        title=f"Replace outdated {addon.name} pods that the rolling update has not reached",
+        title=f"Replace outdated pods of {addon.name}",
         on=CLUSTER,
         requires=frozenset({workload}),
         daemon_sets=frozenset({(obj["metadata"]["namespace"], obj["metadata"]["name"])}),
