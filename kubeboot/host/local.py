@@ -6,6 +6,7 @@ Files and /proc are read natively; a subprocess is used only where there is no o
 from __future__ import annotations
 
 import contextlib
+import copy
 import errno
 import functools
 import os
@@ -20,7 +21,7 @@ from typing import IO, cast
 from kubeboot.host import commands, containerd, datagrams, files, locks, parse, proc, selinux, transfer
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
-from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
+from kubeboot.host.command import NOT_FOUND_STATUS, Result, Runner, timeout_error
 from kubeboot.host.model import UMASK, Listener, Mount, Process, Stat, Unit
 
 
@@ -31,6 +32,12 @@ class LocalView(CommandView):
         name = name or os.uname().nodename
         super().__init__(name, functools.partial(run, scale=timeout_scale))
         self._scale = timeout_scale
+
+    def with_cached_commands(self) -> LocalView:
+        """Return a view that reuses the result of each command. It must not outlive a change."""
+        view = copy.copy(self)
+        view._runner = cast(Runner, functools.cache(self._runner))  # the input of a query is hashable
+        return view
 
     def read(self, path: str) -> bytes | None:
         """Return a file's bytes."""

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from kubeboot import errors
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, NotFetchedYet
+from kubeboot.host.local import LocalView
 from kubeboot.preflight import (
     address_ranges,
     configured_paths,
@@ -82,6 +83,8 @@ def run_checks(
 
     If another cluster uses the machine, only that is reported, unless the machine is also in this cluster.
     """
+    if isinstance(context.host, LocalView):  # the batched view of a remote machine has its own cache
+        context = dataclasses.replace(context, host=context.host.with_cached_commands())
     findings: dict[Check, tuple[Finding, ...]] = {}
     with ThreadPoolExecutor(8, thread_name_prefix="preflight") as pool:
 
