@@ -105,7 +105,7 @@ def plan_control_plane(
     cluster: ClusterFacts,
     shared_files: Mapping[str, bytes],
     *,
-    has_api_server: bool = False,
+    has_api_server: bool,
 ) -> Plan:
     """Plan all phases of `kubeboot join --control-plane`, up to a voting etcd member and a Ready Node.
 

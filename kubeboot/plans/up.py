@@ -132,7 +132,7 @@ def plan_control_plane(
     shared_files: Mapping[str, bytes],
     lead: bool = False,
     *,
-    has_api_server: bool = False,
+    has_api_server: bool,
 ) -> Plan:
     """Plan a machine like `kubeboot join --control-plane`. `lead`: it also runs the cluster-wide steps."""
     plan = join.plan_control_plane(spec, node, source, cluster, shared_files, has_api_server=has_api_server)

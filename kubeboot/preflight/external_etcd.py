@@ -26,7 +26,7 @@ _FIX_CREDENTIALS = (
 
 def placement(context: PreflightContext) -> Iterable[Finding]:
     """Reject a switch between local and external etcd, because a configuration change moves no data."""
-    if not context.is_managed or context.host.stat(f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml") is None:
+    if not context.is_managed or not restarts.has_api_server(context.host):
         return
     is_external = external_etcd.read_manifest(context.host) is not None
     if is_external != (context.spec.etcd.external is not None):

@@ -32,6 +32,11 @@ _ERROR = re.compile(r'^[EF]\d{4} .*\berr="((?:[^"\\]|\\.)*)"|^Error: (.+)')
 """An error in a klog line, or printed by a component before its log is set up."""
 
 
+def has_api_server(host: HostView) -> bool:
+    """Return whether the machine has a static pod manifest for an API server."""
+    return host.stat(API_SERVER) is not None
+
+
 def start_time(host: HostView, unit: str) -> float | None:
     """Return when the main process of a unit started, by the machine's clock; None if that is unknown.
 

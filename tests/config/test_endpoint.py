@@ -60,7 +60,9 @@ def every_plan(wanted: ClusterSpec) -> dict[str, Plan]:
     found = {
         "init": init.plan(wanted, CP, source, ()),
         "worker": join.plan_worker(wanted, WORKER, source, cluster),
-        "control plane": join.plan_control_plane(wanted, second, source, cluster, given),
+        "control plane": join.plan_control_plane(
+            wanted, second, source, cluster, given, has_api_server=False
+        ),
     }
     if config_endpoint.runs_haproxy(wanted, "load_balancer"):
         found["balancer"] = join.plan_load_balancer(wanted, LB, source, cluster)

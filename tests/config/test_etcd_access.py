@@ -160,7 +160,7 @@ def plans_before(plan: Plan, step: str) -> set[str]:
 
 def test_an_additional_control_plane_does_not_join_etcd() -> None:
     cluster = ClusterFacts(b"", external(), render.dump({"kind": "K"}), (("192.0.2.12", 6443),), "v1.37.3")
-    found = ids(join.plan_control_plane(external(), NODE, FakeSource(), cluster, GIVEN))
+    found = ids(join.plan_control_plane(external(), NODE, FakeSource(), cluster, GIVEN, has_api_server=False))
     assert not [step for step in found if step.startswith(NO_ETCD)]
     assert {"pki/external-etcd-ca-crt", "pki/external-etcd-crt", "pki/external-etcd-key"} <= found
 

@@ -29,6 +29,7 @@ from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import tokens
 from kubeboot.plans import etcd_plans, init, join, node_settings
 from kubeboot.plans import leave as leave_plan
+from kubeboot.steps import restarts
 from tests.fakes import tls
 from tests.fakes.deaths import Killed, Killer, Place, Recorder
 from tests.fakes.pictures import bare, essence
@@ -99,7 +100,9 @@ def further_plan(world: World) -> Plan:
         "v1.37.3",
     )
     node = node_settings.derive(cluster.spec, world.host.facts(), "control_plane")
-    return join.plan_control_plane(cluster.spec, node, SOURCE, cluster, world.given)
+    return join.plan_control_plane(
+        cluster.spec, node, SOURCE, cluster, world.given, has_api_server=restarts.has_api_server(world.host)
+    )
 
 
 def reset_plan(world: World) -> Plan:

@@ -43,7 +43,7 @@ def facts(endpoint: str) -> tuple[ClusterSpec, ClusterFacts]:
 def joining(endpoint: str = "192.0.2.11:8443") -> Plan:
     spec, cluster = facts(endpoint)
     given = dict.fromkeys(sealed.FILES.values(), b"x")
-    return join.plan_control_plane(spec, NODE, FakeSource(), cluster, given)
+    return join.plan_control_plane(spec, NODE, FakeSource(), cluster, given, has_api_server=False)
 
 
 def before(plan: Plan, step: str) -> set[str]:

@@ -55,10 +55,14 @@ def plans(spec: ClusterSpec) -> Mapping[str, Plan]:
     shared = dict.fromkeys(sealed.FILES.values(), b"x")
     return {
         "init": init.plan(spec, first, source, ()),
-        "join of a control plane": join.plan_control_plane(spec, second, source, cluster, shared),
+        "join of a control plane": join.plan_control_plane(
+            spec, second, source, cluster, shared, has_api_server=False
+        ),
         "join of a worker": join.plan_worker(spec, worker, source, cluster),
         "up: first control plane": up.plan_first_control_plane(spec, first, source, {}),
-        "up: control plane": up.plan_control_plane(spec, second, source, cluster, shared, lead=True),
+        "up: control plane": up.plan_control_plane(
+            spec, second, source, cluster, shared, lead=True, has_api_server=False
+        ),
         "up: worker": up.plan_worker(spec, worker, source, cluster),
     }
 

@@ -26,7 +26,9 @@ def node(role: Role) -> NodeSettings:
 
 def whole(role: Role) -> Plan:
     if role == "control_plane":
-        return etcd_plans.of_member(up.plan_control_plane(SPEC, node(role), SOURCE, FACTS, SHARED, lead=True))
+        return etcd_plans.of_member(
+            up.plan_control_plane(SPEC, node(role), SOURCE, FACTS, SHARED, lead=True, has_api_server=True)
+        )
     return up.plan_worker(SPEC, node(role), SOURCE, FACTS)
 
 

@@ -166,7 +166,7 @@ def _plan(
     plan = plan.without(options.skip, strict=True)
     if (access := _connect_member(host, facts, api)) is not None:
         return init_plan.with_member(plan, node), access
-    is_new = facts.uid == 0 and host.stat(restarts.API_SERVER) is None
+    is_new = facts.uid == 0 and not restarts.has_api_server(host)
     return first_start.reorder(plan) if is_new else plan, None
 
 

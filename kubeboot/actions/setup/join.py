@@ -15,7 +15,6 @@ from kubeboot.actions.setup import existing_settings, moved_machine, packages, p
 from kubeboot.actions.setup.open_firewalls import open_way_to
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
-from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -35,6 +34,7 @@ from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
+from kubeboot.steps import restarts
 
 
 def join(options: JoinOptions, emit: Emit) -> JoinResult:
@@ -185,7 +185,7 @@ def _plan(machine: _Machine, source: Source) -> Plan:
     if node.role == "load_balancer":
         return join_plan.plan_load_balancer(spec, node, source, cluster)
     cluster = kube_cluster.with_unavailable(cluster, machine.surroundings.peers)
-    has_api_server = control_plane_pods.has_api_server(machine.host)
+    has_api_server = restarts.has_api_server(machine.host)
     return join_plan.plan_control_plane(
         spec, node, source, cluster, machine.shared_files, has_api_server=has_api_server
     )

@@ -11,7 +11,6 @@ from kubeboot import errors, render
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.artifacts.api import Source
-from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import joining_member
 from kubeboot.components.kubelet import config
 from kubeboot.components.load_balancer import haproxy
@@ -23,6 +22,7 @@ from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster
 from kubeboot.pki import sealed
 from kubeboot.plans import join, up
+from kubeboot.steps import restarts
 
 _JOIN_AGAIN = (
     "run on this machine the command that another control plane prints for: sudo kubeboot certs upload | "
@@ -43,7 +43,7 @@ def plan(
         )
     is_ready = api.readiness_problem() is None
     facts = _cluster_facts(spec, node, shared_files["ca.crt"], host, api if is_ready else None)
-    has_api_server = control_plane_pods.has_api_server(host)
+    has_api_server = restarts.has_api_server(host)
     joined = join.plan_control_plane(spec, node, source, facts, shared_files, has_api_server=has_api_server)
     whole = dataclasses.replace(joined, steps=(*joined.steps, *up.cluster_steps(spec, node, source, joined)))
     if external is not None:

@@ -46,11 +46,6 @@ _CA_DIRECTORIES = (
 """Where distributions keep public CA certificates, for webhooks and OIDC."""
 
 
-def has_api_server(host: HostView) -> bool:
-    """Return whether the machine has a static pod manifest for an API server."""
-    return host.stat(restarts.API_SERVER) is not None
-
-
 def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step, ...]:
     """Return the control plane's steps. The API server starts first, so that the others do not crash-loop."""
     pods = (

@@ -121,7 +121,7 @@ class EnsureSuperAdmin(EnsureKubeconfig):
         host = view.host
         if (
             host.stat(self.identity.path) is None
-            and host.stat(restarts.API_SERVER)
+            and restarts.has_api_server(host)
             and host.listdir(_PODS_DIR)
         ):
             return Ok()

@@ -18,7 +18,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.pki import build, pem, profiles, sealed
 from kubeboot.steps import files
-from kubeboot.steps.restarts import API_SERVER
+from kubeboot.steps.restarts import has_api_server
 
 SA = ("sa.pub", "sa.key")
 
@@ -166,7 +166,7 @@ class EnsureEncryption(Step):
     def _check_missing(self, view: View) -> Check:
         if self.given is not None:
             return Drift(f"install {ENCRYPTION_CONFIG}")
-        if view.host.stat(API_SERVER) is not None:
+        if has_api_server(view.host):
             return Blocked(
                 f"the cluster already exists, but {ENCRYPTION_CONFIG} is missing",
                 hint="copy it from another control plane or a backup; whether Secrets are encrypted "

@@ -17,7 +17,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.open_file import open_file
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.etcd.etcd_api import Member
-from kubeboot.steps.restarts import API_SERVER
+from kubeboot.steps.restarts import API_SERVER, has_api_server
 
 SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
 
@@ -120,7 +120,7 @@ def role_in_cluster(reached: ConnectedMachine) -> str:
         return ""
     view = reached.view()
     foreign_cluster.require_none(view, reached.name)
-    return "worker" if view.stat(API_SERVER) is None else "control_plane"
+    return "control_plane" if has_api_server(view) else "worker"
 
 
 def address_of(reached: ConnectedMachine) -> str:

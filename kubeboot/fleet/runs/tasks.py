@@ -11,7 +11,6 @@ from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, preflight
-from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings, Role
@@ -31,7 +30,7 @@ from kubeboot.pki import addresses
 from kubeboot.plans import init as init_plan
 from kubeboot.plans import settings, up
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
-from kubeboot.steps import artifacts
+from kubeboot.steps import artifacts, restarts
 
 NO_FILES: Mapping[str, bytes] = MappingProxyType({})
 BEFORE, AFTER = ("before_host",), ("after_host",)
@@ -153,7 +152,7 @@ class TaskFactory:
         node = dataclasses.replace(
             node, other_addresses=(*node.other_addresses, *cluster.second_addresses(machine.facts))
         )
-        has_api_server = control_plane_pods.has_api_server(machine.view())
+        has_api_server = restarts.has_api_server(machine.view())
         plan = up.plan_control_plane(
             wanted.spec, node, source, wanted, cluster.shared_files, is_lead, has_api_server=has_api_server
         )

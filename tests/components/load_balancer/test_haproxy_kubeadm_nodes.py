@@ -80,7 +80,9 @@ GIVEN = dict.fromkeys(sealed.FILES.values(), b"x")
 
 def test_up_registers_every_control_plane_and_plans_the_objects_and_node_labels() -> None:
     for lead, objects in ((True, 2), (False, 0)):
-        made = up.plan_control_plane(SPEC, SECOND, FakeSource(), CLUSTER, GIVEN, lead=lead)
+        made = up.plan_control_plane(
+            SPEC, SECOND, FakeSource(), CLUSTER, GIVEN, lead=lead, has_api_server=False
+        )
         plan.predecessors(made)
         ours = [step.id for step in made.steps if step.id.endswith(haproxy_kubeadm_nodes.NAME)]
         assert len(ours) == objects and haproxy_kubeadm_nodes.SERVER in {step.id for step in made.steps}
