@@ -11,7 +11,7 @@ from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
 from kubeboot.actions.setup import packages, preflight
-from kubeboot.actions.setup.open_firewalls import open_way_to
+from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import etcd_machine, local_member
@@ -47,7 +47,7 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     facts = preflight.require_ip(options.spec, "etcd", facts, host, options, emit)
     if invited is not None and not options.dry_run:
         first, *_ = member_hosts(invited)
-        open_way_to(first, etcd_api.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
+        open_firewalls_if_blocked(first, etcd_api.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
     spec, node = resolve_settings(options.spec, host, facts, invited, scale)
     source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)

@@ -12,7 +12,7 @@ from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight
-from kubeboot.actions.setup.open_firewalls import open_way_to
+from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.network import other_pod_network
@@ -45,7 +45,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     """
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
-        open_way_to(
+        open_firewalls_if_blocked(
             options.host, options.port, options.spec, options.role, emit, "join", options.timeout_scale
         )
     api, authority = discovery.discover(_discovery(options))

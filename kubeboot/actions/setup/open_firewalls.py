@@ -19,16 +19,18 @@ from kubeboot.plans import node_settings
 _SECONDS = 3.0
 
 
-def open_way_to(
+def open_firewalls_if_blocked(
     host: str, port: int, spec: ClusterSpec, role: Role, emit: Emit, command: str, timeout_scale: float
 ) -> None:
     """Open the firewalls if the option openFirewall is set and the cluster does not respond at `host`.
 
     `command` is the name of the run in the journal.
     """
+    if not spec.open_firewall:
+        return
     view = LocalView(timeout_scale=timeout_scale)
     facts = view.facts()
-    if not spec.open_firewall or facts.uid != 0 or not firewall.find_closed(view):
+    if facts.uid != 0 or not firewall.find_closed(view):
         return
     try:
         view.dial(host, port, _SECONDS).close()

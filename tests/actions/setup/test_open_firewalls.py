@@ -35,7 +35,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
 def open_way(*, wanted: bool = True) -> list[Event]:
     told: list[Event] = []
     spec = ClusterSpec(open_firewall=wanted)
-    open_firewalls.open_way_to(*SERVER, spec, "control_plane", told.append, "join", 1.0)
+    open_firewalls.open_firewalls_if_blocked(*SERVER, spec, "control_plane", told.append, "join", 1.0)
     return told
 
 
