@@ -156,7 +156,11 @@ class ForceSingleMember(Step):
     def apply(self, target: Target, values: Values) -> None:
         data = target.host.read(parked_path(ETCD))
         if data is None:
-            raise errors.KubebootError(f"{parked_path(ETCD)} does not exist", reason="KB_ETCD_REPAIR")
+            raise errors.KubebootError(
+                f"the saved copy of etcd's manifest, {parked_path(ETCD)}, does not exist",
+                hint="restore this machine's etcd manifest to that path, then run the same command again",
+                reason="KB_ETCD_REPAIR",
+            )
         target.host.write(manifest_path(ETCD), with_force_flag(data), _MODE)
 
 
