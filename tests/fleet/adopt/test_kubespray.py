@@ -8,12 +8,18 @@ import pytest
 
 from kubeboot import errors, render
 from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.etcd.external_etcd import EnsureClientFile
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings
-from kubeboot.fleet.adopt.comparison import intended, static_pods
+from kubeboot.engine.plan import Plan
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.adopt.comparison import intended, machines, static_pods
 from kubeboot.fleet.adopt.comparison.differences import find_rule
 from kubeboot.fleet.adopt.installers import certificate_directory
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.inventory.model import Machine
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki.profiles import PKI_DIRECTORY
 from tests.e2e.kubespray_cluster import ETCD_SSL, KUBELET, KUBELET_ENV, KUBELET_UNIT, MANIFESTS, SSL
 from tests.fakes import kubeadm_site
@@ -84,6 +90,20 @@ def test_control_planes_may_have_different_client_certificates_for_etcd() -> Non
     assert static_pods.read_settings(other) == static_pods.read_settings(same)
     rules = [find_rule(each, intended.CHANGES) for each in static_pods.compare(other, spec)]
     assert rules and all(rules)
+
+
+def test_a_different_etcd_client_key_is_reported_without_advice_to_move_it() -> None:
+    """The running API server reads the file, and would not start again without it."""
+    host, path = FakeHost("cp-2"), f"{ETCD_SSL}/client-key.pem"
+    host.write(path, b"the key of cp-2", 0o600)
+    step = EnsureClientFile(id="pki/key", title="", on="cp-2", path=path, data=b"the key of cp-1", mode=0o600)
+    entry = Machine("cp-2", frozenset({"control_plane"}), address="192.0.2.12")
+    plan = Plan("adopt", "", (step,), {"cp-2": "control_plane"})
+    task = Task(ConnectedMachine(entry, host, host.facts()), "cp-2", plan, NoApi())
+    (difference,), _ = machines.compare_steps(task, ())
+    assert find_rule(difference, intended.CHANGES) is None
+    assert "first control plane" in difference.subject.fix and "mv " not in difference.subject.fix
+    assert "the key of" not in repr(difference)
 
 
 def test_only_paths_below_the_directory_are_renamed() -> None:

@@ -92,10 +92,11 @@ def _compare_file(host: HostView, step: Step, result: StepFinished) -> Iterator[
         f"File-{name.replace('/', '-')}",
         _FIX_ETCD_CLIENT if isinstance(step, EnsureClientFile) else fix,
     )
-    stat = host.stat(path) if path else None
     if result.change == "create":
         yield Difference(subject, (name,), None, "created")
-    elif isinstance(step, EnsureFile) and stat and stat.kind == "file" and host.read(name) == step.data:
+        return
+    stat = host.stat(path) if path else None
+    if isinstance(step, EnsureFile) and stat and stat.kind == "file" and host.read(name) == step.data:
         for field, (current, desired) in permission_changes(stat, step.mode, step.owner).items():
             yield Difference(subject, (name, intended.PERMISSIONS, field), current, desired)
     else:
