@@ -37,8 +37,13 @@ def require_whole(lab: Lab, version: str) -> None:
 
 
 def test_the_cluster_is_adopted(lab: Lab) -> None:
+    """A worker's bridge has an earlier pod CIDR, as it does after `kubeadm reset` and a second join."""
     kubeadm_cluster.make(lab, OLDEST)
+    worker, stale_address = lab["worker-1"], "10.244.99.1/24"
+    worker.run("ip", "link", "add", "cni0", "type", "bridge", check=False)  # a pod may have created it
+    worker.run("ip", "address", "add", stale_address, "dev", "cni0")
     kubeboot(lab, "adopt")
+    assert stale_address not in worker.run("ip", "address").out
     require_whole(lab, OLDEST)
 
 

@@ -31,6 +31,11 @@ ETCD = (KUBEADMS_ETCD, "3.5.33", "3.6.16", "3.7.3")
 PLANES = ("cp-1", "cp-2", "cp-3")
 API_SERVICE = ("10.96.0.1", "443")
 """Used before the adoption, when no machine has a local load balancer."""
+REMOVE_POD_NETWORK = """
+rm -f /etc/cni/net.d/* /run/flannel/subnet.env
+[ ! -e /sys/class/net/cni0 ] || ip link delete cni0
+"""
+"""`kubeadm reset` leaves these behind, and new pods would get unreachable addresses of the old pod CIDR."""
 PKI = "/etc/kubernetes/pki/etcd"
 ASK_ETCD = (
     "curl", "--silent", "--max-time", "2", "--cacert", f"{PKI}/ca.crt", "--data", "{}",
@@ -106,6 +111,7 @@ def test_kubeadm_creates_the_cluster_and_replaces_two_control_planes(lab: Lab, t
     before.look(lab)
     for name in PLANES[1:]:
         lab[name].run("kubeadm", "reset", "--force")
+        lab[name].run("sh", "-ec", REMOVE_POD_NETWORK)
         kubectl(lab["cp-1"], "delete", "node", name)
         kubeadm_cluster.join_control_plane(lab, name)
     kubectl(lab["cp-1"], "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=300s")

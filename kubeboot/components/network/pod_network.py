@@ -40,14 +40,18 @@ def _used_ranges(host: HostView) -> Iterator[str]:
 def reset(target: HostTarget) -> None:
     """Reset the network as a boot does: all pods get new addresses, but only once flannel runs again.
 
-    The kubelet must not run meanwhile.
+    The kubelet must not run meanwhile. flannel's sandbox is stopped too, so that its init containers run
+    again: until a cluster is fully adopted, one of them writes the CNI configuration.
     """
     if config := target.read(cni_config.PATH):
         target.write(cni_config.SAVED, config)
     for path in (cni_config.PATH, SUBNET_FILE):
         target.remove(path)
-    for container in target.containers():
-        if container.pid and (container.name == _FLANNEL or _has_own_network(target, container)):
+    containers = target.containers()
+    flannel_pods = {(each.namespace, each.pod) for each in containers if each.name == _FLANNEL}
+    for container in containers:
+        is_flannel = (container.namespace, container.pod) in flannel_pods
+        if container.pid and (is_flannel or _has_own_network(target, container)):
             target.kill(container.pid, signal.SIGKILL)
     if any(link.name == BRIDGE for link in target.links()):
         target.delete_link(BRIDGE)

@@ -44,15 +44,11 @@ def machine(*, uptime: int = 7000) -> FakeHost:
         PATH: "/run/flannel/10-flannel.conflist",
         "/proc/1/ns/net": "net:[1]",
         **{f"/proc/{pid}/ns/net": f"net:[{pid}]" for pid in (20, 21)},
-        "/proc/22/ns/net": "net:[1]",
+        **{f"/proc/{pid}/ns/net": "net:[1]" for pid in (22, 23, 24, 25)},
     }
-    for pid, name, is_sandbox in (
-        (20, "", True),
-        (21, "web", False),
-        (22, "", True),
-        (23, "kube-flannel", False),
-    ):
-        host.container_table[str(pid)] = Container(str(pid), "", name, "a-pod", "x", is_sandbox, pid)
+    for sandbox, pid, name in ((20, 21, "web"), (22, 23, "kube-flannel"), (24, 25, "etcd")):
+        host.container_table[str(sandbox)] = Container(str(sandbox), "", "", name, "x", True, sandbox)
+        host.container_table[str(pid)] = Container(str(pid), "", name, name, "x", False, pid)
     return host
 
 
@@ -70,7 +66,7 @@ def test_a_kubelet_whose_node_was_deleted_is_restarted() -> None:
     assert api.get("v1", "Node", "w-1") is not None
     assert host.stat(SUBNET_FILE) is host.stat(PATH) is None and "cni0" not in host.link_table
     killed = {change.subject for change in host.changes if change.op == "kill"}
-    assert {subject.split()[0] for subject in killed} == {"20", "23"}, "pods' sandboxes, and flannel"
+    assert {subject.split()[0] for subject in killed} == {"20", "22", "23"}, "web's sandbox and flannel's pod"
 
 
 def test_a_kubelet_that_has_just_started_is_left_to_register() -> None:
