@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -36,15 +38,27 @@ def require_whole(lab: Lab, version: str) -> None:
     kubeboot(lab, "plan")
 
 
+@contextmanager
+def stale_bridge(machine: Machine) -> Iterator[None]:
+    """Give the bridge an earlier pod CIDR, as `kubeadm reset` leaves it, and assert that it is removed."""
+    address = "10.244.99.1/24"
+    machine.run("ip", "link", "add", "cni0", "type", "bridge", check=False)  # a pod may have created it
+    machine.run("ip", "address", "add", address, "dev", "cni0")
+    yield
+    assert address not in machine.run("ip", "address").out
+
+
 def test_the_cluster_is_adopted(lab: Lab) -> None:
-    """A worker's bridge has an earlier pod CIDR, as it does after `kubeadm reset` and a second join."""
     kubeadm_cluster.make(lab, OLDEST)
-    worker, stale_address = lab["worker-1"], "10.244.99.1/24"
-    worker.run("ip", "link", "add", "cni0", "type", "bridge", check=False)  # a pod may have created it
-    worker.run("ip", "address", "add", stale_address, "dev", "cni0")
-    kubeboot(lab, "adopt")
-    assert stale_address not in worker.run("ip", "address").out
+    with stale_bridge(lab["worker-1"]):
+        assert "StalePodCIDR" in kubeboot(lab, "adopt").err
     require_whole(lab, OLDEST)
+
+
+def test_up_resets_a_pod_network_with_a_stale_pod_cidr(lab: Lab) -> None:
+    with stale_bridge(lab["worker-1"]):
+        kubeboot(lab, "up")
+    await_health(lab["worker-1"])
 
 
 def test_up_applies_new_settings(lab: Lab, cp: Machine, tmp_path: Path) -> None:

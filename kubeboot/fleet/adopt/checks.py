@@ -73,9 +73,12 @@ def find_problems(run: FleetRun, found: FoundCluster, comparison: report.Compari
     """Return the findings for the cluster and its machines. Ignored errors become warnings."""
     api, spec = staged_run.require_cluster(run).api, run.factory.spec
     foreign = {name: task for name, task in found.tasks.items() if name in found.kubelets}
-    by_machine, failed = connect.map_parallel(foreign, lambda task: _find_on_machine(task, spec, found))
-    run.results.fail(failed)
     nodes = api.list("v1", "Node", keep=without_images)
+    by_name = {node["metadata"]["name"]: node for node in nodes}
+    by_machine, failed = connect.map_parallel(
+        foreign, lambda task: _find_on_machine(task, spec, found, by_name)
+    )
+    run.results.fail(failed)
     tasks = {node_of(task).name: task for task in foreign.values()}
     adopted = [node for node in nodes if node["metadata"]["name"] in tasks]
     haproxy_ports = {spec.load_balancer.port, haproxy.health_port(spec)}
@@ -101,7 +104,9 @@ def find_problems(run: FleetRun, found: FoundCluster, comparison: report.Compari
     return tuple(each if each.name in _NEVER_IGNORED else with_level(each, ignored) for each in problems)
 
 
-def _find_on_machine(task: Task, spec: ClusterSpec, found: FoundCluster) -> tuple[Finding, ...]:
+def _find_on_machine(
+    task: Task, spec: ClusterSpec, found: FoundCluster, nodes: Mapping[str, Object]
+) -> tuple[Finding, ...]:
     machine = task.machine
     context = PreflightContext(
         up.machine_spec(spec, machine.entry), node_of(task), machine.facts, machine.view(), is_managed=True
@@ -109,6 +114,8 @@ def _find_on_machine(task: Task, spec: ClusterSpec, found: FoundCluster) -> tupl
     findings = machine_checks.find_problems(context, found.kubelets[task.name].kept)
     if task.machine.role == "worker" and adopted_machine.has_haproxy_pod(task.api, context.node.name):
         findings = tuple(finding for finding in findings if finding.name != "PortInUse")
+    if node := nodes.get(context.node.name):
+        findings += tuple(machine_checks.stale_pod_cidr(context, node))
     return tuple(dataclasses.replace(finding, host=task.name) for finding in findings)
 
 

@@ -13,9 +13,12 @@ from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import pod_network
 from kubeboot.config import command_line, component_schema, containerd, cri, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
+from kubeboot.host import batch_reads
+from kubeboot.kube.clients.api import Object
 from kubeboot.preflight import checks, static_pods
 from kubeboot.preflight.model import Check, Finding, PreflightContext
 from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
@@ -180,6 +183,21 @@ def address(context: PreflightContext) -> Iterator[Finding]:
             "AdvertiseAddress",
             f"the API server advertises {announced}, but the Node would get {context.node.address}",
             f"set `ip={announced}` for the machine in the inventory",
+        )
+
+
+def stale_pod_cidr(context: PreflightContext, node: Object) -> Iterator[Finding]:
+    """Warn if the machine's pod network will be reset. `kubeadm reset` leaves the old bridge behind."""
+    if not context.spec.networking.has_flannel:
+        return
+    host, name = context.host, context.node.name
+    if used := batch_reads.fetch_and_read(host, lambda: pod_network.foreign_range(host, node)):
+        yield Finding(
+            "StalePodCIDR",
+            f"the pod network uses {used}, which is not the pod CIDR of Node {name}, so the adoption "
+            "restarts the pods on this Node with new addresses",
+            f"to move the pods first, run: kubectl drain {name} --ignore-daemonsets",
+            "warning",
         )
 
 

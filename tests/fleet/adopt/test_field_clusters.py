@@ -10,11 +10,12 @@ from kubeboot import errors, render
 from kubeboot.cli.commands import adopt as command
 from kubeboot.components.kubelet import certificate, kubelet_service
 from kubeboot.components.network import packet_rules
+from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.node.node_registration import NO_EXTERNAL_BALANCER
 from kubeboot.fleet.adopt.comparison import requested
 from kubeboot.fleet.adopt.preview import AdoptionPlan
 from kubeboot.fleet.discovery import record
-from kubeboot.host.model import Process
+from kubeboot.host.model import Link, Process
 from tests.every import every
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, KubeadmSite
 from tests.fleet.adopt.edits import get, manifest_path, put, read_kubelet, read_manifest
@@ -155,6 +156,17 @@ def test_a_file_that_differs_only_in_its_permissions_is_an_intended_change(adopt
     plan = site.preview()
     assert plan.findings == ()
     assert {each.field for each in plan.changes} >= {f"{path}.permissions.mode", f"{path}.permissions.owner"}
+
+
+@pytest.mark.parametrize(("bridge", "is_stale"), [("10.244.7.1/24", False), ("10.244.2.1/24", True)])
+def test_a_dry_run_warns_if_a_stale_pod_cidr_will_restart_pods(bridge: str, is_stale: bool) -> None:
+    site = KubeadmSite()
+    site.write("w-1", SUBNET_FILE, "FLANNEL_SUBNET=10.244.7.1/24\n")
+    site.hosts["w-1"].link_table["cni0"] = Link("cni0", addresses=(bridge,))
+    with site.editing("Node", "w-1") as node:
+        node["spec"]["podCIDRs"] = ["10.244.7.0/24"]
+    found = [(each.name, each.host, each.level) for each in site.preview().findings]
+    assert found == ([("StalePodCIDR", "w-1", "warning")] if is_stale else [])
 
 
 @pytest.fixture(scope="module")
