@@ -111,11 +111,10 @@ def _find_on_machine(
     context = PreflightContext(
         up.machine_spec(spec, machine.entry), node_of(task), machine.facts, machine.view(), is_managed=True
     )
-    findings = machine_checks.find_problems(context, found.kubelets[task.name].kept)
+    node = nodes.get(context.node.name, {})
+    findings = machine_checks.find_problems(context, found.kubelets[task.name].kept, node)
     if task.machine.role == "worker" and adopted_machine.has_haproxy_pod(task.api, context.node.name):
         findings = tuple(finding for finding in findings if finding.name != "PortInUse")
-    if node := nodes.get(context.node.name):
-        findings += tuple(machine_checks.stale_pod_cidr(context, node))
     return tuple(dataclasses.replace(finding, host=task.name) for finding in findings)
 
 

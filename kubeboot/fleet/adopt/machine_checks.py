@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -17,7 +18,6 @@ from kubeboot.components.network import pod_network
 from kubeboot.config import command_line, component_schema, containerd, cri, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
-from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import Object
 from kubeboot.preflight import checks, static_pods
 from kubeboot.preflight.model import Check, Finding, PreflightContext
@@ -38,9 +38,10 @@ _NEW_FILES = 1 << 30
 _OTHER_NETWORK = "to keep it, adopt the cluster with `networking: {podNetwork: none}` in --config FILE"
 
 
-def find_problems(context: PreflightContext, kubelet: KeptKubelet) -> tuple[Finding, ...]:
-    """Return the findings for a machine that is still managed by kubeadm."""
-    own = checks.run_checks(context, _CHECKS)
+def find_problems(context: PreflightContext, kubelet: KeptKubelet, node: Object) -> tuple[Finding, ...]:
+    """Return the findings for a machine that is still managed by kubeadm. `node` is empty without a Node."""
+    pod_cidr = functools.update_wrapper(functools.partial(stale_pod_cidr, node=node), stale_pod_cidr)
+    own = checks.run_checks(context, (*_CHECKS, pod_cidr))
     usual = checks.run_checks(context, [each for each in checks.CHECKS if each not in static_pods.CHECKS])
     shown = (
         _as_adopted(each) for each in usual if each.level == "error" or each.name.startswith(_ABOUT_CHANGES)
@@ -188,10 +189,8 @@ def address(context: PreflightContext) -> Iterator[Finding]:
 
 def stale_pod_cidr(context: PreflightContext, node: Object) -> Iterator[Finding]:
     """Warn if the machine's pod network will be reset. `kubeadm reset` leaves the old bridge behind."""
-    if not context.spec.networking.has_flannel:
-        return
-    host, name = context.host, context.node.name
-    if used := batch_reads.fetch_and_read(host, lambda: pod_network.foreign_range(host, node)):
+    name = context.node.name
+    if context.spec.networking.has_flannel and (used := pod_network.foreign_range(context.host, node)):
         yield Finding(
             "StalePodCIDR",
             f"the pod network uses {used}, which is not the pod CIDR of Node {name}, so the adoption "

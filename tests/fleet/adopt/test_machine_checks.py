@@ -43,7 +43,7 @@ def findings(*seeded: Seed, own: Any = None, spec: ClusterSpec | None = None) ->
     spec = spec or ClusterSpec()
     node = node_settings.derive(spec, stage.facts, "control_plane")
     context = PreflightContext(spec, node, stage.facts, stage.host, is_managed=True)
-    return machine_checks.find_problems(context, KeptKubelet(own or {}))
+    return machine_checks.find_problems(context, KeptKubelet(own or {}), {})
 
 
 def test_customizations_that_are_kept_cause_no_finding() -> None:
