@@ -11,7 +11,8 @@ from kubeboot.host.api import HostView, NotFetchedYet
 
 T = TypeVar("T")
 
-_IS_COLLECTING = contextvars.ContextVar("is_collecting", default=False)
+_COLLECTING = contextvars.ContextVar[tuple[HostView, ...] | None]("collecting", default=None)
+"""The views that were passed to the innermost `collecting` block, or None outside of such a block."""
 
 
 @runtime_checkable
@@ -24,25 +25,30 @@ class BatchedView(Protocol):
 
 
 @contextlib.contextmanager
-def collecting() -> Iterator[None]:
-    """Let this thread's reads raise NotFetchedYet. The caller must catch it, fetch, and repeat the block."""
-    token = _IS_COLLECTING.set(True)
+def collecting(*views: HostView) -> Iterator[None]:
+    """Let this thread's reads raise NotFetchedYet. The caller must catch it, fetch, and repeat the block.
+
+    Only the caller fetches for `views`. A fetch inside the block would send an incomplete batch.
+    """
+    token = _COLLECTING.set(views)
     try:
         yield
     finally:
-        _IS_COLLECTING.reset(token)
+        _COLLECTING.reset(token)
 
 
 def is_collecting() -> bool:
     """Return whether a view may defer a read. Otherwise nobody would repeat it, so it must run at once."""
-    return _IS_COLLECTING.get()
+    return _COLLECTING.get() is not None
 
 
 def fetch_and_read(view: HostView, read: Callable[[], T]) -> T:
     """Return the result of `read`, which is repeated until the view has fetched all that it needs."""
+    if any(view is each for each in _COLLECTING.get() or ()):
+        return read()
     while True:
         try:
-            with collecting():
+            with collecting(view):
                 return read()
         except NotFetchedYet:
             if not isinstance(view, BatchedView):

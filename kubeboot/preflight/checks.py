@@ -109,7 +109,7 @@ def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...] | None:
     Return None if data must be fetched first, in which case the check is repeated.
     """
     try:
-        with batch_reads.collecting():
+        with batch_reads.collecting(context.host):
             return tuple(check(context))
     except NotFetchedYet:
         return None

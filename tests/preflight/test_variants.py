@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.model import Chain, Link, Listener, Mount, Nic
 from tests.every import every
@@ -278,6 +279,7 @@ class Batched:
         self._near, self._known, self._wanted, self.trips = near, {}, [], 0
 
     def fetch(self) -> None:
+        assert not batch_reads.is_collecting(), "a check fetches while other checks still add their reads"
         self.trips += 1
         for name, subject in self._wanted:
             self._known[name, subject] = getattr(self._near, name)(*subject)
