@@ -24,6 +24,8 @@ def before(lab: Lab) -> dict[str, dict[str, str]]:
 
 
 ADMIN = "/etc/kubernetes/admin.conf"
+GARBAGE_COLLECTED = "- files: /var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/"
+"""containerd deletes the snapshot of a removed container asynchronously, in its next garbage collection."""
 WEB = """
 apiVersion: apps/v1
 kind: Deployment
@@ -260,7 +262,8 @@ def test_a_second_run_changes_nothing(cp: Machine, workers: tuple[Machine, ...])
         seconds = min(timed(machine, argv) for _ in range(3))
         assert "nothing" in (done.out + done.err).lower(), done.err
         assert machine.run("pgrep", "-x", "kubelet|containerd|haproxy").out == pids
-        assert difference(state, snapshot(machine)) == []
+        changes = difference(state, snapshot(machine))
+        assert [line for line in changes if not line.startswith(GARBAGE_COLLECTED)] == []
         assert seconds <= 10, f"{argv[:2]} took {seconds:.1f} s"
 
 
