@@ -24,7 +24,7 @@ from kubeboot.actions.setup.preflight import run_preflight
 from kubeboot.actions.support import archive
 from kubeboot.engine.values import Secret
 from kubeboot.fleet.access import exec as fleet_exec
-from kubeboot.fleet.up import apply, plan, remove
+from kubeboot.fleet.up import apply, down, plan
 from kubeboot.kube.bootstrap import bootstrap_tokens
 
 TOKEN = "abcdef.0123456789abcdef"
@@ -48,7 +48,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     "token delete": bootstrap_tokens.delete,
     "up": apply.up,
     "plan": plan.plan,
-    "down": remove.down,
+    "down": down.down,
     "exec": fleet_exec.execute,
     "etcd status": etcd_status.status,
     "etcd member": member.set_up_member,

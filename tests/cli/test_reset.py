@@ -11,7 +11,7 @@ import pytest
 from kubeboot.actions.options import ResetResult
 from kubeboot.components.other_software import scope
 from kubeboot.fleet.options import FleetResult
-from kubeboot.fleet.up import remove
+from kubeboot.fleet.up import down
 from tests.cli.actions import Actions, replaced
 from tests.cli.support import run
 
@@ -77,7 +77,7 @@ def test_down_lists_what_is_kept_before_the_prompt_and_in_its_result(tmp_path: P
     inventory = tmp_path / "hosts.ini"
     inventory.write_text("[kube_control_plane]\ncp-1\n")
     with (
-        mock.patch.object(remove, "Connector") as connector,
+        mock.patch.object(down, "Connector") as connector,
         mock.patch.object(scope, "read", return_value=scope.ResetScope(kept=(KEPT,))),
         replaced("down", return_value=FleetResult((), 1.0, {"cp-1": (KEPT,)})),
     ):

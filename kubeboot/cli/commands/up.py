@@ -100,13 +100,13 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     consequence = f"`down` removes the cluster from {names}"
     question = f"permanently delete the cluster and its data on {names}?"
     from kubeboot.cli.output import reporters
-    from kubeboot.fleet.up import remove
+    from kubeboot.fleet.up import down as fleet_down
 
     if not params["yes"] and prompt.is_interactive(runtime):
         with reporters.open_preview(runtime) as emit:
-            remove.preview_down(run_options, emit, prompter)
+            fleet_down.preview_down(run_options, emit, prompter)
     if not params["yes"] and not prompt.confirm_data_loss(runtime, consequence, question):
         return 0
     with command_output.open_output(ctx) as emit:
-        result = remove.down(run_options, emit, prompter)
+        result = fleet_down.down(run_options, emit, prompter)
     return fleet_options.print_result(runtime, "DownResult", result)

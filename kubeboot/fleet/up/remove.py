@@ -1,48 +1,24 @@
-"""Removes the machines that left the inventory, or all machines with `kubeboot down`."""
+"""Finds the machines that left the inventory or the control plane, and their Nodes."""
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
 import datetime
 import ipaddress
-import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 
 from kubeboot import errors
 from kubeboot.actions.machine import membership
-from kubeboot.actions.machine.run_plan import interruptible
-from kubeboot.components.etcd import local_member, snapshots
-from kubeboot.components.other_software import scope as reset_scope
-from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.config import syntax
-from kubeboot.engine.events import Emit, HostFinished, Notice
-from kubeboot.fleet.access import connect, locks, login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
-from kubeboot.fleet.discovery import discover, machine_state, record
+from kubeboot.fleet.discovery import record
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs.execute import TaskRunner
-from kubeboot.fleet.runs.results import GOOD, MachineResults, run_finished, run_started
-from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import hooks
-from kubeboot.fleet.up.etcd import EtcdMachines
-from kubeboot.fleet.up.hooks import Hooks
 from kubeboot.host import model
 from kubeboot.inventory.ansible import NODE_NAME_VARIABLE
 from kubeboot.inventory.model import Inventory, Machine, inventory_error
-from kubeboot.kube.clients.api import NoApi
-from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.objects import cluster as kube_cluster
-from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.plans import etcd_plans, leave
 from kubeboot.steps import waits
 
-HOOK = "before_reset"
-"""The only hook of a machine that is reset."""
-DRAIN_TIMEOUT = 300.0
-"""Seconds for a machine's pods to move, as their disruption budgets allow."""
 _NODE_LEASES = "kube-node-lease"
 _LEASE_SECONDS = 40.0
 """How long a Node's Lease is valid. Kubelets renew it every ten seconds."""
@@ -117,195 +93,6 @@ def is_still_there(cluster: Cluster, reached: ConnectedMachine, inventory: Inven
     return member is None or membership.is_of_cluster(member, cluster.shared_files["ca.crt"])
 
 
-def remove_machines(
-    cluster: Cluster,
-    etcd: EtcdMachines | None,
-    machines: Sequence[Machine],
-    connected: Mapping[str, ConnectedMachine],
-    runner: TaskRunner,
-    hooks: Hooks,
-    results: MachineResults | None = None,
-) -> tuple[HostFinished, ...]:
-    """Remove machines from the cluster and reset them, one at a time so that etcd keeps its quorum.
-
-    `connected` are the reachable ones. Pass the run's `results` if the machines have more to do afterwards.
-    """
-    results = results or MachineResults(runner.emit)
-    for machine in machines:
-        reached = connected.get(machine.name)
-        try:
-            with locks.locked(reached, "up") if reached else contextlib.nullcontext():
-                reset = [reset_task(reached, hooks, _read_scope(reached, runner.emit))] if reached else []
-                tasks = _leave_tasks(cluster, etcd, machine, reached)
-                for task in (*tasks, *reset):
-                    if results.is_good(machine.name):
-                        result = runner.run(task, task.plan.title)
-                        results.add(dataclasses.replace(result, host=machine.name), last=False)
-        except errors.KubebootError as error:
-            results.fail({machine.name: error})
-        if reached is None and results.is_good(machine.name):
-            message = (
-                "the machine was not found at its address; it was removed from the cluster, but not reset"
-            )
-            runner.emit(Notice("warning", message, machine.name))
-    return results.in_order(machine.name for machine in machines)
-
-
-def names_of_removed(results: tuple[HostFinished, ...]) -> frozenset[str]:
-    """Return the names of the machines whose removal succeeded."""
-    return frozenset(result.host for result in results if result.state in GOOD)
-
-
-def _leave_tasks(
-    cluster: Cluster, etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None
-) -> tuple[Task, ...]:
-    """Return the tasks to run on other machines. A load balancer is in neither the cluster nor etcd."""
-    if machine.role == "load_balancer":
-        return ()
-    if machine.role == "etcd":
-        return (_leave_etcd(etcd, machine, reached),)
-    return (_leave_cluster(cluster, machine, reached),)
-
-
-def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None) -> Task:
-    """Return the task that removes a member. Another member must respond, or quorum would still count it."""
-    if etcd is None or etcd.invitation is None:
-        raise errors.KubebootError(
-            f"{machine.name} cannot leave etcd, because no other etcd machine responds; it was not changed",
-            hint="make sure that the other etcd machines are reachable (`kubeboot doctor` on one of them),"
-            " then run the same command again",
-            reason="KB_ETCD_SILENT",
-        )
-    access = etcd.access
-    plan = etcd_plans.plan_removal(
-        etcd.first.name, machine.name, _identify_member(access.etcd, machine, reached)
-    )
-    plan = dataclasses.replace(plan, title="leaving etcd")
-    return Task(etcd.first, etcd.first.name, plan, NoApi(), access)
-
-
-def _identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine | None) -> MachineIdentity:
-    """Identify the member: for an unreachable machine by name, or else the unhealthy one at its address."""
-    addresses = known_addresses(machine, reached)
-    if reached is not None and (own := local_member.find_member(reached.host)) is not None:
-        return local_member.identify(reached.host, own.name, addresses)
-    identity = MachineIdentity(machine.name, addresses=addresses)
-    members = etcd.members()
-    if identity.find_member(members) is None:
-        silent = (member for member in members if identity.is_at(member) and etcd.health_problem(member))
-        identity = dataclasses.replace(identity, member_id=next((member.id for member in silent), ""))
-    return identity
-
-
-def _leave_cluster(cluster: Cluster, machine: Machine, reached: ConnectedMachine | None) -> Task:
-    node, lead = find_node(cluster, machine, reached), cluster.lead
-    staying = next(address for address, _ in cluster.facts.control_planes if address not in node.addresses)
-    authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
-    identity = MachineIdentity(node.name, addresses=node.addresses)
-    going = leave.LeavingMachine(node.name, identity, staying, authority, has_stacked_etcd)
-    plan = leave.plan_removal(lead.name, going, DRAIN_TIMEOUT)
-    plan = dataclasses.replace(plan, title="leaving the cluster")
-    return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
-
-
-def reset_task(machine: ConnectedMachine, hooks: Hooks, scope: ResetScope) -> Task:
-    """Undo all changes on a machine. The cluster must not need it any more."""
-    host = machine.host
-    plan = leave.plan_reset(host.name, scope, leave.has_kubeboot_files(host))
-    return Task(machine, host.name, hooks.add_to(plan, machine, host.name, before=(HOOK,)), NoApi())
-
-
-def _read_scope(machine: ConnectedMachine, emit: Emit) -> ResetScope:
-    """Read what a reset may undo on the machine, and report what stays."""
-    scope = reset_scope.read(machine.host)
-    remaining = snapshots.describe_remaining(machine.host, scope.undo_list)
-    for message in filter(None, (remaining, *scope.kept)):
-        emit(Notice("info", message, machine.host.name))
-    return scope
-
-
-# `kubeboot down`
-
-
-def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> None:
-    """Report what `down` would leave on each machine. Unreadable machines are reported by `down` itself."""
-    machines = {machine.name: machine for machine in options.inventory.machines}
-    with Connector(emit, opener) as connector:
-        connect.map_parallel(machines, lambda machine: _read_scope(connector.connect(machine), emit))
-
-
-def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
-    """Reset all machines in parallel. None leaves the cluster first, because the whole cluster is removed."""
-    start = time.monotonic()
-    machines = options.inventory.machines
-    if options.limit:
-        raise errors.UsageProblem(
-            "`down` removes the whole cluster",
-            hint="to remove some machines, take them out of the inventory",
-        )
-    playbooks = hooks.load(options.spec, options.inventory, emit, options.timeout_scale, (HOOK,))
-    emit(run_started("down", options, machines))
-    results = MachineResults(emit)
-    kept: dict[str, tuple[str, ...]] = {}
-    with Connector(emit, opener) as connector, interruptible(emit) as stop:
-        _require_all_nodes(options.inventory, connector)
-        runner = TaskRunner(emit, stop, options.timeout_scale)
-
-        def reset(machine: Machine) -> HostFinished:
-            reached = connector.connect(machine)
-            with locks.locked(reached, "down"):
-                scope = _read_scope(reached, emit)
-                if scope.kept:
-                    kept[machine.name] = scope.kept
-                return runner.run(reset_task(reached, playbooks, scope), "resetting")
-
-        finished, failed = connect.map_parallel({machine.name: machine for machine in machines}, reset)
-        results.fail(failed)
-        for result in finished.values():
-            results.add(result)
-    total = FleetResult(
-        results.in_order(machine.name for machine in machines), time.monotonic() - start, kept
-    )
-    emit(run_finished(total, interrupted=stop.is_set()))
-    return total
-
-
-def _require_all_nodes(inventory: Inventory, connector: Connector) -> None:
-    """Raise ConfigInvalid if the inventory lacks Ready Nodes, which would be left without a cluster.
-
-    A cluster that does not respond cannot be checked.
-    """
-    connected = connector.connect_all(inventory.with_role("control_plane"))
-    machines = {machine.name: machine for machine in connected.machines}
-    states, _ = connect.map_parallel(machines, machine_state.read_control_plane)
-    try:
-        discover.require_own(states.values())
-        cluster = discover.first_ready_api(list(states.values()))
-        missing = _missing_nodes(cluster, inventory, connector) if cluster else ()
-    except errors.Unreachable:
-        return
-    if missing:
-        raise errors.ConfigInvalid(
-            f"the inventory lacks machines of this cluster: {', '.join(missing)}; nothing was changed",
-            hint="add them to the inventory; to remove only some machines, take those out of the inventory "
-            "and run `kubeboot up`",
-            reason="KB_FLEET_PART",
-        )
-
-
-def _missing_nodes(cluster: Cluster, inventory: Inventory, connector: Connector) -> tuple[str, ...]:
-    """Return the Ready Nodes that belong to none of the inventory's machines."""
-    peers = {peer.name: peer for peer in cluster.surroundings.peers}
-    nodes = (Machine(p.name, frozenset(), address=next(iter(p.addresses), None)) for p in peers.values())
-    unknown = [peers[node.name] for node in not_in_inventory(cluster, nodes, inventory)]
-    if not unknown:
-        return ()
-    present = [
-        cluster.node_of(machine.facts) for machine in connector.connect_all(inventory.machines).machines
-    ]
-    return tuple(peer.name for peer in unknown if peer not in present and _is_ready(cluster, peer))
-
-
 # Matching Nodes to machines. After a manual `init` or `join`, a Node's name may differ from the inventory's.
 
 
@@ -321,7 +108,7 @@ def find_node(
         return own
     addresses, same_name = known_addresses(machine, connected), _node_by_name(cluster, machine)
     at_address = [peer for peer in cluster.surroundings.peers if _share_address(addresses, peer.addresses)]
-    silent = [peer for peer in at_address if not _is_ready(cluster, peer)]
+    silent = [peer for peer in at_address if not is_ready(cluster, peer)]
     if same_name in silent:
         return same_name
     if same_name is None and len(silent) == 1:
@@ -333,7 +120,7 @@ def find_node(
             return kube_cluster.NodeInfo(
                 node_name(machine), addresses=tuple(text for text in addresses if text not in taken)
             )
-        if same_name and (not same_name.addresses or not (has_address or _is_ready(cluster, same_name))):
+        if same_name and (not same_name.addresses or not (has_address or is_ready(cluster, same_name))):
             return same_name
     raise _unknown_node(machine, addresses)
 
@@ -424,7 +211,7 @@ def _normalized(text: str) -> str:
         return ""
 
 
-def _is_ready(cluster: Cluster, node: kube_cluster.NodeInfo) -> bool:
+def is_ready(cluster: Cluster, node: kube_cluster.NodeInfo) -> bool:
     """Return whether the Node is Ready, in which case it is unlikely to be an unreachable machine."""
     current = cluster.api.get("v1", "Node", node.name)
     return current is not None and waits.is_ready(current) and _reports(cluster, node.name)

@@ -20,7 +20,7 @@ from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.results import MachineResults
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import remove
+from kubeboot.fleet.up import leaving, remove
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.plans import up as plans
@@ -45,8 +45,8 @@ class ClusterUpdate:
         run = self._run
         self._removed = _confirm_removal(run, removed_machines(run, self._cluster))
         self._demoted = _confirm_demotion(run, self._cluster)
-        leaving = (*self._removed, *self._demoted)
-        with connect.connect_all(leaving, run.runner.emit, run.connector.opener) as reached:
+        machines = (*self._removed, *self._demoted)
+        with connect.connect_all(machines, run.runner.emit, run.connector.opener) as reached:
             self._leaving = {
                 machine.name: machine
                 for machine in reached.machines
@@ -183,7 +183,7 @@ class ClusterUpdate:
         if not self._has_changes and not self._removed and run.preview_inventory(self._cluster).clean:
             return
         self._locks.lock_fleet()
-        done = remove.names_of_removed(run.removal_results)
+        done = leaving.names_of_removed(run.removal_results)
         run.save_inventory(
             self._cluster, tuple(machine for machine in self._removed if machine.name not in done)
         )
@@ -193,7 +193,7 @@ class ClusterUpdate:
     ) -> tuple[HostFinished, ...]:
         run = self._run
         self._locks.lock_fleet()
-        return remove.remove_machines(
+        return leaving.remove_machines(
             self._cluster, run.etcd, machines, self._leaving, run.runner, run.factory.hooks, results
         )
 

@@ -25,7 +25,7 @@ from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDi
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import etcd as fleet_etcd
-from kubeboot.fleet.up import hooks, remove
+from kubeboot.fleet.up import hooks, leaving
 from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
@@ -147,7 +147,7 @@ def test_control_planes_get_the_new_url_of_a_member_that_has_moved(
 
 
 def test_a_member_is_removed_from_etcd_by_name_before_it_is_reset(etcd: FakeEtcd) -> None:
-    (task,) = remove._leave_tasks(None, machines(), Machine("cp-2", ETCD), machine("cp-2"))  # type: ignore[arg-type]
+    (task,) = leaving._leave_tasks(None, machines(), Machine("cp-2", ETCD), machine("cp-2"))  # type: ignore[arg-type]
     (step,) = task.plan.steps
     see = View(task.machine.host, NoApi(), task.access.etcd)
     assert step.check(see, Values()) == Drift("remove the etcd member cp-2", "remove")
@@ -156,8 +156,8 @@ def test_a_member_is_removed_from_etcd_by_name_before_it_is_reset(etcd: FakeEtcd
 
 def test_a_removed_load_balancer_only_needs_a_reset() -> None:
     gone = Machine("lb-1", frozenset({"load_balancer"}))
-    assert remove._leave_tasks(None, None, gone, None) == ()  # type: ignore[arg-type]
-    plan = remove.reset_task(
+    assert leaving._leave_tasks(None, None, gone, None) == ()  # type: ignore[arg-type]
+    plan = leaving.reset_task(
         machine("lb-1"), hooks.Hooks(INVENTORY, lambda event: None), reset_scope.ResetScope()
     ).plan
     assert plan.command == "reset"
@@ -190,7 +190,7 @@ def departs(
     )
     leaver = Machine("cp-2", ETCD)
     who = ConnectedMachine(leaver, host, host.facts())
-    (end,) = remove.remove_machines(None, etcd, (leaver,), {"cp-2": who}, shift, books)  # type: ignore[arg-type]
+    (end,) = leaving.remove_machines(None, etcd, (leaver,), {"cp-2": who}, shift, books)  # type: ignore[arg-type]
     return worked, end, held
 
 
@@ -200,7 +200,7 @@ def test_a_machine_that_cannot_leave_etcd_is_not_reset_and_stays_in_the_record(
 ) -> None:
     worked, end, _ = departs(monkeypatch, etcd)
     assert worked == [] and (end.state, end.reason) == ("failed", "KB_ETCD_SILENT")
-    assert remove.names_of_removed((end,)) == frozenset()
+    assert leaving.names_of_removed((end,)) == frozenset()
 
 
 def test_a_machine_is_locked_from_before_it_leaves_etcd_until_it_is_reset(
@@ -215,14 +215,14 @@ def test_a_machine_locked_by_another_run_is_not_removed(
     monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
 ) -> None:
     worked, end, _ = departs(monkeypatch, machines(), locked=True)
-    assert worked == [] and end.reason == errors.Occupied.reason and not remove.names_of_removed((end,))
+    assert worked == [] and end.reason == errors.Occupied.reason and not leaving.names_of_removed((end,))
 
 
 def test_a_member_with_another_name_is_removed_by_address_only_if_it_is_down(etcd: FakeEtcd) -> None:
     gone = Machine("old", ETCD, address="192.0.2.12")
-    (task,) = remove._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
+    (task,) = leaving._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
     assert task.plan.steps[0].check(View(task.machine.host, NoApi(), etcd), Values()) == Ok()
     etcd.down = {"cp-2"}
-    (task,) = remove._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
+    (task,) = leaving._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
     see = View(task.machine.host, NoApi(), task.access.etcd)
     assert task.plan.steps[0].check(see, Values()) == Drift("remove the etcd member cp-2", "remove")

@@ -18,7 +18,7 @@ from kubeboot.engine.step import CLUSTER, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.up import hooks, remove
+from kubeboot.fleet.up import hooks
 from kubeboot.fleet.up.hooks import AnsibleEvents, AnsibleLogin, PlaybookRun
 from kubeboot.host.model import Facts
 from kubeboot.inventory import ansible, ansible_programs
@@ -138,7 +138,7 @@ def test_down_requires_only_the_playbook_that_it_runs(monkeypatch: pytest.Monkey
 
     def down(place: str) -> FleetResult:
         spec = ClusterSpec.model_validate({"hooks": {place: "nowhere.yml"}}, by_alias=True)
-        return remove.down(FleetOptions(spec, ALL), lambda event: None, nobody)
+        return down.down(FleetOptions(spec, ALL), lambda event: None, nobody)
 
     with pytest.raises(errors.ConfigInvalid, match="before_reset"):
         down("before_reset")

@@ -12,7 +12,7 @@ from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.options import ExecOptions
 from kubeboot.fleet.runs import workers
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import apply, remove
+from kubeboot.fleet.up import apply, down, leaving, remove
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
 from tests.fakes.fleet import PLANES, WORKERS, Silent, World, done
@@ -91,10 +91,10 @@ def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_
 ) -> None:
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
     monkeypatch.setattr(remove, "find_removed", lambda *_: (living, dead))
-    monkeypatch.setattr(remove, "_leave_tasks", lambda cluster, etcd, machine, there: (leaving(machine),))
-    monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
+    monkeypatch.setattr(leaving, "_leave_tasks", lambda cluster, etcd, machine, there: (leave_task(machine),))
+    monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
 
-    def leaving(machine: Machine) -> Task:
+    def leave_task(machine: Machine) -> Task:
         return world.task(ConnectedMachine(machine, Silent(machine.name, world), Facts(machine.name)))  # type: ignore[arg-type]
 
     world.members |= {*PLANES}
@@ -130,9 +130,9 @@ def test_down_and_exec_are_not_delayed_by_a_dead_machine(
 ) -> None:
     world.dead.add("w-1")
     world.slow["w-1"] = ("w-2", "resetting")
-    monkeypatch.setattr(remove, "reset_task", lambda who, *_: world.task(who, command="reset"))
+    monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
     options = world.options(("cp-1", "w-1", "w-2"), ())
-    assert world.states(remove.down(options, world.told.append, world._open))["w-2"] == "changed"
+    assert world.states(down.down(options, world.told.append, world._open))["w-2"] == "changed"
     world.slow["w-1"] = ("w-2", "command")
     monkeypatch.setattr(exec, "_run", lambda who, *_: world.worked.append((who.name, "command")) or 0)
     wanted = ExecOptions(options.inventory, ("true",))
