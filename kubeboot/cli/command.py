@@ -10,6 +10,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from kubeboot import errors
+from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.runtime import current_runtime
 
 ENVIRONMENT_PREFIX = "KUBEBOOT"
@@ -76,6 +78,30 @@ def _yes_option(params: Sequence[click.Parameter]) -> list[click.Parameter]:
         help="accepted for scripts; this command needs no confirmation",
     )
     return [option]
+
+
+def _dry_run_option(params: Sequence[click.Parameter]) -> list[click.Parameter]:
+    """Return --dry-run for a command that does not define it, so that no command can overlook a dry run."""
+    if any("--dry-run" in param.opts for param in params):
+        return []
+    option = click.Option(
+        ["--dry-run"],
+        is_flag=True,
+        expose_value=False,
+        callback=_require_no_effect,
+        help="accepted for scripts; this command changes nothing",
+    )
+    return [option]
+
+
+def _require_no_effect(ctx: click.Context, _param: click.Parameter, dry_run: bool) -> None:
+    """Refuse the dry run of a command without a preview, unless it is declared to change nothing."""
+    name = ctx.command_path.partition(" ")[2]
+    if dry_run and not ctx.resilient_parsing and EFFECTS.get(name) is not Effect.NOTHING:
+        raise errors.UsageProblem(
+            f"`{ctx.command_path}` cannot preview its changes, so it was not run",
+            hint=f"to run it, omit --dry-run and unset {ENVIRONMENT_PREFIX}_DRY_RUN",
+        )
 
 
 def _output_option(choices: Sequence[str]) -> click.Option:
@@ -151,7 +177,7 @@ class Command(_WithHelp):
         super().__init__(*args, **kwargs)
         self.examples = tuple(examples)
         self.params += ([_output_option(outputs)] if outputs else []) + _yes_option(self.params)
-        self.params += _shared_options()
+        self.params += _dry_run_option(self.params) + _shared_options()
         for param in self.params:
             if param.metavar in ("FILE", "FILE..."):
                 param.type = FileName()

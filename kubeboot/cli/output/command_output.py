@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -43,6 +43,19 @@ def print_output(runtime: Runtime, kind: str, data: Mapping[str, Any], text: Cal
         runtime.console.print_data(json_lines.to_json_line(kind, data))
     elif printed := text():
         runtime.console.print_data(printed)
+
+
+def print_preview(runtime: Runtime, changes: Iterable[str]) -> int:
+    """Print the dry run of a command without steps, and return its exit code.
+
+    Each change completes the word "would", such as `write etcd.db`.
+    """
+    from kubeboot.log import escape_control_characters
+
+    listed = [runtime.redactor.redact(change) for change in changes]
+    lines = [f"dry run: would {escape_control_characters(change)}" for change in listed]
+    print_output(runtime, "DryRun", {"changes": listed}, lambda: "\n".join(lines) or "nothing would change")
+    return 0
 
 
 def print_result(runtime: Runtime, kind: str, data: Mapping[str, Any], text: str) -> None:
