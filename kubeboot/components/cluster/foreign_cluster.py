@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
+from kubeboot.components.cluster import drill_machine
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service
 from kubeboot.engine import journal
@@ -95,6 +96,7 @@ def was_set_up(view: HostView) -> bool:
 
 
 def require_none(view: HostView, machine: str = "this machine", hint: str = "") -> None:
-    """Raise Occupied (KB_NOT_KUBEBOOT) if the machine is in a cluster that kubeboot did not set up."""
+    """Raise Occupied if the machine is in a cluster that kubeboot did not set up, or runs a drill."""
     if (found := find(view)) is not None:
         raise found.refusal(machine, hint)
+    drill_machine.require_none(view, machine)

@@ -1,0 +1,39 @@
+"""Detection of a machine that runs a restore drill.
+
+Its API server describes the machines of the original cluster, so no command may treat it as a cluster.
+"""
+
+from __future__ import annotations
+
+from kubeboot import errors
+from kubeboot.engine import journal
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.pki import profiles
+
+RUN = "drill"
+"""The run in the journal, which is written before the first change, and which a reset removes last."""
+ADMINISTRATOR = profiles.Identity("drill", "drill-admin", ("system:masters",))
+KUBECONFIG = ADMINISTRATOR.path
+"""A drill has no admin.conf, so that commands and scripts which use that file find no cluster."""
+
+
+def is_drill(view: HostView) -> bool:
+    """Return whether a drill was started on the machine, and has not been removed completely."""
+    entries = batch_reads.fetch_and_read(view, lambda: journal.read_entries(view))
+    return any(entry.get("run") == RUN for entry in entries)
+
+
+def require_none(view: HostView, machine: str = "this machine") -> None:
+    """Raise Occupied (KB_DRILL) if the machine runs a drill."""
+    if is_drill(view):
+        raise refusal(machine)
+
+
+def refusal(machine: str = "this machine") -> errors.Occupied:
+    """Return the error for a command that needs a cluster or an empty machine."""
+    return errors.Occupied(
+        f"{machine} runs a restore drill, which cannot be used as a cluster; nothing was changed",
+        hint=f"to remove the drill, run `sudo kubeboot reset` on {machine}",
+        reason="KB_DRILL",
+    )
