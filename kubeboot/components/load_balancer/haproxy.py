@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Sequence
+import signal
+from collections.abc import Container, Iterable, Sequence
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
@@ -13,12 +14,14 @@ from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME
@@ -97,8 +100,11 @@ def render_servers(node: NodeSettings, backends: Sequence[Backend], existing: Se
     needed = own if known & {*existing} else known
     new = sorted(needed - {*existing}, key=lambda server: (server not in own, server))
     servers = (*existing, *new)
-    backup = " backup" if node.role == "control_plane" else ""
-    lines = (server_line(server, "" if server in own else backup) for server in servers)
+    return _render_lines(servers, own if node.role == "control_plane" else servers)
+
+
+def _render_lines(servers: Sequence[str], preferred: Container[str]) -> str:
+    lines = (server_line(server, "" if server in preferred else " backup") for server in servers)
     return (_ONLY_SERVER if len(servers) == 1 else "") + "".join(lines)
 
 
@@ -184,6 +190,7 @@ def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     return (*written, state, timer)
 
 
+SERVERS = "load-balancer/servers"
 MANIFEST = "load-balancer/manifest"
 READY = "load-balancer/ready"
 LOADED = f"{STATE}/loaded"
@@ -207,7 +214,7 @@ def steps(
             node=node,
         ),
         EnsureServers(
-            id="load-balancer/servers",
+            id=SERVERS,
             title="Write haproxy's list of API servers",
             on=node.name,
             requires=frozenset({"load-balancer/config"}),
@@ -221,7 +228,7 @@ def steps(
             id=MANIFEST,
             title="Write the haproxy static pod manifest",
             on=node.name,
-            requires=frozenset({"load-balancer/servers", "pki/"}),
+            requires=frozenset({SERVERS, "pki/"}),
             pod=pod(spec, node, catalog.image("haproxy").name),
             spec=spec,
             node=node,
@@ -292,6 +299,8 @@ class EnsureServers(Step):
     spec: ClusterSpec = dataclasses.field(repr=False)
     node: NodeSettings
     backends: tuple[Backend, ...]
+    required: tuple[str, ...] = ()
+    """Servers that an existing list gets at once, instead of from the updater."""
 
     def check(self, view: View, values: Values) -> Check:
         current = view.host.read(self.path)
@@ -319,8 +328,67 @@ class EnsureServers(Step):
             target.host.start(SERVICE)
 
     def _wanted(self, host: HostView, current: bytes | None) -> bytes:
-        servers = render_servers(self.node, self.backends, parse_servers(current or b""))
+        listed = dict.fromkeys((*parse_servers(current), *self.required) if current else ())
+        servers = render_servers(self.node, self.backends, tuple(listed))
         return (config(self.spec, self.node, _read_base(host)) + servers).encode()
+
+
+def with_all_servers(plan: Plan, nodes: Iterable[NodeInfo]) -> Plan:
+    """Return the plan such that it leaves no control plane to the updater.
+
+    A server without a Node is not required, because the cluster still lists a removed one for some seconds.
+    """
+    planes = {address for node in nodes if node.control_plane for address in node.addresses}
+
+    def complete(step: EnsureServers) -> Step:
+        servers = (addresses.join(address, port) for _, address, port in step.backends if address in planes)
+        return dataclasses.replace(step, required=tuple(servers))
+
+    steps = (complete(step) if isinstance(step, EnsureServers) else step for step in plan.steps)
+    return dataclasses.replace(plan, steps=tuple(steps))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class UpdateServers(Step):
+    """Changes only the servers of an existing haproxy.cfg, when control planes have joined or left."""
+
+    servers: tuple[str, ...]
+    removed: frozenset[str] = frozenset()
+    """The addresses of the machines that have left."""
+    own: str | None = None
+    """The server that a control plane prefers."""
+    converges = False  # the updater adds a removed server again while the cluster still lists it
+
+    def check(self, view: View, values: Values) -> Check:
+        listed = parse_servers(view.host.read(CONFIG) or b"")
+        wanted = self._wanted(listed)
+        if not listed or not wanted or wanted == listed:
+            return Ok()
+        return Drift(f"list {', '.join(wanted)} in {CONFIG}", "change")
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return files.undo_path(view, CONFIG)
+
+    def apply(self, target: Target, values: Values) -> None:
+        current = target.host.read(CONFIG) or b""
+        base = current.partition(_SERVER_LINE)[0].removesuffix(_ONLY_SERVER.encode())
+        servers = self._wanted(parse_servers(current))
+        target.host.write(CONFIG, base + _render_lines(servers, {self.own} if self.own else servers).encode())
+        reload(target.host)
+
+    def _wanted(self, listed: Sequence[str]) -> tuple[str, ...]:
+        known = dict.fromkeys((*listed, *self.servers))
+        return tuple(s for s in known if s in self.servers or addresses.host_of(s) not in self.removed)
+
+
+def reload(host: HostTarget) -> None:
+    """Make haproxy read its configuration. Unlike the updater, this does not ask the API for servers."""
+    pids = {each.pid for each in host.processes() if each.name == "haproxy" and CONFIG in each.cmdline}
+    for pid in pids:
+        parent = re.search(rb"^PPid:\s*(\d+)", host.read(f"/proc/{pid}/status") or b"", re.MULTILINE)
+        is_master = parent is not None and int(parent[1]) not in pids
+        if is_master:
+            host.kill(pid, signal.SIGUSR2)
 
 
 @dataclasses.dataclass(frozen=True)
