@@ -90,6 +90,27 @@ def replacing(path: str | os.PathLike[str], mode: int = 0o644) -> Iterator[IO[by
             raise
 
 
+def check_writable(path: str | os.PathLike[str], *, parents: bool = False) -> None:
+    """Raise the OSError that `replacing` would, without writing. `parents`: directories get created first."""
+    existing, directory = _stat(path), os.path.dirname(os.path.realpath(path))
+    if existing is not None and stat.S_ISDIR(existing.st_mode):
+        raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), os.fspath(path))
+    while parents and _stat(directory) is None:
+        directory = os.path.dirname(directory)
+    changed = [] if existing is None else [os.fspath(path)]
+    if existing is None or stat.S_ISREG(existing.st_mode):
+        changed.append(directory)
+    for each in changed:
+        if not os.access(each, os.W_OK):
+            code = errno.EROFS if os.statvfs(each).f_flag & os.ST_RDONLY else errno.EACCES
+            raise OSError(code, os.strerror(code), os.fspath(path))
+
+
+def describe_write(path: str | os.PathLike[str]) -> str:
+    """Return `create PATH` or `replace PATH`, for a dry run."""
+    return f"{'replace' if os.path.lexists(path) else 'create'} {os.fspath(path)}"
+
+
 def _stat(path: str | os.PathLike[str]) -> os.stat_result | None:
     try:
         return os.stat(path)

@@ -7,7 +7,7 @@ import functools
 
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
-from kubeboot.actions.machine.run_plan import run_plan
+from kubeboot.actions.machine.run_plan import dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.kubelet.kubeconfig import PATH
@@ -54,27 +54,39 @@ def control_plane_version() -> str | None:
 
 
 def upgrade_worker(
-    spec: ClusterSpec, emit: Emit, *, drain_seconds: float | None, timeout_scale: float = 1.0
+    spec: ClusterSpec,
+    emit: Emit,
+    *,
+    drain_seconds: float | None,
+    timeout_scale: float = 1.0,
+    dry: bool = False,
 ) -> NodeUpgradeResult:
     """Upgrade this worker with the kubelet's credentials. It is not drained if `drain_seconds` is None."""
     host = LocalView(timeout_scale=timeout_scale)
     api, cluster = _read_cluster(host)
     unfinished_changes.require_allowed("upgrade node", cluster.changes)
     version = _require_version(host, cluster)
-    node, plan = _plan(spec, host, cluster, version, emit, timeout_scale)
-    target, drained = LocalHost(node.name, timeout_scale), False
-    run = functools.partial(run_plan, host=target, api=api, emit=emit, timeout_scale=timeout_scale)
+    node, plan = _plan(spec, host, cluster, version, emit, timeout_scale, dry=dry)
+    drain, uncordon = None, plans.plan_uncordon(node.name, node.name, version)
     if drain_seconds is not None and versions.is_other_minor(_running_version(api, node.name), version):
         drain = plans.plan_drain(node.name, node.name, drain_seconds)
+    if dry:
+        steps = (*drain.steps, *plan.steps) if drain else (*plan.steps, *uncordon.steps)
+        dry_run(dataclasses.replace(plan, steps=steps), node.name, host, api, emit)
+        if drain:
+            emit(Notice("info", f"{node.name} is drained first, and uncordoned once it runs {version}"))
+        return NodeUpgradeResult(node.name, version, 0, 0)
+    target = LocalHost(node.name, timeout_scale)
+    run = functools.partial(run_plan, host=target, api=api, emit=emit, timeout_scale=timeout_scale)
+    if drain:
         try:
             run(drain)
         except errors.KubebootError:
-            run(plans.plan_uncordon(node.name, node.name, version))
+            run(uncordon)
             raise
-        drained = True
     outcome = run(plan)
-    if drained or outcome.ok:
-        run(plans.plan_uncordon(node.name, node.name, version))
+    if drain or outcome.ok:
+        run(uncordon)
     if others := upgrade_steps.describe_other_pods(api, node.name):
         emit(Notice("warning", f"kubeboot did not wait for these user-managed pods to be Ready: {others}"))
     return NodeUpgradeResult(node.name, version, outcome.changed, outcome.ok)
@@ -121,6 +133,8 @@ def _plan(
     version: str,
     emit: Emit,
     timeout_scale: float,
+    *,
+    dry: bool,
 ) -> tuple[NodeSettings, Plan]:
     facts, member = host.facts(), membership.find(host)
     spec = join_plan.cluster_spec(local_spec, cluster).model_copy(update={"kubernetes_version": version})
@@ -129,7 +143,7 @@ def _plan(
         facts, "worker", existing_settings.read_node(host, member), address, is_running=True
     )
     spec, node = settings.resolve_machine(spec, machine, timeout_scale=timeout_scale)
-    source = artifact_source.select(spec, facts.arch, emit, role="worker")
+    source = artifact_source.select(spec, facts.arch, emit, role="worker", dry=dry)
     plan = join_plan.plan_worker(spec, node, source, cluster)
     return node, plans.plan_machine(plan, node, version)
 

@@ -44,13 +44,21 @@ def adopt(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     """Adopt the cluster. The exit code is 1 if any machine did not finish."""
     run_options, prompter, _ = fleet_options.build_cluster_options(ctx, params)
     if params["dry_run"]:
-        return _print_plan(ctx, run_options, prompter)
+        return (_print_rollback if params["undo"] else _print_plan)(ctx, run_options, prompter)
     from kubeboot.fleet.adopt import apply, rollback
 
     run = rollback.undo if params["undo"] else apply.adopt
     with command_output.open_output(ctx) as emit:
         result = run(run_options, emit, prompter)
     return fleet_options.print_result(current_runtime(ctx), "AdoptResult", result)
+
+
+def _print_rollback(ctx: click.Context, run_options: FleetOptions, prompter: LoginPrompter) -> int:
+    from kubeboot.fleet.adopt import rollback
+
+    with command_output.open_output(ctx, dry_run=True) as emit:
+        changes = rollback.plan(run_options, emit, prompter)
+    return command_output.print_preview(current_runtime(ctx), changes)
 
 
 def _print_plan(ctx: click.Context, run_options: FleetOptions, prompter: LoginPrompter) -> int:

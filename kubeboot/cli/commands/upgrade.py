@@ -76,6 +76,7 @@ def _run_options(command: F) -> F:
             metavar="NUMBER|PERCENT",
             help="how many workers to upgrade at once, after the first one has succeeded",
         ),
+        options.dry_run_option,
         options.timeout_scale_option,
     )
     for option in reversed(shared):
@@ -115,9 +116,7 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
     with command_output.open_output(ctx, dry_run=True) as emit:
         found = preview.plan(upgrade_options, params["version"], emit, prompter)
-    command_output.print_output(
-        current_runtime(ctx), "UpgradePlan", _plan_data(found), lambda: _plan_text(found)
-    )
+    _print_plan(ctx, found)
     return errors.EXIT_WOULD_CHANGE if found.has_changes else 0
 
 
@@ -137,10 +136,18 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @click.pass_context
 def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upgrade the cluster. The exit code is 1 if any machine did not finish."""
+    return _apply(ctx, params)
+
+
+def _apply(ctx: click.Context, params: dict[str, Any]) -> int:
     upgrade_options, prompter = _build_options(ctx, params)
     from kubeboot.fleet.upgrade import apply as fleet_upgrade
+    from kubeboot.fleet.upgrade import preview
 
-    with command_output.open_output(ctx) as emit:
+    with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
+        if params["dry_run"]:
+            _print_plan(ctx, preview.plan(upgrade_options, params["version"], emit, prompter))
+            return 0
         result = fleet_upgrade.apply(upgrade_options, params["version"], emit, prompter)
     return fleet_options.print_result(current_runtime(ctx), "UpgradeResult", result)
 
@@ -148,7 +155,7 @@ def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @upgrade.command(
     help="roll back to the version that the cluster ran before the last upgrade",
     outputs=("text", "json"),
-    examples=("kubeboot upgrade abort -i hosts.ini",),
+    examples=("kubeboot upgrade abort -i hosts.ini --dry-run", "kubeboot upgrade abort -i hosts.ini"),
 )
 @_machine_options
 @_run_options
@@ -158,8 +165,12 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     """Roll back the upgrade. The exit code is 1 if any machine did not finish."""
     upgrade_options, prompter = _build_options(ctx, params)
     from kubeboot.fleet.upgrade import apply as fleet_upgrade
+    from kubeboot.fleet.upgrade import preview
 
-    with command_output.open_output(ctx) as emit:
+    with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
+        if params["dry_run"]:
+            _print_plan(ctx, preview.plan_rollback(upgrade_options, emit, prompter))
+            return 0
         result = fleet_upgrade.abort(upgrade_options, emit, prompter)
     return fleet_options.print_result(current_runtime(ctx), "UpgradeResult", result)
 
@@ -173,6 +184,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.bundle_option
 @_no_drain_option
 @options.drain_timeout_option
+@options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
 def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -182,20 +194,17 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     version = upgrade_node.control_plane_version()
     if version is not None:
         defaults = {"inventory": None, "from": None, "max_unavailable": "1", "ignore_preflight_errors": ()}
-        upgrade_options, prompter = _build_options(ctx, {**params, **defaults})
-        from kubeboot.fleet.upgrade import apply as fleet_upgrade
-
-        with command_output.open_output(ctx) as emit:
-            result = fleet_upgrade.apply(upgrade_options, version, emit, prompter)
-        return fleet_options.print_result(current_runtime(ctx), "UpgradeResult", result)
+        return _apply(ctx, {**params, **defaults, "version": version})
     from kubeboot.cli import config_flags
 
     spec = config_flags.load_config(ctx, params["config"]).spec
     seconds = None if params["no_drain"] else _seconds(params["drain_timeout"])
-    with command_output.open_output(ctx) as emit:
+    with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
         done = upgrade_node.upgrade_worker(
-            spec, emit, drain_seconds=seconds, timeout_scale=params["timeout_scale"]
+            spec, emit, drain_seconds=seconds, timeout_scale=params["timeout_scale"], dry=params["dry_run"]
         )
+    if params["dry_run"]:
+        return 0
     data = {"node": done.node, "version": done.version, "changed": done.changed, "ok": done.ok}
     command_output.print_result(current_runtime(ctx), "NodeUpgrade", data, f"{done.node} runs {done.version}")
     return 0
@@ -217,6 +226,13 @@ def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[UpgradeO
 
 def _seconds(duration: datetime.timedelta) -> float:
     return duration.total_seconds()
+
+
+def _print_plan(ctx: click.Context, found: UpgradePlan) -> None:
+    kind, data = "UpgradePlan", _plan_data(found)
+    if found.is_rollback:
+        kind, data = "RollbackPlan", {key: data[key] for key in data if key not in ("notes", "steps")}
+    command_output.print_output(current_runtime(ctx), kind, data, lambda: _plan_text(found))
 
 
 def _plan_data(found: UpgradePlan) -> dict[str, Any]:
@@ -275,15 +291,19 @@ def _plan_text(found: UpgradePlan) -> str:
     blocks = [results.format_table(("COMPONENT", "CURRENT", "TARGET"), rows)]
     if found.has_changes:
         blocks += _describe_stages(found)
-    if found.has_changes and (notes := " and ".join(filter(None, found.notes.values()))):
+    notes = "" if found.is_rollback else " and ".join(filter(None, found.notes.values()))
+    if found.has_changes and notes:
         blocks.append(f"read before you upgrade: {notes}")
     for finding in found.findings:
         machine = f"{finding.host}: " if finding.host else ""
         blocks.append(f"{machine}{finding}\n    fix: {finding.hint}")
     if not found.has_changes:
         blocks.append(f"nothing to do: all components already run the versions for {found.target}")
-    elif any(finding.level == "error" for finding in found.findings):
-        blocks.append("`kubeboot upgrade apply` would refuse to run: fix the errors above first")
+    elif not found.has_begun and any(finding.level == "error" for finding in found.findings):
+        command = "abort" if found.is_rollback else "apply"
+        blocks.append(f"`kubeboot upgrade {command}` would refuse to run: fix the errors above first")
+    elif found.is_rollback:
+        blocks.append(f"to roll back to {found.target}, run `kubeboot upgrade abort`")
     else:
         blocks.append(f"to upgrade, run `kubeboot upgrade apply {found.target}`")
     return "\n\n".join(blocks)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.components.adoption import adopted_objects
@@ -21,7 +21,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import Stage, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
-from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.api import Object, describe_object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.plans import adoption as plans
@@ -31,17 +31,27 @@ def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
     """Restore all machines and objects to their state before the adoption, or raise ConfigInvalid."""
 
     def change(run: FleetRun, locks: Locks) -> None:
-        run.connect_pending()
-        record = _require_rollback_possible(run)
-        begin.use_recorded_spec(run)
-        tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
-        journals, failed = connect.map_parallel(tasks, _read_journal)
-        run.results.fail(failed)
-        _require_all_adopted(run, tasks, journals, record)
-        rollback = AdoptionRollback(run, tasks, journals, record)
+        rollback = _prepare(run)
         rollback.run(rollback.stages(), locks)
 
     return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)
+
+
+def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> tuple[str, ...]:
+    """Describe what `undo` would change, or raise the error with which it would refuse."""
+    with staged_run.preview_cluster(begin.ADOPTION, options, emit, opener) as run:
+        return tuple(_prepare(run).describe())
+
+
+def _prepare(run: FleetRun) -> AdoptionRollback:
+    run.connect_pending()
+    record = _require_rollback_possible(run)
+    begin.use_recorded_spec(run)
+    tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
+    journals, failed = connect.map_parallel(tasks, _read_journal)
+    run.results.fail(failed)
+    _require_all_adopted(run, tasks, journals, record)
+    return AdoptionRollback(run, tasks, journals, record)
 
 
 def _require_rollback_possible(run: FleetRun) -> Adoption:
@@ -124,6 +134,28 @@ class AdoptionRollback(KubeletRestarts):
             Stage(self.finish),
         )
 
+    def describe(self) -> Iterator[str]:
+        """Yield the changes of the stages, with the restarts and outages that they cause."""
+        if (former := adopted_objects.read_former(self._cluster.api)) is not None:
+            yield from (f"restore {describe_object(obj)}" for obj in former.existing)
+            yield f"delete the {len(former.missing)} objects that the adoption created"
+        for task in self._in_order():
+            if (found := self._journals.get(task.name)) and found.exists:
+                yield f"return {task.name} to kubeadm{self._describe_restarts(task, found)}"
+        yield "remove kubeboot's records from the cluster"
+
+    def _describe_restarts(self, task: Task, found: MachineJournal) -> str:
+        restarts = ["containerd"] if "runtime/unit" in dict(found.changes) else []
+        outage = ""
+        if plans.has_own_kubelet(found.changes):
+            restarts += ["the kubelet", *(["the control plane's pods"] if task.is_control_plane else [])]
+            outage = "; the API is unavailable meanwhile" if self._control_planes() == (task,) else ""
+        return f", which restarts {', '.join(restarts)}{outage}" if restarts else ""
+
+    def _in_order(self) -> tuple[Task, ...]:
+        planes = self._control_planes()
+        return (*(task for task in self._tasks.values() if task not in planes), *reversed(planes))
+
     def restore_objects(self) -> None:
         """Record the rollback, and restore the cluster's objects."""
         lead = self._tasks[self._lead]
@@ -136,11 +168,10 @@ class AdoptionRollback(KubeletRestarts):
 
     def restore_machines(self) -> None:
         """Restore the machines, first those whose kubelet an interrupted run has left stopped."""
-        planes = self._control_planes()
         stopped = self._find_stopped()
         for task in stopped:
             self._roll_back(task)
-        for task in (*(task for task in self._tasks.values() if task not in planes), *reversed(planes)):
+        for task in self._in_order():
             if task not in stopped:
                 self._require_healthy()
                 self._roll_back(task)

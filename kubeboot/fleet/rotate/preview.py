@@ -11,7 +11,7 @@ from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.stages import stages_left
 from kubeboot.fleet.runs import purpose, staged_run
-from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.kube.records.rotation_record import STAGES, Rotation
 
 _RESTART = 45.0
 """Seconds for an API server to restart and become ready, including the preceding health check."""
@@ -48,11 +48,17 @@ def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open
     with staged_run.preview_cluster(purpose.ROTATION, options.fleet, emit, opener) as run:
         begin.connect(run, options.subject, dry_run=True)
         record, _ = begin.begin(run, options)
+        staged_run.plan_tasks(run, "KB_ROTATION")  # refuses machines that are not in the cluster
         api = staged_run.require_cluster(run).api
         planes = [name for name, machine in run.selected.items() if machine.role == "control_plane"]
         is_front_proxy = options.subject == rotation_steps.FRONT_PROXY
         has_aggregated = is_front_proxy and bool(checks.aggregated_services(api))
-    return describe(record, tuple(planes), len(run.selected) - len(planes), has_aggregated=has_aggregated)
+    roles = ("worker", "load_balancer") if options.subject in (rotation_steps.SA, rotation_steps.CA) else ()
+    others = [name for name, machine in run.selected.items() if machine.role in roles]
+    whole = describe(record, tuple(planes), len(others), has_aggregated=has_aggregated)
+    reached = STAGES if record.undone else STAGES[: STAGES.index(options.until) + 1]
+    stages = tuple(each for each in whole.stages if each.stage in reached)
+    return dataclasses.replace(whole, machines=(*planes, *others), stages=stages)
 
 
 def describe(
@@ -90,7 +96,9 @@ def describe(
         StagePlan(name, titles.get(name, title), *costs[name]) for name, title in stages_left(record).items()
     )
     description = rotation_steps.SUBJECTS[record.subject]
-    return RotationPlan(record.subject, description, planes, stages, _NOTES[record.subject])
+    return RotationPlan(
+        record.subject, description, planes, stages, () if record.undone else _NOTES[record.subject]
+    )
 
 
 _RESTARTS = {

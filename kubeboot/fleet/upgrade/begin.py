@@ -49,7 +49,7 @@ def begin(run: FleetRun, version: str, *, dry_run: bool = False) -> NextUpgrade:
     return NextUpgrade(Upgrade(source, str(first), *started_now(), kubelet_target=stop), later, etcd)
 
 
-def begin_rollback(run: FleetRun) -> NextUpgrade:
+def begin_rollback(run: FleetRun, *, dry_run: bool = False) -> NextUpgrade:
     """Return the rollback. Raise ConfigInvalid if there is no upgrade that can be rolled back.
 
     A finished rollback is repeated, because its output may have been lost or a machine may have been down.
@@ -64,7 +64,7 @@ def begin_rollback(run: FleetRun) -> NextUpgrade:
             hint="`kubeboot upgrade plan` shows the available upgrade",
             reason="KB_UPGRADE",
         )
-    use_version(run, current.source, upgrade_steps.read_catalogs(cluster.api))
+    use_version(run, current.source, upgrade_steps.read_catalogs(cluster.api), dry_run=dry_run)
     return NextUpgrade(dataclasses.replace(current, aborted=True, finished=False))
 
 

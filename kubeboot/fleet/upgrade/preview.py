@@ -1,4 +1,4 @@
-"""`kubeboot upgrade plan`: the current and target versions, the stages, and what would stop them."""
+"""The plan of an upgrade or its rollback: the versions, the stages, and what would stop them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class VersionChange:
 
 @dataclasses.dataclass(frozen=True)
 class UpgradePlan:
-    """What `upgrade apply` would do."""
+    """What `upgrade apply` or `upgrade abort` would do."""
 
     source: str
     target: str
@@ -48,6 +48,9 @@ class UpgradePlan:
     """The stages of each version after the first one."""
     skipped_by_kubelets: tuple[str, ...] = ()
     """The versions that only the control plane gets."""
+    is_rollback: bool = False
+    has_begun: bool = False
+    """Whether an upgrade or rollback is unfinished. Findings then no longer stop the run."""
 
     @property
     def rollbacks(self) -> Mapping[str, str]:
@@ -64,8 +67,8 @@ class UpgradePlan:
 
     @property
     def has_changes(self) -> bool:
-        """Whether anything runs another version."""
-        return any(set(change.running) - {change.target} for change in self.versions)
+        """Whether anything runs another version, or an unfinished run has stages left."""
+        return self.has_begun or any(set(change.running) - {change.target} for change in self.versions)
 
 
 def plan(
@@ -75,25 +78,39 @@ def plan(
     with staged_run.preview_cluster(purpose.UPGRADE_PLAN, options.fleet, emit, opener) as run:
         run.connect_pending()
         version = version or str(begin.newest_step(run))
-        upgrade = begin.begin(run, version, dry_run=True)
-        record = upgrade.record
-        *between, target = (record.target, *upgrade.later)
-        cluster, tasks = staged_run.require_cluster(run), staged_run.plan_tasks(run, "KB_UPGRADE")
-        sources = later_minors.open_sources(run, target, dry_run=True) if between else run.factory.sources
-        catalog = sources.source_for(cluster.lead).catalog()
-        findings = checks.find_problems(run, cluster, tuple(tasks.values()), upgrade, options)
-        records = kubelet_stops.list_upgrades(record, upgrade.later)
-        stages = _list_stages(run, tasks, records, options)
-        return UpgradePlan(
-            record.source,
-            target,
-            tuple(_versions(cluster.api, catalog)),
-            stages[record.target],
-            findings,
-            tuple(between),
-            {version: stages[version] for version in upgrade.later},
-            tuple(each.target for each in records if each.defers_kubelets),
-        )
+        return _examine(run, begin.begin(run, version, dry_run=True), options)
+
+
+def plan_rollback(
+    options: UpgradeOptions, emit: Emit, opener: login.OpenHost = login.open_host
+) -> UpgradePlan:
+    """Examine the cluster for the version that it had before the upgrade."""
+    with staged_run.preview_cluster(purpose.UPGRADE_ROLLBACK, options.fleet, emit, opener) as run:
+        run.connect_pending()
+        return _examine(run, begin.begin_rollback(run, dry_run=True), options)
+
+
+def _examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions) -> UpgradePlan:
+    record = upgrade.record
+    *between, target = (record.destination, *upgrade.later)
+    cluster, tasks = staged_run.require_cluster(run), staged_run.plan_tasks(run, "KB_UPGRADE")
+    sources = later_minors.open_sources(run, target, dry_run=True) if between else run.factory.sources
+    catalog = sources.source_for(cluster.lead).catalog()
+    findings = checks.find_problems(run, cluster, tuple(tasks.values()), upgrade, options)
+    records = kubelet_stops.list_upgrades(record, upgrade.later)
+    stages = _list_stages(run, tasks, records, options)
+    return UpgradePlan(
+        record.target if record.aborted else record.source,
+        target,
+        tuple(_versions(cluster.api, catalog)),
+        stages[record.target],
+        findings,
+        tuple(between),
+        {version: stages[version] for version in upgrade.later},
+        tuple(each.target for each in records if each.defers_kubelets),
+        is_rollback=record.aborted,
+        has_begun=cluster.facts.upgrade is not None and not cluster.facts.upgrade.finished,
+    )
 
 
 def _list_stages(
