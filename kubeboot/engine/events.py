@@ -57,13 +57,15 @@ class StepFinished:
     reason: str | None = None
     hint: str | None = None
     """In a dry run, the action that the user must take for a blocked step."""
+    outage: str = ""
+    """In a dry run, what is unavailable because of this step."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Notice:
     """A message for the operator that belongs to no step."""
 
-    level: Literal["info", "warning"]
+    level: Literal["info", "warning", "error"]
     message: str
     host: str = ""
 

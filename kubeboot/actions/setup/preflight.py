@@ -165,7 +165,7 @@ def raise_for_findings(
     all_findings = tuple(found)
     for finding in all_findings:
         if dry or emit_errors or finding.level == "warning":
-            emit(Notice("warning", f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
+            emit(Notice(finding.level, f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
     if not dry:
         checks.raise_for_errors(all_findings, installed=installed)
 

@@ -98,8 +98,10 @@ def format_wait(event: StepWaiting, terminal: Terminal, hosts: Sequence[str]) ->
 
 
 def format_notice(event: Notice, terminal: Terminal) -> str:
-    """Format a notice or a warning."""
+    """Format a notice, a warning or an error."""
     place = f"{host_label(event.host)}: " if event.host else ""
+    if event.level == "error":
+        return f"{terminal.paint('bad', 'error:')} {place}{event.message}"
     if event.level == "warning":
         return f"{terminal.paint('warn', 'warning:')} {place}{event.message}"
     return f"{place}{event.message}"
@@ -176,8 +178,11 @@ def format_planned_step(event: StepFinished, terminal: Terminal) -> str:
     """Format a step of a plan: its sign, the change, and the impact on running components."""
     sign, color = _sign(event)
     line = f"{terminal.paint(color, sign)} {event.step:<34} {event.summary or event.title}"
-    if event.impact != "none" and event.change == "change":
+    is_drain = event.impact == "drain" and event.state != "ok"
+    if is_drain or (event.impact != "none" and event.change == "change"):
         line += f"  {terminal.paint('warn', f'[{event.impact}]')}"
+    if event.outage:
+        line += f"; {terminal.paint('warn', 'outage:')} {event.outage}"
     return f"{line}; {terminal.paint('note', 'hint:')} {event.hint}" if event.hint else line
 
 

@@ -30,10 +30,12 @@ def require_none(view: HostView, machine: str = "this machine") -> None:
         raise refusal(machine)
 
 
-def refusal(machine: str = "this machine") -> errors.Occupied:
+def refusal(
+    machine: str = "this machine", problem: str = "runs a restore drill, which cannot be used as a cluster"
+) -> errors.Occupied:
     """Return the error for a command that needs a cluster or an empty machine."""
     return errors.Occupied(
-        f"{machine} runs a restore drill, which cannot be used as a cluster; nothing was changed",
+        f"{machine} {problem}; nothing was changed",
         hint=f"to remove the drill, run `sudo kubeboot reset` on {machine}",
         reason="KB_DRILL",
     )
