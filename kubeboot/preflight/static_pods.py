@@ -35,7 +35,7 @@ def _pods(context: PreflightContext) -> Iterable[StaticPod]:
         control_plane_pods.controller_manager_pod(spec, ""),
         control_plane_pods.scheduler_pod(spec, ""),
     )
-    yield from (static_pod.with_patches(pod, spec) for pod in pods)
+    yield from (static_pod.with_patches(pod, spec, node.address) for pod in pods)
     if spec.etcd.external is None:
         yield stacked_etcd.pod(spec, node, "")
 

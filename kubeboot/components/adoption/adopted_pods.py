@@ -11,17 +11,12 @@ from typing import Any
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
+from kubeboot.config import own_address
+from kubeboot.config.own_address import SECTIONS
 from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch, Variable
 from kubeboot.steps.files import digest
 
-_ATTRIBUTES = {
-    "kube-apiserver": "api_server",
-    "kube-controller-manager": "controller_manager",
-    "kube-scheduler": "scheduler",
-    "etcd": "etcd",
-}
-"""The configuration's section of each component."""
-COMPONENTS = frozenset(_ATTRIBUTES)
+COMPONENTS = frozenset(SECTIONS)
 _PER_MEMBER = frozenset({"initial-cluster", "initial-cluster-state", "initial-cluster-token", "data-dir"})
 """The etcd flags that apply only to the first start, and the one that has its own configuration field."""
 
@@ -37,6 +32,11 @@ class PodSettings:
     """Everything else, as a strategic merge patch in JSON."""
     data_dir: str = ""
     """The etcd data directory on the machine."""
+
+    def without_address(self, address: str) -> PodSettings:
+        """Return the settings with a placeholder for the machine's address, so that they suit any machine."""
+        flags = tuple((name, own_address.in_flag(name, value, (address,))) for name, value in self.arguments)
+        return dataclasses.replace(self, arguments=flags, patch=own_address.in_patch(self.patch, (address,)))
 
     def describe(self) -> dict[str, str]:
         """Return each setting's value by its name, for comparing machines."""
@@ -124,13 +124,13 @@ def _volumes(mounts: Iterable[HostPathMount], pod: StaticPod) -> Iterator[HostPa
 def without_settings(spec: ClusterSpec) -> ClusterSpec:
     """Return the configuration without flags, variables and volumes, since kubeadm's record may be stale."""
     nothing: dict[str, object] = {"extra_args": (), "extra_envs": (), "extra_volumes": ()}
-    sections = {name: getattr(spec, name).model_copy(update=nothing) for name in _ATTRIBUTES.values()}
+    sections = {name: getattr(spec, name).model_copy(update=nothing) for name in SECTIONS.values()}
     return spec.model_copy(update=sections)
 
 
 def undecided(found: Mapping[str, PodSettings], spec: ClusterSpec) -> dict[str, PodSettings]:
     """Return the settings of each component, except those that the configuration sets explicitly."""
-    return {name: _undecided(settings, getattr(spec, _ATTRIBUTES[name])) for name, settings in found.items()}
+    return {name: _undecided(settings, getattr(spec, SECTIONS[name])) for name, settings in found.items()}
 
 
 def _undecided(settings: PodSettings, section: Component) -> PodSettings:
@@ -149,8 +149,7 @@ def _undecided(settings: PodSettings, section: Component) -> PodSettings:
 def with_settings(spec: ClusterSpec, found: Mapping[str, PodSettings]) -> ClusterSpec:
     """Return the configuration with the given settings, which are keyed by component name."""
     updates: dict[str, object] = {
-        _ATTRIBUTES[name]: _add(getattr(spec, _ATTRIBUTES[name]), settings)
-        for name, settings in found.items()
+        SECTIONS[name]: _add(getattr(spec, SECTIONS[name]), settings) for name, settings in found.items()
     }
     patches = tuple(
         Patch.model_validate({"target": name, "patch": settings.patch})

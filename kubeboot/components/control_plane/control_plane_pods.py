@@ -53,7 +53,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
         controller_manager_pod(spec, catalog.image("kube-controller-manager").name),
         scheduler_pod(spec, catalog.image("kube-scheduler").name),
     )
-    api_server, *others = (static_pod.with_patches(pod, spec) for pod in pods)
+    api_server, *others = (static_pod.with_patches(pod, spec, node.address) for pod in pods)
     file_steps = api_server_file_steps(spec, node)
     return (
         *file_steps,

@@ -12,6 +12,7 @@ from typing import Any, Literal
 import yaml
 
 from kubeboot import render
+from kubeboot.config import own_address
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount, Patch
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
@@ -140,9 +141,17 @@ def read_flags(container: Mapping[str, Any]) -> list[str]:
     return [unescape(word) for word in words if not word.startswith(FIRST_START)]
 
 
-def with_patches(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
-    """Return the pod with the user's patches. Raises ConfigInvalid if a patch cannot be applied."""
-    patched_pod = dataclasses.replace(pod, patches=user_patches.for_target(spec, pod.name))
+def with_patches(pod: StaticPod, spec: ClusterSpec, address: str = own_address.PLACEHOLDER) -> StaticPod:
+    """Return the pod with the user's patches, and with the machine's address in its flags and patches.
+
+    Raises ConfigInvalid if a patch cannot be applied.
+    """
+    patches = tuple(
+        each.model_copy(update={"patch": own_address.fill_in(each.patch, address)})
+        for each in user_patches.for_target(spec, pod.name)
+    )
+    command = tuple(own_address.fill_in(word, address) for word in pod.command)
+    patched_pod = dataclasses.replace(pod, command=command, patches=patches)
     patched_pod.render("", tuple(volume.path for volume in pod.volumes))
     return patched_pod
 

@@ -6,7 +6,7 @@ import dataclasses
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.config import component_schema, etcd_flags, syntax
+from kubeboot.config import component_schema, etcd_flags, own_address, syntax
 from kubeboot.config.component_schema import Schema
 from kubeboot.config.problems import FieldPath, Problem, Suggestion, did_you_mean
 from kubeboot.config.rules import feature_gates
@@ -214,7 +214,8 @@ def _arguments(spec: ClusterSpec) -> Iterator[Problem]:
                 yield Problem(path, f"--{rule.flag}={argument.value}: {rule.reason}", rule.fix)
     for section, (component, arguments) in sections.items():
         for n, argument in enumerate(arguments):
-            yield from check_flag((section, "extraArgs", n), component, argument, schema)
+            filled = argument.model_copy(update={"value": own_address.fill_in(argument.value, "127.0.0.1")})
+            yield from check_flag((section, "extraArgs", n), component, filled, schema)
     for n, argument in enumerate(spec.controller_manager.extra_args):
         if argument.name == "controllers":
             yield from _controllers(("controllerManager", "extraArgs", n, "value"), argument.value, schema)

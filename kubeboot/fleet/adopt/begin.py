@@ -158,7 +158,10 @@ def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, M
 def _read_pods(task: Task, rules: Sequence[Rule]) -> Mapping[str, PodSettings]:
     changes = static_pods.read(task.machine.view(), task.plan)
     try:
-        return {change.pod.name: static_pods.read_settings(change, rules) for change in changes}
+        return {
+            change.pod.name: static_pods.read_settings(change, rules).without_address(node_of(task).address)
+            for change in changes
+        }
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{error}: nothing was changed",

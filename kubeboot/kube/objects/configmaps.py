@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import render
-from kubeboot.config import derived, security, versions
+from kubeboot.config import derived, own_address, security, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
@@ -126,7 +126,8 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
 
 
 def _component(component: Component, defaults: Iterable[tuple[str, str]] = ()) -> dict[str, Any]:
-    configured = [argument.model_dump() for argument in component.extra_args]
+    """Return kubeadm's section, without the flags that differ between machines, which it cannot express."""
+    configured = [a.model_dump() for a in component.extra_args if own_address.PLACEHOLDER not in a.value]
     configured_names = {argument["name"] for argument in configured}
     added = [{"name": name, "value": value} for name, value in defaults if name not in configured_names]
     return {
