@@ -24,6 +24,9 @@ passphrase_option = click.option(
     metavar="FILE",
     help=f"read the passphrase from the first line of this file (- for stdin), or set {_VARIABLE}",
 )
+ca_keys_option = click.option(
+    "--ca-keys", metavar="DIR", help="read the CA keys that the backup lacks from this directory"
+)
 _identity_option = click.option(
     "--identity", multiple=True, metavar="FILE", help="decrypt with this age or SSH private key; repeatable"
 )

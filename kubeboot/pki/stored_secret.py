@@ -3,45 +3,71 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 from collections.abc import Iterator
 
 import nacl.exceptions
 import nacl.secret
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives import padding
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from kubeboot import render
 
+_BLOCK, _GCM_NONCE = 16, 12
+_ENCODINGS = (b"k8s\0", b'{"', b"\xd9\xd9\xf7")
+"""How an object begins in protobuf, JSON and CBOR. aescbc has no other sign that the key is right."""
 
-def can_decrypt(configuration: bytes, value: bytes) -> bool:
+
+def can_decrypt(configuration: bytes, value: bytes, etcd_key: str = "") -> bool:
     """Return whether the configuration has the key for a value of the form `k8s:enc:PROVIDER:VERSION:KEY:…`.
 
-    With secretbox, which kubeboot uses, decryption is attempted. For other providers, only the key's name is
-    compared.
+    Only the key's name is compared for kms, and for the AES providers if `etcd_key` is unknown.
     """
     _, _, provider, _, name, _ = value.split(b":", 5)
-    keys = [key for known, key in _keys(configuration, provider.decode()) if known == name.decode()]
-    return decrypt(configuration, value) is not None if provider == b"secretbox" else bool(keys)
+    if provider == b"secretbox" or (etcd_key and provider in _PROVIDERS):
+        return decrypt(configuration, value, etcd_key) is not None
+    return any(known == name.decode() for known, _ in _keys(configuration, provider.decode()))
 
 
-def decrypt(configuration: bytes, value: bytes) -> bytes | None:
-    """Decrypt a stored value. Return None if its key is missing or its provider is not secretbox."""
+def decrypt(configuration: bytes, value: bytes, etcd_key: str = "") -> bytes | None:
+    """Decrypt the value of an etcd key. Return None if its key is missing, or is held by a KMS."""
     if not value.startswith(b"k8s:enc:"):
         return value
-    *_, name, encrypted = value.split(b":", 5)
-    keys = (key for known, key in _keys(configuration, "secretbox") if known == name.decode())
-    return next((plain for key in keys if (plain := _open(key, encrypted)) is not None), None)
+    _, _, provider, _, name, encrypted = value.split(b":", 5)
+    for known, secret in _keys(configuration, provider.decode()):
+        if known == name.decode() and provider in _PROVIDERS:
+            with contextlib.suppress(nacl.exceptions.CryptoError, InvalidTag, ValueError):
+                return _PROVIDERS[provider](base64.b64decode(secret), encrypted, etcd_key)
+    return None
 
 
 def _keys(configuration: bytes, provider: str) -> Iterator[tuple[str, str]]:
-    """Yield the name and the secret of each key of a provider."""
-    for section in (render.load(configuration) or {}).get("resources", ()):
-        for entry in section["providers"]:
-            settings = entry.get(provider) or {}
-            for key in settings.get("keys", (settings,) if settings else ()):
-                yield str(key.get("name")), str(key.get("secret"))
+    """Yield the name and the secret of each key of a provider. A damaged configuration has none."""
+    with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError):
+        for section in render.load_untrusted(configuration)["resources"]:
+            for entry in section["providers"]:
+                settings = entry.get(provider) or {}
+                for key in settings.get("keys", (settings,) if settings else ()):
+                    yield str(key.get("name")), str(key.get("secret"))
 
 
-def _open(key: str, encrypted: bytes) -> bytes | None:
-    try:
-        return nacl.secret.SecretBox(base64.b64decode(key)).decrypt(encrypted)
-    except (nacl.exceptions.CryptoError, ValueError):
-        return None
+def _secretbox(key: bytes, encrypted: bytes, etcd_key: str) -> bytes:
+    return nacl.secret.SecretBox(key).decrypt(encrypted)
+
+
+def _aesgcm(key: bytes, encrypted: bytes, etcd_key: str) -> bytes:
+    return AESGCM(key).decrypt(encrypted[:_GCM_NONCE], encrypted[_GCM_NONCE:], etcd_key.encode())
+
+
+def _aescbc(key: bytes, encrypted: bytes, etcd_key: str) -> bytes:
+    cipher = Cipher(algorithms.AES(key), modes.CBC(encrypted[:_BLOCK])).decryptor()
+    unpadder = padding.PKCS7(8 * _BLOCK).unpadder()
+    plain = unpadder.update(cipher.update(encrypted[_BLOCK:]) + cipher.finalize()) + unpadder.finalize()
+    if not plain.startswith(_ENCODINGS):
+        raise ValueError("the key is wrong")
+    return plain
+
+
+_PROVIDERS = {b"secretbox": _secretbox, b"aesgcm": _aesgcm, b"aescbc": _aescbc}

@@ -10,6 +10,8 @@ import struct
 from collections.abc import Iterable, Iterator, Mapping
 
 import nacl.secret
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from kubeboot import render
 from kubeboot.components.backup import saved_files
@@ -37,7 +39,13 @@ LEASES = {
     "/registry/leases/kube-system/kube-scheduler": b"2",
 }
 NODE = NodeSettings("cp-1", ADDRESSES["cp-1"], "control_plane")
-_DIRECTORIES = {"Node": "minions", "ConfigMap": "configmaps", "Secret": "secrets", "Namespace": "namespaces"}
+_DIRECTORIES = {
+    "Node": "minions",
+    "ConfigMap": "configmaps",
+    "Secret": "secrets",
+    "Namespace": "namespaces",
+    "Pod": "pods",
+}
 _PAGE = 4096
 
 
@@ -63,17 +71,32 @@ def archive_of(site: Site) -> Archive:
 
 
 def snapshot_of(site: Site) -> bytes:
-    config = render.load(site.first.host.files[ENCRYPTION_CONFIG].data)
-    key = config["resources"][0]["providers"][0]["secretbox"]["keys"][0]
+    spec = cluster_description.read_description(site.first.host)
+    config = site.first.host.read(saved_files.encryption_config(spec) if spec else ENCRYPTION_CONFIG)
     values = dict(LEASES)
     for (_, kind, namespace, name), obj in site.api.objects.items():
         if kind in _DIRECTORIES:
-            value = _encode(obj)
-            if kind == "Secret":
-                box = nacl.secret.SecretBox(base64.b64decode(key["secret"]))
-                value = f"k8s:enc:secretbox:v1:{key['name']}:".encode() + box.encrypt(value)
-            values["/".join(filter(None, ("/registry", _DIRECTORIES[kind], namespace, name)))] = value
+            key = "/".join(filter(None, ("/registry", _DIRECTORIES[kind], namespace, name)))
+            values[key] = encrypt(config, key, _encode(obj)) if config and kind == "Secret" else _encode(obj)
     return b"".join(database(values.items()))
+
+
+def encrypt(config: bytes, etcd_key: str, value: bytes) -> bytes:
+    """Encrypt a value as an API server does, with the first key of the first provider."""
+    ((provider, settings),) = render.load(config)["resources"][0]["providers"][0].items()
+    if provider == "kms":
+        return f"k8s:enc:kms:v2:{settings['name']}:".encode() + bytes(len(value))
+    key = settings["keys"][0]
+    secret, nonce = base64.b64decode(key["secret"]), hashlib.sha256(value).digest()
+    if provider == "aescbc":
+        count = 16 - len(value) % 16
+        cipher = Cipher(algorithms.AES(secret), modes.CBC(nonce[:16])).encryptor()
+        data = nonce[:16] + cipher.update(value + bytes([count]) * count)
+    elif provider == "aesgcm":
+        data = nonce[:12] + AESGCM(secret).encrypt(nonce[:12], value, etcd_key.encode())
+    else:
+        data = nacl.secret.SecretBox(secret).encrypt(value)
+    return f"k8s:enc:{provider}:v1:{key['name']}:".encode() + data
 
 
 def _encode(obj: Object) -> bytes:
@@ -84,7 +107,14 @@ def _encode(obj: Object) -> bytes:
     if obj["kind"] == "Node":
         addresses = _map(5, {each["type"]: each["address"] for each in status["addresses"]})
         info = message((1, status["nodeInfo"]["machineID"].encode()))
-        return stored((1, metadata), (3, message(*addresses, (7, info))))
+        fields = tuple(enumerate(("key", "value", "effect"), 1))
+        taints = (
+            (5, message(*((number, (taint.get(name) or "").encode()) for number, name in fields)))
+            for taint in obj.get("spec", {}).get("taints") or ()
+        )
+        return stored((1, metadata), (2, message(*taints)), (3, message(*addresses, (7, info))))
+    if obj["kind"] == "Pod":
+        return stored((1, metadata), (2, message((10, obj.get("spec", {}).get("nodeName", "").encode()))))
     data = _map(2, obj.get("data"), is_base64=obj["kind"] == "Secret")
     return stored((1, metadata), *data, *_map(3, obj.get("binaryData"), is_base64=True))
 

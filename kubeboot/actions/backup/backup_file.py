@@ -16,7 +16,9 @@ from kubeboot import errors, user_files
 from kubeboot.actions.backup import contents
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.components.backup import archive
+from kubeboot.components.credentials import shared_certs
 from kubeboot.pki import age
+from kubeboot.pki.profiles import PKI_DIRECTORY
 
 _ON_DISK = "/var/tmp"  # noqa: S108 - /tmp is in memory on many systems
 
@@ -51,6 +53,35 @@ def open_backup(path: str, credentials: Credentials) -> Iterator[Backup]:
         except (ValueError, OSError) as error:
             raise _unusable(path, error) from None
         yield backup
+
+
+def with_ca_keys(backup: Backup, directory: str | None) -> Backup:
+    """Add the CA keys that were offline from the user's directory. Raise if one is missing or wrong."""
+    names = {path: path.removeprefix(f"{PKI_DIRECTORY}/") for path in backup.missing_keys}
+
+    def missing(message: str) -> errors.KubebootError:
+        return errors.PreflightFailed(
+            f"{message}; nothing was changed",
+            hint=f"use --ca-keys to specify a directory that contains {', '.join(names.values())}",
+            reason="KB_CA_KEY_MISSING",
+        )
+
+    files = dict(backup.files)
+    for path, name in names.items():
+        if directory is None:
+            raise missing(f"the backup lacks {', '.join(names)}, which a restore needs to issue certificates")
+        try:
+            files[path] = archive.SavedFile(user_files.read(f"{directory}/{name}", archive.MAX_FILE_BYTES))
+        except OSError as error:
+            raise missing(f"the CA key {directory}/{name} cannot be read: {_describe(error)}") from None
+    completed = dataclasses.replace(backup, files=files, provided_keys=tuple(names))
+    if names and (mismatched := shared_certs.mismatched_pairs(completed.shared_files)):
+        raise errors.KubebootError(
+            f"the keys in {directory} do not match the backup's {', '.join(mismatched)}; nothing was changed",
+            hint="provide the unencrypted keys that the cluster used when the backup was created",
+            reason="KB_PKI",
+        )
+    return completed
 
 
 def _open_source(path: str) -> IO[bytes]:
@@ -121,11 +152,23 @@ def writing(path: str) -> Iterator[IO[bytes]]:
         with user_files.replacing(path, 0o600) as file:
             yield file
     except OSError as error:
-        raise errors.KubebootError(
-            f"{path} cannot be written: {_describe(error)}",
-            hint="specify a file in a directory that has enough space and that this user can write to",
-            reason="KB_DISK" if _is_full(error) else "KB_OUTPUT",
-        ) from None
+        raise _unwritable(path, error) from None
+
+
+def require_directory(path: str) -> None:
+    """Raise the error of `writing` if the file cannot be created, without creating it."""
+    try:
+        user_files.check_writable(path)
+    except OSError as error:
+        raise _unwritable(path, error) from None
+
+
+def _unwritable(path: str, error: OSError) -> errors.KubebootError:
+    return errors.KubebootError(
+        f"{path} cannot be written: {_describe(error)}",
+        hint="specify a file in a directory that has enough space and that this user can write to",
+        reason="KB_DISK" if _is_full(error) else "KB_OUTPUT",
+    )
 
 
 def extract_snapshot(backup: Backup, path: str) -> None:

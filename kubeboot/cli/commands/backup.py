@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import user_files
 from kubeboot.cli import backup_options, fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -51,6 +52,7 @@ def backup() -> None:
     help="encrypt to the public keys in this file; repeatable",
 )
 @_force_option
+@options.dry_run_option
 @fleet_options.inventory_option
 @fleet_options.from_option
 @options.config_option
@@ -71,9 +73,15 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         recipients,
         passphrase,
         params["force"],
+        params["dry_run"],
     )
-    with command_output.open_output(ctx) as emit:
+    with command_output.open_output(ctx, dry_run=request.dry_run) as emit:
         data = _data(params["file"], create_backup.create(request, emit, prompter))
+    if request.dry_run:
+        content = f"an etcd snapshot and {len(data['files'])} files from {data['createdOn']}"
+        return command_output.print_preview(
+            runtime, [f"{user_files.describe_write(request.path)} with {content}"]
+        )
     command_output.print_output(runtime, "Backup", data, lambda: _summary(data))
     return 0
 
@@ -106,10 +114,12 @@ def show(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @backup_options.decryption_options
 @click.pass_context
 def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
-    """Read the whole backup, and print one line about it."""
+    """Read the whole backup, and print a summary and anything that it lacks."""
     with _open(ctx, params) as opened:
         data = _data(params["file"], opened)
-    command_output.print_output(current_runtime(ctx), "Backup", data, lambda: _summary(data))
+    command_output.print_output(
+        current_runtime(ctx), "Backup", data, lambda: "\n  ".join((_summary(data), *data["missing"]))
+    )
     return 0
 
 
@@ -125,6 +135,7 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 @click.argument("snapshot", metavar="SNAPSHOT")
 @backup_options.decryption_options
 @_force_option
+@options.dry_run_option
 @click.pass_context
 def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Verify the backup, then write its snapshot."""
@@ -133,7 +144,11 @@ def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
 
     path = params["snapshot"]
     require_writable(path, params["force"])
+    backup_file.require_directory(path)
     with _open(ctx, params) as opened:
+        if params["dry_run"]:
+            action = f"{user_files.describe_write(path)} with the snapshot of revision {opened.revision}"
+            return command_output.print_preview(current_runtime(ctx), [action])
         backup_file.extract_snapshot(opened, path)
     data = {"path": path, "revision": opened.revision, "sha256": opened.sha256}
     text = f"wrote the snapshot of revision {opened.revision} to {path}"
@@ -149,6 +164,7 @@ def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[
 
 
 def _data(path: str, opened: Backup) -> dict[str, Any]:
+    from kubeboot.fleet.backup import gaps
     from kubeboot.fleet.discovery import record
     from kubeboot.kube.objects import configmaps, environment
 
@@ -175,6 +191,7 @@ def _data(path: str, opened: Backup) -> dict[str, Any]:
             for each in record.read_machines(opened.api)
         ],
         "files": sorted(opened.files),
+        "missing": list(gaps.find(opened)),
         "unfinishedChanges": [change.sentence for change in opened.changes],
         "configuration": configmaps.cluster_document(
             environment.without_values(spec), spec.control_plane_endpoint or ""
@@ -183,8 +200,9 @@ def _data(path: str, opened: Backup) -> dict[str, Any]:
 
 
 def _summary(data: dict[str, Any]) -> str:
+    kind = "an intact but incomplete" if data["missing"] else "a complete"
     return (
-        f"{data['path']} is a complete backup of the cluster {data['clusterName']} "
+        f"{data['path']} is {kind} backup of the cluster {data['clusterName']} "
         f"({data['kubernetesVersion']}) at revision {data['snapshot']['revision']}, "
         f"created at {data['createdAt']}"
     )
@@ -201,6 +219,7 @@ def _details(data: dict[str, Any]) -> str:
         ("created", f"{data['createdAt']} on {data['createdOn']}, by kubeboot {data['kubebootVersion']}"),
         ("snapshot", f"revision {snapshot['revision']}, {snapshot['sizeBytes'] / (1 << 20):.1f} MiB"),
         ("addons", ", ".join(data["addons"]) or "none"),
+        *(("missing", gap) for gap in data["missing"]),
         *(("unfinished", change) for change in data["unfinishedChanges"]),
     )
     machines = {each["name"]: each for each in (*data["inventory"], *data["nodes"])}

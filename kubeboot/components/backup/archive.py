@@ -18,12 +18,14 @@ SNAPSHOT = "etcd.db"
 FILES = "files"
 """The directory that holds a control plane's files, each under its absolute path."""
 MAX_FILE_BYTES = 4 << 20
+_EFFECTIVE_MODES = "effectiveModes"
+"""Without this field, the directories' modes are unknown, so only the owner gets access to the files."""
 _CHUNK = 1 << 20
 
 
 @dataclasses.dataclass(frozen=True)
 class SavedFile:
-    """A file of a control plane."""
+    """A file of a control plane. `mode` grants others nothing if the file's directories kept them out."""
 
     data: bytes = dataclasses.field(repr=False)
     mode: int = 0o600
@@ -42,7 +44,8 @@ class Archive:
 
 def manifest(machine: str) -> str:
     """Return the content of backup.json. Its modification time is the time of the backup."""
-    return json.dumps({"format": FORMAT, "kubebootVersion": kubeboot.__version__, "machine": machine})
+    fields = {"format": FORMAT, "kubebootVersion": kubeboot.__version__, "machine": machine}
+    return json.dumps({**fields, _EFFECTIVE_MODES: True})
 
 
 def size_of(file: IO[bytes]) -> int:
@@ -91,8 +94,9 @@ def read(file: IO[bytes]) -> Archive:
         raise ValueError("its content is not a kubeboot backup") from None
     if number != FORMAT:
         raise ValueError(f"it has format {number}, which needs kubeboot {version} or later")
+    mask = 0o777 if fields.get(_EFFECTIVE_MODES) else 0o700
     files = {
-        name.removeprefix(FILES): SavedFile(content(member), member.mode & 0o777)
+        name.removeprefix(FILES): SavedFile(content(member), member.mode & mask)
         for name, member in members.items()
         if name.startswith(f"{FILES}/") and member.size <= MAX_FILE_BYTES
     }

@@ -86,7 +86,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, *, api_is_ready: bool = False) 
         title="Store an encrypted copy of the keys for scheduled backups",
         on=CLUSTER,
         requires=frozenset(() if api_is_ready else (control_plane_pods.READY, "pki/")),
-        paths=(*saved_files.required(spec), *saved_files.configured(spec, node)) if recipients else (),
+        paths=(*saved_files.keys(spec), *saved_files.configured(spec, node)) if recipients else (),
         recipients=recipients,
     )
     return (step,)

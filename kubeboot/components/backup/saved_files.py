@@ -4,33 +4,49 @@ from __future__ import annotations
 
 import fnmatch
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from pathlib import PurePosixPath
 
+from kubeboot import render
 from kubeboot.components.backup.archive import MAX_FILE_BYTES, SavedFile
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import external_etcd
 from kubeboot.components.node import machine_paths
+from kubeboot.components.node.machine_paths import MachinePath
 from kubeboot.components.rotation.rotation_steps import DIRECTORY as ROTATION_DIRECTORY
 from kubeboot.components.rotation.rotation_steps import SIGNING_CERTIFICATE
+from kubeboot.components.runtime.containerd import KUBELET_CREDENTIALS
+from kubeboot.config import own_address
+from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import View
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import sealed
-from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.pki.profiles import AUTHORITIES, PKI_DIRECTORY
 from kubeboot.steps import files
+from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
 
 FORMER_ENCRYPTION = f"{PKI_DIRECTORY}/encryption-*"
 PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", SIGNING_CERTIFICATE)
 """Shell patterns for the keys that rotations leave behind, or need while they are in progress."""
+MANIFESTS = f"{MANIFEST_DIR}/*"
+RESTORED_MANIFESTS = "/etc/kubernetes/restored-manifests"
+"""Where a restore puts user-managed static pods. They do not start, because one may claim an address."""
+_CA_KEYS = frozenset(f"{PKI_DIRECTORY}/{row.file}.key" for row in AUTHORITIES)
 _PER_MACHINE = frozenset(
     {"kubelet.resolvConf", "kubelet.tlsCertFile", "kubelet.tlsPrivateKeyFile", "--resolv-conf",
      "--tls-cert-file", "--tls-private-key-file"}
 )  # fmt: skip
 
 
-def required(spec: ClusterSpec) -> tuple[str, ...]:
+def any_control_plane(kubelet_arguments: Iterable[tuple[str, str]] = ()) -> NodeSettings:
+    """Return settings for listing a control plane's paths, which do not depend on its name or address."""
+    return NodeSettings("any", "127.0.0.1", "control_plane", kubelet_arguments=tuple(kubelet_arguments))
+
+
+def keys(spec: ClusterSpec) -> tuple[str, ...]:
     """Return the keys without which the cluster cannot be restored."""
     external = external_etcd.certificate_files(spec.etcd.external) if spec.etcd.external else {}
     encryption = (sealed.ENCRYPTION_CONFIG,) if spec.api_server.encrypt_secrets else ()
@@ -38,13 +54,29 @@ def required(spec: ClusterSpec) -> tuple[str, ...]:
     return tuple(external.get(name, f"{PKI_DIRECTORY}/{name}") for name in names)
 
 
+def required(spec: ClusterSpec) -> tuple[str, ...]:
+    """Return the keys that every backup contains. The keys of the CAs may be offline."""
+    return tuple(path for path in keys(spec) if path not in _CA_KEYS)
+
+
+def ca_keys(spec: ClusterSpec) -> tuple[str, ...]:
+    """Return the keys that the user provides at the restore if they are not in the backup."""
+    return tuple(path for path in keys(spec) if path in _CA_KEYS)
+
+
+def needed(spec: ClusterSpec, node: NodeSettings) -> tuple[MachinePath, ...]:
+    """Return the user-managed paths that a new machine needs, except those that differ between machines."""
+    paths = machine_paths.list_paths(spec, node)
+    return tuple(each for each in paths if not (each.component == "kubelet" and each.setting in _PER_MACHINE))
+
+
 def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
-    """Return the user-managed files that the configuration refers to for a machine of this role."""
-    paths = [
-        each.path
-        for each in machine_paths.list_paths(spec, node)
-        if each.kind in ("file", "any") and not (each.component == "kubelet" and each.setting in _PER_MACHINE)
-    ]
+    """Return the user-managed files that the configuration refers to for a machine of this role.
+
+    The kubelet's copy of the registry credentials is among them, because the user may delete the original.
+    """
+    paths = [each.path for each in needed(spec, node) if each.kind in ("file", "any")]
+    paths += [KUBELET_CREDENTIALS] if spec.registry_credentials_file else []
     store = spec.etcd.snapshots.s3
     if store is not None and node.role in ("control_plane", "etcd"):
         paths += filter(None, (store.credentials_file, store.ca_file))
@@ -52,22 +84,70 @@ def configured(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
 
 
 def optional(spec: ClusterSpec, node: NodeSettings) -> tuple[str, ...]:
-    """Return the files that a backup contains if the machine has them, apart from PATTERNS."""
-    return (cluster_description.PATH, *configured(spec, node))
+    """Return the files that a backup contains if the machine has them, apart from PATTERNS and MANIFESTS."""
+    offline = ca_keys(spec) if node.role == "control_plane" else ()
+    return (*offline, cluster_description.PATH, *configured(spec, node))
+
+
+def encryption_config(spec: ClusterSpec) -> str:
+    """Return the path of the API server's EncryptionConfiguration, which an adopted cluster has chosen."""
+    paths = () if spec.api_server.encrypt_secrets else needed(spec, any_control_plane())
+    own = (each.path for each in paths if each.setting == "--encryption-provider-config")
+    return next(own, f"{PKI_DIRECTORY}/{sealed.ENCRYPTION_CONFIG}")
+
+
+def static_pods(saved: Mapping[str, SavedFile]) -> dict[str, str]:
+    """Return the names of the user-managed static pods among the files, by path."""
+    names = {path: _pod_name(file.data) for path, file in saved.items() if matches(path, MANIFESTS)}
+    return {path: name for path, name in names.items() if name}
+
+
+def _pod_name(manifest: bytes) -> str:
+    """Return the name of a user-managed pod. With kubeadm, that includes haproxy and keepalived."""
+    try:
+        name = str(render.load_untrusted(manifest)["metadata"]["name"])
+    except (ValueError, LookupError, TypeError):
+        return ""
+    return "" if name in own_address.SECTIONS or INPUTS_ANNOTATION.encode() in manifest else name
+
+
+def for_machine(
+    saved: Mapping[str, SavedFile], spec: ClusterSpec, node: NodeSettings
+) -> dict[str, SavedFile]:
+    """Return the files to restore on a new machine, except those that the plans install themselves."""
+    named = configured(with_local_etcd(spec) if node.role == "etcd" else spec, node)
+    copies = {KUBELET_CREDENTIALS} - {spec.registry_credentials_file}
+    restored = {path: saved[path] for path in named if path in saved and path not in copies}
+    if node.role == "control_plane":
+        restored |= {path: saved[path] for path in saved if any(matches(path, each) for each in PATTERNS)}
+        restored |= {f"{RESTORED_MANIFESTS}/{posixpath.basename(p)}": saved[p] for p in static_pods(saved)}
+    return restored
 
 
 def matches(path: str, pattern: str) -> bool:
     """Return whether a shell would expand the pattern to this path."""
-    return posixpath.dirname(path) == posixpath.dirname(pattern) and fnmatch.fnmatchcase(path, pattern)
+    directory, name = posixpath.split(path)
+    return directory == posixpath.dirname(pattern) and name[:1] != "." and fnmatch.fnmatchcase(path, pattern)
 
 
 def read(host: HostView, paths: Iterable[str]) -> dict[str, SavedFile]:
-    """Read the given files and those that match PATTERNS, if they exist."""
-    directories = dict.fromkeys(map(posixpath.dirname, PATTERNS))
+    """Read the given files, those that match PATTERNS, and user-managed static pods, if they exist."""
+    patterns = (*PATTERNS, MANIFESTS)
+    directories = dict.fromkeys(map(posixpath.dirname, patterns))
     listed = (f"{directory}/{name}" for directory in directories for name in host.listdir(directory))
     saved = {}
-    for path in (*paths, *(path for path in listed if any(matches(path, each) for each in PATTERNS))):
-        stat = host.stat(files.resolve_links(View(host, NoApi()), path))
+    for path in (*paths, *(path for path in listed if any(matches(path, each) for each in patterns))):
+        target = files.resolve_links(View(host, NoApi()), path)
+        stat = host.stat(target)
         if stat is not None and stat.kind == "file" and stat.size <= MAX_FILE_BYTES:
-            saved[path] = SavedFile(host.read(path) or b"", stat.mode & 0o777)
-    return saved
+            mask = 0o777 if stat.mode & 0o077 and _is_reachable(host, target) else 0o700
+            saved[path] = SavedFile(host.read(path) or b"", stat.mode & mask)
+    return {
+        path: file for path, file in saved.items() if not matches(path, MANIFESTS) or _pod_name(file.data)
+    }
+
+
+def _is_reachable(host: HostView, path: str) -> bool:
+    """Return whether every user may enter all directories above the file. A linked one counts as closed."""
+    stats = host.stats(tuple(map(str, PurePosixPath(path).parents[:-1]))).values()
+    return all(stat is not None and stat.kind == "dir" and stat.mode & 0o001 for stat in stats)

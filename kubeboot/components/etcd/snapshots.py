@@ -32,6 +32,7 @@ from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
 SCRIPT = "/usr/local/lib/kubeboot/etcd-snapshot"
 SERVICE = "kubeboot-etcd-snapshot.service"
@@ -160,9 +161,11 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
 def _backup(spec: ClusterSpec, node: NodeSettings) -> dict[str, object]:
     """Return the script's values for full backups. A dedicated etcd machine relies on `backup.key_copy`."""
     required = saved_files.required(spec) if node.role == "control_plane" else ()
-    patterns = saved_files.PATTERNS if node.role == "control_plane" else ()
+    patterns = (*saved_files.PATTERNS, saved_files.MANIFESTS) if node.role == "control_plane" else ()
     return {
         "required": tuple(map(shlex.quote, required)),
+        "expected": shlex.join(saved_files.ca_keys(spec) if required else ()),
+        "inputs_annotation": INPUTS_ANNOTATION,
         "files": " ".join((shlex.join((*required, *saved_files.optional(spec, node))), *patterns)),
         "max_bytes": archive.MAX_FILE_BYTES,
         "manifest": shlex.quote(archive.manifest(node.name)),

@@ -10,7 +10,8 @@ from kubeboot import errors
 from kubeboot.actions.backup import backup_file, contents
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.etcd.snapshot import require_writable
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.setup import existing_settings
 from kubeboot.components.backup import archive, saved_files
 from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.config.node import NodeSettings
@@ -18,11 +19,12 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.backup import gaps
 from kubeboot.fleet.discovery import machine_state
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable
-from kubeboot.pki import addresses, age, sealed
+from kubeboot.pki import addresses, age, profiles, sealed
 from kubeboot.preflight import external_etcd
 
 
@@ -36,6 +38,7 @@ class CreateOptions:
     recipients: tuple[str, ...] = ()
     passphrase: str = dataclasses.field(default="", repr=False)
     force: bool = False
+    dry_run: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -51,28 +54,35 @@ class _Source:
 
 
 def create(options: CreateOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> Backup:
-    """Write the backup if it is complete. It needs neither an API server nor a quorum."""
+    """Write the backup if it can be restored. It needs neither an API server nor a quorum.
+
+    A dry run reads and verifies everything, but neither asks for a passphrase nor writes the file.
+    """
     require_writable(options.path, options.force)
+    backup_file.require_directory(options.path)
     with Connector(lambda event: None, opener) as connector, backup_file.scratch_file() as snapshot:
         source = _find_source(options.inventory, connector, emit)
         spec, machine = source.spec, source.machine
         recipients = options.recipients or (() if options.passphrase else spec.etcd.snapshots.recipients)
-        passphrase = options.passphrase or ("" if recipients else options.ask_passphrase())
-        with backup_file.writing(options.path) as output:
-            with (
-                backup_file.scratch_errors(),
-                contextlib.closing(source.etcd),
-                source.etcd.snapshot(source.server) as chunks,
-            ):
-                snapshot.writelines(chunks)
-                snapshot.flush()
-            # The keys are read last: a rotation keeps an old key, but a new one does not exist in advance.
-            paths = (*saved_files.required(spec), *saved_files.optional(spec, source.node))
-            content = archive.Archive(machine.name, saved_files.read(machine.host, paths), snapshot)
-            backup = _require_complete(content)
-            age.encrypt(archive.write(content), output, recipients, passphrase)
-    for change in backup.changes:
-        emit(Notice("warning", f"{change.progress}; create another backup when it has finished"))
+        passphrase = options.passphrase or ("" if recipients or options.dry_run else options.ask_passphrase())
+        with (
+            backup_file.scratch_errors(),
+            contextlib.closing(source.etcd),
+            source.etcd.snapshot(source.server) as chunks,
+        ):
+            snapshot.writelines(chunks)
+            snapshot.flush()
+        # The keys are read last: a rotation keeps an old key, but a new one does not exist in advance.
+        paths = (*saved_files.required(spec), *saved_files.optional(spec, source.node))
+        content = archive.Archive(machine.name, saved_files.read(machine.host, paths), snapshot)
+        backup = _require_complete(content)
+        if not options.dry_run:
+            with backup_file.writing(options.path) as output:
+                age.encrypt(archive.write(content), output, recipients, passphrase)
+    backup = dataclasses.replace(backup, kubelet_arguments=source.node.kubelet_arguments)
+    unfinished = (f"{each.progress}; create another backup when it has finished" for each in backup.changes)
+    for message in (*gaps.describe(backup), *unfinished):
+        emit(Notice("warning", message))
     return backup
 
 
@@ -117,7 +127,9 @@ def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
             reason="KB_NO_CONTROL_PLANE",
         )
     state = machine_state.read_control_plane(machine)
-    node = NodeSettings(machine.name, state.address, "control_plane")
+    node = NodeSettings(
+        machine.name, state.address, "control_plane", kubelet_arguments=_kubelet_flags(machine)
+    )
     etcd = _connect(machine, spec, state.shared_files)
     servers = external_etcd.servers(spec) or etcd_client.client_urls((addresses.loopback(state.address),))
     problems = []
@@ -135,7 +147,17 @@ def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
         )
 
 
+def _kubelet_flags(machine: ConnectedMachine) -> tuple[tuple[str, str], ...]:
+    node = existing_settings.read_node(machine.view(), membership.find(machine.view()))
+    arguments = node.options.kubelet_extra_args if node and node.options else ()
+    return tuple((each.name, each.value) for each in arguments)
+
+
 def _connect(machine: ConnectedMachine, spec: ClusterSpec, shared: Mapping[str, bytes]) -> etcd_client.Client:
+    if spec.etcd.external is None and "etcd/ca.key" not in shared:
+        names = ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key")
+        own = (machine.host.read(f"{profiles.PKI_DIRECTORY}/etcd/{name}") or b"" for name in names)
+        return etcd_client.Client(etcd_client.ClientCredentials(*own), (), dialler=machine.host.dial)
     if spec.etcd.external is None:
         return cluster_access.connect_etcd(shared, (), dialler=machine.host.dial)
     credentials = etcd_client.ClientCredentials(

@@ -50,7 +50,7 @@ class StoredApi(NoApi):
     def _objects(self, kind: str, namespace: str | None) -> Iterator[Object]:
         directory = f"{self._prefix}{_DIRECTORIES[kind]}/{f'{namespace}/' if namespace else ''}"
         for key in sorted(key for key in self._values if key.startswith(directory)):
-            plain = stored_secret.decrypt(self._encryption, self._values[key])
+            plain = stored_secret.decrypt(self._encryption, self._values[key], key)
             if message := stored_objects.unwrap(plain or b""):
                 yield {"metadata": _metadata(field(message, 1)), **_CONTENT[kind](message)}
 
@@ -74,7 +74,14 @@ def _node(message: bytes) -> Object:
         {"type": field(entry, 1).decode(), "address": field(entry, 2).decode()}
         for entry in repeated_field(status, 5)
     ]
-    return {"status": {"addresses": addresses, "nodeInfo": {"machineID": field(status, 7, 1).decode()}}}
+    taints = [
+        {name: field(entry, number).decode() for number, name in enumerate(("key", "value", "effect"), 1)}
+        for entry in repeated_field(field(message, 2), 5)
+    ]
+    return {
+        "spec": {"taints": taints},
+        "status": {"addresses": addresses, "nodeInfo": {"machineID": field(status, 7, 1).decode()}},
+    }
 
 
 _CONTENT: Mapping[str, Callable[[bytes], Object]] = {

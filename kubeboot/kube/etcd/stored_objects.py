@@ -46,8 +46,8 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
     objects: dict[str, bytes] = {}
     encrypted: dict[bytes, bytes] = {}
     for key, value in values:
-        if value.startswith(_ENCRYPTED):
-            encrypted.setdefault(b":".join(value.split(b":", 5)[:5]), value)
+        if name := encryption_key(value):
+            encrypted.setdefault(name, value)
         elif key.endswith(_SINGLE) or f"/{NODES}" in key:
             objects[key] = value
     prefix = next((key.removesuffix(NAMESPACE) for key in objects if key.endswith(f"/{NAMESPACE}")), "")
@@ -60,6 +60,20 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
         {key.removeprefix(nodes): value for key, value in objects.items() if key.startswith(nodes)},
         tuple(encrypted.values()),
     )
+
+
+def encryption_key(value: bytes) -> bytes:
+    """Return the provider and the name of the key that a value is encrypted with; empty if it is plain."""
+    return b":".join(value.split(b":", 5)[:5]) if value.startswith(_ENCRYPTED) else b""
+
+
+def static_pod(value: bytes) -> tuple[str, str] | None:
+    """Return the Node and the manifest's name of a stored mirror pod, or None for any other pod."""
+    pod = unwrap(value)
+    if all(field(entry, 1) != b"kubernetes.io/config.mirror" for entry in repeated_field(field(pod, 1), 12)):
+        return None
+    node = field(pod, 2, 10).decode()
+    return node, field(pod, 1, 1).decode().removesuffix(f"-{node}")
 
 
 def _authorities(objects: Mapping[str, bytes], prefix: str) -> bytes:

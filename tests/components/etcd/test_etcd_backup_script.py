@@ -21,7 +21,7 @@ class ControlPlane(Machine):
         self.tool("age", f'printf "%s\\n" "$@" >{place}/arguments; cat')
         self.pki = place / "kubernetes/pki"
         (self.pki / "etcd").mkdir(parents=True)
-        for path in saved_files.required(ClusterSpec()):
+        for path in saved_files.keys(ClusterSpec()):
             (place / path.removeprefix("/etc/")).write_text("old")
 
     def script(self, settings: Snapshots) -> str:
@@ -47,7 +47,7 @@ def test_the_copy_is_a_backup_with_the_current_keys(tmp_path: Path) -> None:
     assert (tmp_path / "arguments").read_text().splitlines() == ["-r", "age1a", "-r", "ssh-ed25519 b it's me"]
 
 
-@pytest.mark.parametrize("broken", ["age", "tar", "ca.key"])
+@pytest.mark.parametrize("broken", ["age", "tar", "sa.key"])
 def test_after_a_failure_the_snapshot_remains_and_nothing_is_copied(tmp_path: Path, broken: str) -> None:
     machine = ControlPlane(tmp_path)
     machine.tool(broken, "exit 1")
