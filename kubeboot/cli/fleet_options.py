@@ -84,6 +84,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
 
             stored = from_cluster.fetch(params["from"], prompter)
             prompter.trust_host_keys(stored.host_keys)
+            from_cluster.require_listed(stored, prompter)
             inventory, catalogs = stored.inventory, stored.catalogs
             loaded = _load_over_inventory(ctx, params, inventory)
     _use_inventory(ctx, prompter, inventory, loaded.spec.cluster_name)
@@ -95,6 +96,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         inventory=inventory,
         catalogs=catalogs,
         limit=params["limit"],
+        requests_dry_run=loaded.run.dry_run,
         confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         skip=config_flags.skipped_phases((*params["skip_phases"], *loaded.run.skip_phases)),
@@ -217,22 +219,24 @@ def _with_tuples(value: Any) -> Any:  # noqa: ANN401 - YAML's
     return tuple(map(_with_tuples, value)) if isinstance(value, list) else value
 
 
-def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...]], bool]:
+def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...], str], bool]:
     """Return a prompt that confirms the removal of machines. Without a terminal the answer is no."""
 
-    def ask(names: tuple[str, ...]) -> bool:
+    def ask(names: tuple[str, ...], cluster: str) -> bool:
         if yes:
             return True
-        question = f"remove {', '.join(names)} from the cluster (drain, remove from etcd, and reset)?"
+        question = f"drain and reset {', '.join(names)}, and remove them from {cluster}?"
         return prompt.is_interactive(runtime) and prompt.confirm(runtime, question)
 
     return ask
 
 
-def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[], bool]:
+def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[str], bool]:
     """Return a prompt that confirms adding IPv6 to a cluster. Without a terminal the answer is no."""
-    question = "add IPv6 to this cluster permanently?"
-    return lambda: yes or (prompt.is_interactive(runtime) and prompt.confirm(runtime, question))
+    return lambda cluster: (
+        yes
+        or (prompt.is_interactive(runtime) and prompt.confirm(runtime, f"add IPv6 to {cluster} permanently?"))
+    )
 
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult) -> int:

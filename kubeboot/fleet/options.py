@@ -24,10 +24,10 @@ class FleetOptions:
     inventory: Inventory
     limit: tuple[str, ...] = ()
     """Machines, groups or roles; all by default."""
-    confirm_reset: Callable[[tuple[str, ...]], bool] = lambda names: False
-    """Asks whether to reset these machines, which have left the inventory or the control plane."""
-    confirm_ipv6: Callable[[], bool] = lambda: False
-    """Asks whether to add IPv6 to an IPv4 cluster, which cannot be undone."""
+    confirm_reset: Callable[[tuple[str, ...], str], bool] = lambda names, cluster: False
+    """Asks whether to reset these machines of the named cluster, which left the inventory or their role."""
+    confirm_ipv6: Callable[[str], bool] = lambda cluster: False
+    """Asks whether to add IPv6 to the named IPv4 cluster, which cannot be undone."""
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
@@ -36,6 +36,8 @@ class FleetOptions:
     """With --from: binaries and images of the cluster's machines, by architecture."""
     default_conflicts: tuple[Problem, ...] = ()
     """Problems of `spec` that only matter for a new cluster."""
+    requests_dry_run: bool = False
+    """Whether a kubeadm file in the configuration has `dryRun: true`."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -32,6 +32,7 @@ GROUPS: Mapping[str, Part] = {
     "control-plane": Part.API_SERVER,
     "defrag": Part.PREREQUISITES,
     "etcd": Part.ETCD,
+    "identity": Part.PREREQUISITES,
 }
 """The part for steps that declare none, by step group. There is no default: a new group needs an entry."""
 

@@ -103,6 +103,10 @@ CHANGED = {
     "renewal/timer-unit": "create /etc/systemd/system/kubeboot-certificates.timer",
 }
 """Every change that the current init makes to such a machine. None touches an existing key or data."""
+IDENTITY = {
+    "identity/record": "create /var/lib/kubeboot/cluster-id",
+    "identity/publish": "publish the cluster ID in ConfigMap kube-system/kubeboot-config",
+}
 VERIFIES = {"control-plane/kube-apiserver", "cluster/kubeadm-config"}
 """Steps that change because no kubelet has a self-signed certificate any more, which init determines."""
 
@@ -113,9 +117,9 @@ TIMER = "load-balancer/timer"
 def test_init_changes_what_is_new_and_nothing_else() -> None:
     world, told = revive(), list[Event]()
     before = essence(world)
-    assert type_init(world, told=told).changed == len(CHANGED)
+    assert type_init(world, told=told).changed == len(CHANGED | IDENTITY)
     finished = [event for event in told if isinstance(event, StepFinished) and event.state != "ok"]
-    assert {event.step: event.summary for event in finished} == CHANGED
+    assert {event.step: event.summary for event in finished} == CHANGED | IDENTITY
     changed = differing(before, essence(world))
     assert {path for path in changed["files"] if not path.startswith(journal.STATE_DIR)} == {
         *NEW_KEYS,

@@ -10,10 +10,12 @@ import pytest
 
 from kubeboot.actions.options import ResetResult
 from kubeboot.components.other_software import scope
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.options import FleetResult
-from kubeboot.fleet.up import down
+from kubeboot.host.model import Facts
 from tests.cli.actions import Actions, replaced
 from tests.cli.support import run
+from tests.fakes.host import FakeHost
 
 
 def test_reset_changes_nothing_if_the_answer_is_no(acts: Actions) -> None:
@@ -77,11 +79,12 @@ def test_down_lists_what_is_kept_before_the_prompt_and_in_its_result(tmp_path: P
     inventory = tmp_path / "hosts.ini"
     inventory.write_text("[kube_control_plane]\ncp-1\n")
     with (
-        mock.patch.object(down, "Connector") as connector,
+        mock.patch.object(
+            Connector, "connect", lambda _, entry: ConnectedMachine(entry, FakeHost("cp-1"), Facts("cp-1"))
+        ),
         mock.patch.object(scope, "read", return_value=scope.ResetScope(kept=(KEPT,))),
         replaced("down", return_value=FleetResult((), 1.0, {"cp-1": (KEPT,)})),
     ):
-        connector().__enter__().connect().host.name = "cp-1"
         ran = run("down", "-i", str(inventory), stdin="yes\n", tty=True)
     before, _, after = ran.err.partition("type `yes`")
     assert f"cp-1: {KEPT}" in before and KEPT in after

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
@@ -256,6 +257,7 @@ class _Cluster:
     api: FakeApi = dataclasses.field(default_factory=FakeApi)
     moved: dict[str, str] = dataclasses.field(default_factory=dict)
 
+    known = KnownCluster("", b"", frozenset())
     node_of = discover.Cluster.node_of
 
     def access(self, holder: str) -> ClusterAccess:

@@ -8,11 +8,14 @@ import operator
 import re
 from typing import Any
 
+from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
 from tests.fakes.api import BOOKKEEPING
 from tests.fakes.entries import File
 from tests.fakes.world import World
 
-SECRET = re.compile(r"/etc/kubernetes/(pki/.*|[a-z-]+\.conf)|/var/lib/kubelet/pki/.*|/var/lib/etcd/.*")
+SECRET = re.compile(
+    r"/etc/kubernetes/(pki/.*|[a-z-]+\.conf)|/var/lib/kubelet/pki/.*|/var/lib/etcd/.*|.*/cluster-id"
+)
 INPUTS = re.compile(rb"(kubeboot\.io/inputs: )\S+")
 STAYS = ("net.bridge.bridge-nf-call-iptables", "net.bridge.bridge-nf-call-ip6tables")
 """Sysctls that remain after a reset, because their kernel module stays loaded."""
@@ -39,6 +42,8 @@ def _object(obj: dict[str, Any]) -> tuple[str, object]:
     name = f"{kind} {meta.get('namespace')}/{meta['name']}"
     if kind == "Secret" or meta["name"] == "cluster-info":
         return name, sorted(obj["data"])
+    if IDENTITY_ANNOTATION in meta.get("annotations", ()):
+        meta = {**meta, "annotations": {**meta["annotations"], IDENTITY_ANNOTATION: "***"}}
     ignored = (*BOOKKEEPING, "annotations") if kind == "Pod" else BOOKKEEPING
     return name, {**obj, "metadata": {key: value for key, value in meta.items() if key not in ignored}}
 

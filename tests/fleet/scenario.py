@@ -109,7 +109,7 @@ class Scenario:
     def options(self, text: str = "") -> FleetOptions:
         machines = (Machine(name, frozenset({role_of(name)}), address=_address(name)) for name in self.names)
         spec = typed.read(text).spec if text else ClusterSpec()
-        return FleetOptions(spec, Inventory("hosts.ini", tuple(machines)), confirm_ipv6=lambda: True)
+        return FleetOptions(spec, Inventory("hosts.ini", tuple(machines)), confirm_ipv6=lambda cluster: True)
 
     def call(self, command: Callable[..., Any], *arguments: object) -> Any:
         """Run a command of `kubeboot.fleet`."""

@@ -6,6 +6,7 @@ copy of the cluster's CAs, and the data of that new cluster is discarded.
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import Iterable
 
@@ -16,7 +17,7 @@ from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions
 from kubeboot.actions.setup import existing_settings
-from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import local_member, nodes, repair
 from kubeboot.components.etcd.local_member import LocalMember
@@ -73,6 +74,10 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
         control_plane=_control_plane(host, member, stored, current, (*others, *former), scale),
     )  # fmt: skip
+    if member.control_plane and stored.settings and (cluster_id := identity.read(host)):
+        # The snapshot may have no ID, or that of the cluster from which this one was restored.
+        publish = identity.publish_step(cluster_id, {f"{host.name}:restore/finished"})
+        plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
     access = ClusterAccess(api, etcd)
     if options.dry_run:
         dry_run(plan, host.name, host, api or NoApi(), emit, cluster=access)

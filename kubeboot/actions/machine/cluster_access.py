@@ -7,10 +7,11 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
+from pathlib import Path
 
 from kubeboot import errors, user_files
 from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
-from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config.spec import ExternalEtcd
@@ -29,6 +30,7 @@ from kubeboot.pki import kubeconfig as pki_kubeconfig
 from kubeboot.pki.tokens import BootstrapToken
 
 MAX_KUBECONFIG = 1 << 20
+_ETCD_CLIENT = ("etcd/ca.crt", "etcd/healthcheck-client.crt", "etcd/healthcheck-client.key")
 _SUPER_ADMIN = next(identity for identity in profiles.IDENTITIES if identity.name == "super-admin")
 
 
@@ -75,6 +77,8 @@ def _read(path: str) -> bytes:
     try:
         return user_files.read(path, MAX_KUBECONFIG)
     except FileNotFoundError:
+        if path == ADMIN_CONF and Path(drill_machine.KUBECONFIG).exists():
+            raise drill_machine.refusal() from None
         raise errors.ConfigInvalid(
             f"there is no {path} on this machine",
             hint="run this on a control plane, or specify a kubeconfig with --kubeconfig",
@@ -131,8 +135,8 @@ def has_all_shared_files(shared_files: Mapping[str, bytes], external: ExternalEt
     return set(shared_files) >= set(sealed.shared_files(external is not None))
 
 
-def upload_shared_files(api: Api, host: HostView, key: str) -> None:
-    """Upload this control plane's shared files, encrypted with `key`; they expire after two hours."""
+def upload_shared_files(api: Api, host: HostView, key: str, *, dry_run: bool = False) -> tuple[str, ...]:
+    """Upload this control plane's shared files, encrypted with `key`, for two hours. Return their names."""
     foreign_cluster.require_none(
         host, hint="on a kubeadm cluster, use `kubeadm init phase upload-certs --upload-certs`"
     )
@@ -145,7 +149,9 @@ def upload_shared_files(api: Api, host: HostView, key: str) -> None:
             hint="run this on a control plane",
             reason="KB_NO_CERTIFICATES",
         )
-    uploaded_certs.upload(api, files, key)
+    if not dry_run:
+        uploaded_certs.upload(api, files, key)
+    return tuple(files)
 
 
 def obtain_shared_files(
@@ -216,6 +222,15 @@ def connect_with_ca_key(
     return client.connect(admin, dialler, retry_connection=known)
 
 
+def read_etcd_credentials(host: HostView) -> dict[str, bytes]:
+    """Read the files for `connect_etcd`: the etcd CA, or a client certificate if its key is offline."""
+    for names in (("etcd/ca.crt", "etcd/ca.key"), _ETCD_CLIENT):
+        files = {n: data for n in names if (data := host.read(f"{profiles.PKI_DIRECTORY}/{n}")) is not None}
+        if len(files) == len(names):
+            return files
+    return {}
+
+
 def connect_etcd(
     shared_files: Mapping[str, bytes],
     hosts: Iterable[str],
@@ -228,7 +243,10 @@ def connect_etcd(
 
     With `api`, membership changes hold a Lease as `holder`, and `tell` reports waiting for another holder.
     """
-    identity = etcd_client.issue_credentials(_certificate_authority(shared_files, "etcd/ca"))
+    if shared_files.keys() >= {*_ETCD_CLIENT}:
+        identity = etcd_client.ClientCredentials(*(shared_files[name] for name in _ETCD_CLIENT))
+    else:
+        identity = etcd_client.issue_credentials(_certificate_authority(shared_files, "etcd/ca"))
 
     def lock() -> AbstractContextManager[None]:
         if api is None:

@@ -125,11 +125,10 @@ def require_role(member: Member | None, role: Role) -> None:
         )
 
 
-def require_joinable(member: Member | None, role: Role, authority: bytes) -> None:
-    """Raise Occupied unless this machine is new or may join this cluster again in this role."""
+def require_joinable(member: Member | None, role: Role) -> None:
+    """Raise Occupied unless this machine is new or may join its cluster again in this role."""
     if member is None:
         return
-    require_same_cluster(member, authority)
     if member.founded:
         raise errors.Occupied(
             f"this machine is {member}, and `kubeboot init` was run here: nothing was changed",

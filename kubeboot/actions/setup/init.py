@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
 from kubeboot.actions.setup import (
@@ -21,6 +21,7 @@ from kubeboot.actions.setup import (
 )
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
+from kubeboot.components.cluster import identity
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.etcd import local_member
 from kubeboot.components.network import other_pod_network
@@ -65,6 +66,8 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server)
     plan, access = _plan(options, node, source, host, facts, api)
+    if facts.uid == 0:
+        plan = identity.add_to(plan, node.name, _cluster_id(host, own_server))
     plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
@@ -76,6 +79,13 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     if options.certificate_key is not None:
         cluster_access.upload_shared_files(api, target, options.certificate_key.reveal())
     return _result(options, node, outcome, api)
+
+
+def _cluster_id(host: LocalView, server: str) -> str:
+    """Return the cluster's ID. Another control plane may have published one that this machine lacks."""
+    api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server)
+    reached = affiliation.ask(api) if restarts.has_api_server(host) and not identity.read(host) else None
+    return identity.choose(host, (reached.id or "") if reached else "")
 
 
 def _connect_member(host: LocalView, facts: Facts, api: Api) -> ClusterAccess | None:

@@ -8,15 +8,16 @@ from collections.abc import Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
+from kubeboot.components.cluster import identity
 from kubeboot.components.network import other_pod_network
-from kubeboot.config import endpoint
+from kubeboot.config import endpoint, own_address
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
@@ -57,7 +58,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run
     )
     installation = _run_preflight(machine, emit)
-    plan = packages.with_installation(_plan(machine, source).without(options.skip, strict=True), installation)
+    plan = _plan(machine, source).without(options.skip, strict=True)
+    plan = identity.add_to(plan, machine.node.name, machine.cluster.identity)
+    plan = packages.with_installation(plan, installation)
     local_api, access = _access(machine, emit)
     name, scale, cluster_name = machine.node.name, options.timeout_scale, machine.spec.cluster_name
     if options.dry_run:
@@ -128,12 +131,15 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, em
     host = LocalView(timeout_scale=options.timeout_scale)
     facts = host.facts()
     member = membership.find(host) if facts.uid == 0 else None
-    membership.require_joinable(member, options.role, authority)
     cluster = kube_cluster.read_facts(api, authority)
+    if member is not None:
+        affiliation.require_connectable(host, "this machine", affiliation.from_facts(cluster))
+    membership.require_joinable(member, options.role)
     command = "join --control-plane" if options.role == "control_plane" else "join"
     unfinished_changes.require_allowed(command, cluster.changes)
     request = settings.Request(options.spec, changes_cluster=False)
     spec = settings.resolve_cluster(request, settings.ExistingCluster(cluster.spec))
+    spec = own_address.generalize(spec, (address for address, _ in cluster.control_planes))
     if options.role == "load_balancer" and not endpoint.runs_haproxy(spec, "load_balancer"):
         raise errors.UsageProblem(
             f"this cluster cannot use --role lb: its loadBalancer.mode is `{spec.load_balancer.mode}`",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -11,6 +11,10 @@ from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
+
+if TYPE_CHECKING:
+    from kubeboot.fleet.access.login import LoginPrompter
+    from kubeboot.fleet.options import FleetOptions
 
 
 @click.command(
@@ -35,11 +39,14 @@ from kubeboot.cli.runtime import current_runtime
 @click.option(
     "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
 )
+@options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
     run_options, prompter = fleet_options.build_options(ctx, params)
+    if params["dry_run"] or run_options.requests_dry_run:
+        return _print_plan(ctx, run_options, prompter, if_changes=0)
     from kubeboot.fleet.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
@@ -71,12 +78,18 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan. The exit code is 10 for changes, and 1 if a machine could not be examined."""
     run_options, prompter = fleet_options.build_options(ctx, params)
+    return _print_plan(ctx, run_options, prompter, if_changes=errors.EXIT_WOULD_CHANGE)
+
+
+def _print_plan(
+    ctx: click.Context, run_options: FleetOptions, prompter: LoginPrompter, *, if_changes: int
+) -> int:
     from kubeboot.fleet.up import plan as fleet_plan
 
     with command_output.open_output(ctx, dry_run=True) as emit:
         result = fleet_plan.plan(run_options, emit, prompter)
     exit_code = fleet_options.print_result(current_runtime(ctx), "PlanResult", result)
-    return exit_code or (0 if result.clean else errors.EXIT_WOULD_CHANGE)
+    return exit_code or (0 if result.clean else if_changes)
 
 
 @click.command(
@@ -90,23 +103,26 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 )
 @fleet_options.fleet_options
 @click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
+@options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
 def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Ask for confirmation, then reset all machines. The exit code is 1 if any machine did not finish."""
-    runtime = current_runtime(ctx)
+    runtime, dry_run = current_runtime(ctx), params["dry_run"]
     run_options, prompter = fleet_options.build_options(ctx, params)
     names = ", ".join(machine.name for machine in run_options.inventory.machines)
     consequence = f"`down` removes the cluster from {names}"
-    question = f"permanently delete the cluster and its data on {names}?"
     from kubeboot.cli.output import reporters
     from kubeboot.fleet.up import down as fleet_down
 
-    if not params["yes"] and prompt.is_interactive(runtime):
-        with reporters.open_preview(runtime) as emit:
-            fleet_down.preview_down(run_options, emit, prompter)
-    if not params["yes"] and not prompt.confirm_data_loss(runtime, consequence, question):
-        return 0
-    with command_output.open_output(ctx) as emit:
-        result = fleet_down.down(run_options, emit, prompter)
+    if not (params["yes"] or dry_run):
+        cluster = "the cluster"
+        if prompt.is_interactive(runtime):
+            with reporters.open_preview(runtime) as emit:
+                cluster = fleet_down.preview_down(run_options, emit, prompter)
+        question = f"permanently delete {cluster} and all cluster data on {names}?"
+        if not prompt.confirm_data_loss(runtime, consequence, question):
+            return 0
+    with command_output.open_output(ctx, dry_run=dry_run) as emit:
+        result = fleet_down.down(run_options, emit, prompter, dry_run=dry_run)
     return fleet_options.print_result(runtime, "DownResult", result)

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
 from kubeboot import errors
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
-from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.fleet.access.connect import (
     DISCOVERY_ROLES,
@@ -64,6 +64,13 @@ class Cluster:
     surroundings: ClusterToJoin
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The current address of each control plane whose address has changed, by its former address."""
+
+    @functools.cached_property
+    def known(self) -> affiliation.KnownCluster:
+        """The facts by which this cluster recognizes its machines, as its primary control plane has them."""
+        servers = frozenset(address for address, _ in self.facts.control_planes).union(self.moved)
+        reached = affiliation.ReachedCluster(self.facts.identity, servers)
+        return affiliation.read_known(self.lead.view(), reached, affiliation.describe(self.facts.spec))
 
     def access(self, holder: str) -> ClusterAccess:
         """Return access to the primary's API server and etcd. `holder` holds the etcd membership lease."""
@@ -145,9 +152,13 @@ def _evaluate(
     existing, etcd = first_ready_api(states, read_foreign), read_etcd_machines(connected)
     if existing is not None:
         return _existing(existing, states, etcd, corrected=corrected)
+    for machine in connected.machines:
+        drill_machine.require_none(machine.view(), machine.name)
     if read_foreign is not None:
         _require_readable_foreign(states)
     require_own(states)
+    if not any(state.has_api_server for state in states):
+        _require_shared_files(state for state in states if state.has_offline_key)
     if not corrected:
         moved_together.require_etcd_in_place(etcd, states)
     moved = [state for state in states if state.has_lost_address]
@@ -168,7 +179,11 @@ def _require_readable_foreign(states: Iterable[ControlPlaneState]) -> None:
 
 def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
     """Raise ConfigInvalid (KB_CA_KEY_MISSING) if another installer's control plane lacks a shared file."""
-    for state in (state for state in states if state.foreign is not None):
+    _require_shared_files(state for state in states if state.foreign is not None)
+
+
+def _require_shared_files(states: Iterable[ControlPlaneState]) -> None:
+    for state in states:
         view = state.machine.view()
         is_external = (
             batch_reads.fetch_and_read(view, functools.partial(external_etcd.read_manifest, view)) is not None
@@ -202,6 +217,17 @@ def _existing(
     if not corrected:
         moved_together.require_no_exchange(etcd or states, states if etcd else ())
     return Discovery(existing, existing.lead, existing.moved)
+
+
+def require_one_cluster(machines: Iterable[ConnectedMachine], known: affiliation.KnownCluster) -> None:
+    """Raise Occupied if one of the machines is in another cluster: the user may have meant that one."""
+    _, failures = map_parallel(
+        {machine.name: machine for machine in machines},
+        lambda machine: affiliation.require_connectable(machine.view(), machine.name, known),
+    )
+    for error in failures.values():
+        if isinstance(error, errors.Occupied):
+            raise error
 
 
 def require_own(states: Iterable[ControlPlaneState]) -> None:

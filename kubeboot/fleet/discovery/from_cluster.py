@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import dataclasses
 import re
+import time
 from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.setup import existing_settings
 from kubeboot.artifacts.api import Catalog
+from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.discovery import record
+from kubeboot.fleet.up import remove
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.inventory import ansible, host_keys
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.clients.api import ApiView
@@ -33,6 +39,8 @@ class StoredFleet:
     """Binaries and images of the machines, by architecture."""
     host_keys: Mapping[str, tuple[str, ...]]
     """Host keys that other workstations verified, by the machines' names in known-hosts files."""
+    origin: Facts
+    """The facts of the control plane from which all this was read."""
 
 
 def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
@@ -41,20 +49,59 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
     with connect.connect_all((machine,), lambda event: None, opener) as connected:
         if connected.failures:
             raise connected.failures[machine.name]
-        host = connected.machines[0].host
-        api = cluster_access.lazy_api(host, (ADMIN_CONF,), dialler=host.dial)
+        (origin,) = connected.machines
+        host = origin.host
+        drill_machine.require_none(host, where)
         if host.stat(ADMIN_CONF) is None:
             raise errors.Unreachable(
                 f"{where} is not a control plane: it has no {ADMIN_CONF}",
                 hint="specify one of the cluster's control planes",
                 reason="KB_NO_CONTROL_PLANE",
             )
+        api = _connect(host)
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
-        machines = stored.machines or _machines_of_nodes(api, machine)
+        machines = stored.machines or _machines_of_nodes(api, origin)
     has_etcd_machines = any(machine.role == "etcd" for machine in machines)
     settings = {**_settings(spec, has_etcd_machines=has_etcd_machines), "node": stored.node}
     inventory = Inventory(where, machines, _groups(machines), settings)
-    return StoredFleet(inventory, stored.catalogs, host_keys.keys_by_host(stored.host_keys))
+    return StoredFleet(inventory, stored.catalogs, host_keys.keys_by_host(stored.host_keys), origin.facts)
+
+
+def _connect(host: HostView) -> ApiView:
+    """Prefer the machine's own API server: the endpoint of a restored copy may lead to the original."""
+    server = existing_settings.local_api_server(host)
+    own = cluster_access.lazy_api(host, (ADMIN_CONF,), server, dialler=host.dial)
+    if own.readiness_problem() is None or host.stat(identity.RESTORED):
+        return own
+    return cluster_access.lazy_api(host, (ADMIN_CONF,), dialler=host.dial)
+
+
+def require_listed(stored: StoredFleet, opener: login.OpenHost = login.open_host) -> None:
+    """Raise ConfigInvalid unless the inventory lists the machine from which it was read.
+
+    Otherwise it may describe the original of a restored copy, in which even the names can be the same.
+    """
+    where, planes = stored.inventory.source, stored.inventory.with_role("control_plane")
+    if _ssh_target(_machine(where)) in map(_ssh_target, planes):
+        return
+    with connect.connect_all(planes, lambda event: None, opener) as connected:
+        if _fingerprint(stored.origin) in (_fingerprint(machine.facts) for machine in connected.machines):
+            return
+    unchecked = f", and {', '.join(connected.failures)} could not be reached" if connected.failures else ""
+    raise errors.ConfigInvalid(
+        f"{where} was not found in the inventory that its cluster stores{unchecked}; that inventory may "
+        "describe the cluster from whose backup this one was restored; nothing was changed",
+        hint="use --inventory instead; `kubeboot up` stores that inventory for later use with --from",
+        reason="KB_FLEET_RECORD",
+    )
+
+
+def _ssh_target(machine: Machine) -> tuple[str, int]:
+    return machine.access.host or machine.name, machine.access.port or 22
+
+
+def _fingerprint(facts: Facts) -> tuple[str, frozenset[str]]:
+    return facts.machine_id, frozenset(machine_addresses(facts))
 
 
 def _without_local_files(spec: ClusterSpec) -> ClusterSpec:
@@ -92,18 +139,23 @@ def _machine(where: str) -> Machine:
     return Machine(address["host"].strip("[]"), frozenset({"control_plane"}), access)
 
 
-def _machines_of_nodes(api: ApiView, control_plane: Machine) -> tuple[Machine, ...]:
-    """Return a machine for each Node, with the control plane's login, if no inventory was stored."""
+def _machines_of_nodes(api: ApiView, origin: connect.ConnectedMachine) -> tuple[Machine, ...]:
+    """Return a machine for each Node, with the control plane's login, if no inventory was stored.
+
+    In a restored cluster, a worker that does not report may still be a machine of the original.
+    """
+    is_restored, now = origin.host.stat(identity.RESTORED) is not None, time.time() + origin.clock_offset
     return tuple(
         record.validated(
             Machine(
                 node.name,
                 frozenset({"control_plane" if node.control_plane else "worker"}),
-                dataclasses.replace(control_plane.access, host=next(iter(node.addresses), node.name)),
+                dataclasses.replace(origin.entry.access, host=next(iter(node.addresses), node.name)),
                 address=next(iter(node.addresses), None),
             )
         )
         for node in cluster.list_nodes(api)
+        if node.control_plane or not is_restored or remove.is_reporting(api, node.name, now)
     )
 
 

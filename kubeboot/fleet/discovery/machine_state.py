@@ -7,7 +7,7 @@ import functools
 from collections.abc import Mapping
 
 from kubeboot.actions.machine import cluster_access
-from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
 from kubeboot.components.etcd import external_etcd, local_member, moved_members
 from kubeboot.components.etcd.local_member import LocalMember
@@ -49,6 +49,12 @@ class ControlPlaneState:
         return self.machine.entry.address or (self.announced if self.announced in own else own[0])
 
     @property
+    def has_offline_key(self) -> bool:
+        """Whether the machine runs an API server, and has a CA's certificate without its key."""
+        files, names = self.shared_files, ("ca", "front-proxy-ca", "etcd/ca")
+        return bool(self.announced) and any(f"{n}.crt" in files and f"{n}.key" not in files for n in names)
+
+    @property
     def has_lost_address(self) -> bool:
         """Whether no interface has the announced address any more, so that etcd cannot start."""
         return bool(self.announced) and self.announced not in (self.address, *_addresses(self.machine))
@@ -77,7 +83,7 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
     return ControlPlaneState(
         reached,
         shared,
-        serves,
+        serves and not drill_machine.is_drill(view),
         super_admin is not None,
         int(flags.get("secure-port", 6443)),
         foreign,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
+from kubeboot.actions.machine import affiliation
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.ipv6 import begin, checks
@@ -27,7 +28,7 @@ def add(run: FleetRun) -> bool:
     checks.require_ready(run, tasks)
     if is_new:
         _warn(run)
-        if not run.options.confirm_ipv6():
+        if not run.options.confirm_ipv6(affiliation.describe(run.options.spec)):
             raise errors.UsageProblem(
                 "adding IPv6 cannot be undone and was not confirmed; nothing was changed",
                 hint="pass --yes to add IPv6, or remove the IPv6 ranges; `kubeboot plan` shows the stages",

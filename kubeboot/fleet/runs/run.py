@@ -9,8 +9,10 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kubeboot import errors
+from kubeboot.actions.machine import affiliation
 from kubeboot.actions.setup import existing_settings, kubelet_verification, packages, preflight
 from kubeboot.artifacts import sources
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice
@@ -86,6 +88,9 @@ def discover_cluster(
     reached, found = discover.discover(
         options.inventory, connector, purpose.read_foreign, corrected=corrected
     )
+    known = found.cluster.known if found.cluster else affiliation.read_known(found.lead.view())
+    if known.authority:
+        discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
     if found.cluster is not None:
         unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
     remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
@@ -98,6 +103,8 @@ def discover_cluster(
     factory = dataclasses.replace(
         factory,
         is_new_cluster=found.cluster is None,
+        cluster_id=known.id,
+        reconnects=purpose.changes_settings,
         signs_kubelets=_signs_kubelets(options, found.cluster),
         timeout_scale=options.timeout_scale,
     )
@@ -395,6 +402,9 @@ class FleetRun:
         """
         self.runner.emit(HostStage(task.name, "checking"))
         self._check_identity(task, cluster)
+        if cluster is not None:
+            plan = haproxy.with_all_servers(task.plan, cluster.surroundings.peers)
+            task = dataclasses.replace(task, plan=plan)
         with task.machine.keep_connected():
             preview = execute.preview(self.with_missing_packages(task), answers)
             if task.former_addresses:

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
 from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, preflight
+from kubeboot.components.cluster import identity
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings, Role
@@ -91,6 +92,10 @@ class TaskFactory:
     """Whether control planes approve kubelet serving certificates, or will after this run."""
     timeout_scale: float = 1.0
     is_new_cluster: bool = False
+    cluster_id: str = ""
+    """The ID that the machines record."""
+    reconnects: bool = True
+    """Whether the run may take over machines that have lost their cluster, as after a restore."""
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
@@ -131,13 +136,14 @@ class TaskFactory:
     def prepare(self, machine: ConnectedMachine) -> Task:
         """Install everything that needs no cluster."""
         spec, node = self._settings(machine, None)
-        plan = self._complete(
-            machine, node, up.plan_preparation(spec, node, self.sources.source_for(machine)), after=()
-        )
+        plan = up.plan_preparation(spec, node, self.sources.source_for(machine))
+        plan = self._complete(machine, node, plan, after=()).without({identity.RECORD})
         return Task(machine, node.name, plan, NoApi(), node=node, etcd_is_later=True)
 
     def join(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
         """Join an existing cluster, or bring a member to its described state."""
+        require = affiliation.require_connectable if self.reconnects else affiliation.require_member
+        require(machine.view(), machine.name, cluster.known)
         is_member = _is_member(machine, cluster, machine.role)
         spec, node = self._settings(machine, cluster, is_running=is_member)
         source = self.sources.source_for(machine)
@@ -168,7 +174,8 @@ class TaskFactory:
         before: tuple[str, ...] = BEFORE,
         after: tuple[str, ...] = AFTER,
     ) -> Plan:
-        """Return the plan with the bundle and the user's playbooks, and without skipped phases."""
+        """Return the plan with the cluster ID, the bundle and the playbooks, and without skipped phases."""
+        plan = identity.add_to(plan.without(self.skip), node.name, self.cluster_id)
         bundle = self.sources.bundle_to_send(machine.facts.arch)
         plan = plan if bundle is None else artifacts.with_bundle_first(plan, node.name, bundle)
         return self.hooks.add_to(plan, machine, node.name, before, after).without(self.skip)
@@ -188,9 +195,6 @@ class TaskFactory:
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         """Run all preflight checks of a machine."""
         machine = task.machine
-        if cluster is not None and task.is_member and machine.role != "etcd":
-            # the Node may be left over from before the machine was reset and joined another cluster
-            membership.require_same_cluster(membership.find(machine.view()), cluster.shared_files["ca.crt"])
         if "preflight" in self.skip or task.node is None:
             return ()
         if cluster is not None and task.node.role in ("control_plane", "worker"):
@@ -314,7 +318,7 @@ def _is_member(machine: ConnectedMachine, cluster: Cluster, role: Role) -> bool:
     if node is not None and (role == "control_plane" or (role == "worker" and not node.control_plane)):
         return True
     member = membership.find(machine.view())
-    membership.require_joinable(member, role, cluster.shared_files["ca.crt"])
+    membership.require_joinable(member, role)
     return member is not None and member.role == role == "load_balancer"
 
 

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from kubeboot.actions.machine import membership
+from kubeboot.actions.machine import affiliation
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.config import endpoint
 from kubeboot.engine.events import Emit, Event, StepStarted
@@ -25,7 +25,6 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ReadCache
-from kubeboot.pki import profiles
 
 T = TypeVar("T")
 
@@ -49,10 +48,10 @@ def preparation_task(run: FleetRun, machine: ConnectedMachine) -> Task:
     """
     if machine.facts.joined:
         foreign_cluster.require_none(machine.view(), machine.name)
-        authority = run.lead.host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
-        member = membership.find(machine.view())
-        if authority is None or member is None or not membership.is_of_cluster(member, authority):
+        known = affiliation.read_known(run.lead.view())
+        if not known.authority:
             raise discover.existing_cluster_error((machine.name,))
+        affiliation.require_connectable(machine.view(), machine.name, known)
     return run.factory.prepare(machine)
 
 

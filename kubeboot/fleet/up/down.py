@@ -5,52 +5,64 @@ from __future__ import annotations
 import time
 
 from kubeboot import errors
+from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import interruptible
-from kubeboot.engine.events import Emit, HostFinished
+from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, locks, login
-from kubeboot.fleet.access.connect import Connector
-from kubeboot.fleet.discovery import discover, machine_state
-from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import MachineResults, run_finished, run_started
-from kubeboot.fleet.up import hooks, leaving, remove
-from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import down_checks, hooks, leaving
+from kubeboot.kube.clients.cached import ReadCache
 
 
-def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> None:
-    """Report what `down` would leave on each machine. Unreadable machines are reported by `down` itself."""
-    machines = {machine.name: machine for machine in options.inventory.machines}
+def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> str:
+    """Report what `down` would leave on each machine, and return the cluster's name for the confirmation."""
+    _require_no_limit(options)
     with Connector(emit, opener) as connector:
-        connect.map_parallel(machines, lambda machine: leaving.read_scope(connector.connect(machine), emit))
+        connected, cluster = _read_machines(options, connector, emit)
+        machines = {machine.name: machine for machine in connected.machines}
+        connect.map_parallel(machines, lambda machine: leaving.read_scope(machine, emit))
+    return cluster
 
 
-def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
+def down(
+    options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host, *, dry_run: bool = False
+) -> FleetResult:
     """Reset all machines in parallel. None leaves the cluster first, because the whole cluster is removed."""
     start = time.monotonic()
     machines = options.inventory.machines
-    if options.limit:
-        raise errors.UsageProblem(
-            "`down` removes the whole cluster",
-            hint="to remove some machines, take them out of the inventory",
-        )
+    _require_no_limit(options)
     playbooks = hooks.load(options.spec, options.inventory, emit, options.timeout_scale, (leaving.HOOK,))
     emit(run_started("down", options, machines))
     results = MachineResults(emit)
     kept: dict[str, tuple[str, ...]] = {}
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
-        _require_all_nodes(options.inventory, connector)
+        connected, cluster = _read_machines(options, connector, emit)
+        results.fail(connected.failures)
+        emit(Notice("info", f"{'would remove' if dry_run else 'removing'} {cluster}"))
         runner = TaskRunner(emit, stop, options.timeout_scale)
 
-        def reset(machine: Machine) -> HostFinished:
-            reached = connector.connect(machine)
-            with locks.locked(reached, "down"):
-                scope = leaving.read_scope(reached, emit)
-                if scope.kept:
-                    kept[machine.name] = scope.kept
-                return runner.run(leaving.reset_task(reached, playbooks, scope), "resetting")
+        def plan(machine: ConnectedMachine) -> Task:
+            scope = leaving.read_scope(machine, emit)
+            if scope.kept:
+                kept[machine.name] = scope.kept
+            return leaving.reset_task(machine, playbooks, scope)
 
-        finished, failed = connect.map_parallel({machine.name: machine for machine in machines}, reset)
+        def reset(machine: ConnectedMachine) -> HostFinished:
+            with locks.locked(machine, "down"):
+                return runner.run(plan(machine), "resetting")
+
+        reached = {machine.name: machine for machine in connected.machines}
+        if dry_run:
+            with ReadCache() as answers:
+                previews, failed = connect.map_parallel(reached, lambda m: execute.preview(plan(m), answers))
+            finished = {name: _report(preview, emit) for name, preview in previews.items()}
+        else:
+            finished, failed = connect.map_parallel(reached, reset)
         results.fail(failed)
         for result in finished.values():
             results.add(result)
@@ -61,37 +73,28 @@ def down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
     return total
 
 
-def _require_all_nodes(inventory: Inventory, connector: Connector) -> None:
-    """Raise ConfigInvalid if the inventory lacks Ready Nodes, which would be left without a cluster.
-
-    A cluster that does not respond cannot be checked.
-    """
-    connected = connector.connect_all(inventory.with_role("control_plane"))
-    machines = {machine.name: machine for machine in connected.machines}
-    states, _ = connect.map_parallel(machines, machine_state.read_control_plane)
-    try:
-        discover.require_own(states.values())
-        cluster = discover.first_ready_api(list(states.values()))
-        missing = _missing_nodes(cluster, inventory, connector) if cluster else ()
-    except errors.Unreachable:
-        return
-    if missing:
-        raise errors.ConfigInvalid(
-            f"the inventory lacks machines of this cluster: {', '.join(missing)}; nothing was changed",
-            hint="add them to the inventory; to remove only some machines, take those out of the inventory "
-            "and run `kubeboot up`",
-            reason="KB_FLEET_PART",
+def _require_no_limit(options: FleetOptions) -> None:
+    if options.limit:
+        raise errors.UsageProblem(
+            "`down` removes the whole cluster",
+            hint="to remove some machines, take them out of the inventory",
         )
 
 
-def _missing_nodes(cluster: Cluster, inventory: Inventory, connector: Connector) -> tuple[str, ...]:
-    """Return the Ready Nodes that belong to none of the inventory's machines."""
-    peers = {peer.name: peer for peer in cluster.surroundings.peers}
-    nodes = (Machine(p.name, frozenset(), address=next(iter(p.addresses), None)) for p in peers.values())
-    unknown = [peers[node.name] for node in remove.not_in_inventory(cluster, nodes, inventory)]
-    if not unknown:
-        return ()
-    present = [
-        cluster.node_of(machine.facts) for machine in connector.connect_all(inventory.machines).machines
-    ]
-    return tuple(peer.name for peer in unknown if peer not in present and remove.is_ready(cluster, peer))
+def _read_machines(options: FleetOptions, connector: Connector, emit: Emit) -> tuple[ConnectResult, str]:
+    """Return the machines that may be reset, and their cluster's name. An unreadable machine fails alone."""
+    connected = connector.connect_all(options.inventory.machines)
+    files, unreadable = connect.map_parallel(
+        {machine.name: machine for machine in connected.machines},
+        lambda machine: affiliation.read_files(machine.view()),
+    )
+    machines = tuple(machine for machine in connected.machines if machine.name in files)
+    cluster = down_checks.identify_cluster(options, machines, files, emit)
+    return ConnectResult(machines, {**connected.failures, **unreadable}), cluster
+
+
+def _report(preview: execute.Preview, emit: Emit) -> HostFinished:
+    for step in preview.steps:
+        emit(step)
+    ok = sum(step.state == "ok" for step in preview.steps)
+    return HostFinished(preview.task.name, "ok" if preview.clean else "drift", ok, len(preview.steps) - ok)

@@ -7,14 +7,15 @@ import ipaddress
 from collections.abc import Iterable
 
 from kubeboot import errors
-from kubeboot.actions.machine import membership
+from kubeboot.actions.machine import affiliation, membership
 from kubeboot.config import syntax
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
-from kubeboot.fleet.discovery import record
+from kubeboot.fleet.discovery import discover, record
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.host import model
 from kubeboot.inventory.ansible import NODE_NAME_VARIABLE
 from kubeboot.inventory.model import Inventory, Machine, inventory_error
+from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.steps import waits
@@ -29,12 +30,19 @@ def find_removed(cluster: Cluster, inventory: Inventory, connector: Connector) -
     stored, names = record.read_machines(cluster.api), {machine.name for machine in inventory.machines}
     left = not_in_inventory(cluster, stored, inventory)
     left = _without_moved(cluster, left, stored, inventory, connector) if left else ()
-    removed = (
+    removed = tuple(
         m
         for m in stored
         if m in left or (m.name not in names and _is_replaced(cluster, m, inventory, connector))
     )
+    if removed:
+        _require_own_inventory(cluster, inventory.machines, connector)
     return tuple(record.with_common_ssh_options(machine, inventory) for machine in removed)
+
+
+def _require_own_inventory(cluster: Cluster, machines: Iterable[Machine], connector: Connector) -> None:
+    """Remove nothing on the basis of another cluster's inventory, whose control plane has been reused."""
+    discover.require_one_cluster(connector.connect_all(machines).machines, cluster.known)
 
 
 def _without_moved(
@@ -76,21 +84,20 @@ def find_demoted(cluster: Cluster, machines: Iterable[Machine], connector: Conne
     ]
     reached = connector.connect_all(m for m in at_address if node_name(m) not in names).machines
     known = {machine.name for machine in reached if cluster.node_of(machine.facts) in planes}
-    return tuple(machine for machine in others if node_name(machine) in names or machine.name in known)
+    demoted = tuple(machine for machine in others if node_name(machine) in names or machine.name in known)
+    if demoted:
+        _require_own_inventory(cluster, others, connector)
+    return demoted
 
 
 def is_still_there(cluster: Cluster, reached: ConnectedMachine, inventory: Inventory) -> bool:
     """Return whether a removed machine's address still leads to it, and not to a machine that must stay."""
+    if not affiliation.classify(reached.view(), cluster.known).may_reset:
+        return False
     own, expected = cluster.node_of(reached.facts), _node_by_name(cluster, reached.entry)
     if own is not None:
         return own == expected or own.name not in {node_name(machine) for machine in inventory.machines}
-    if expected is not None and expected.machine_id not in ("", reached.facts.machine_id):
-        return False
-    try:
-        member = membership.find(reached.view())
-    except errors.Occupied:
-        return False
-    return member is None or membership.is_of_cluster(member, cluster.shared_files["ca.crt"])
+    return expected is None or expected.machine_id in ("", reached.facts.machine_id)
 
 
 # Matching Nodes to machines. After a manual `init` or `join`, a Node's name may differ from the inventory's.
@@ -213,16 +220,18 @@ def _normalized(text: str) -> str:
 
 def is_ready(cluster: Cluster, node: kube_cluster.NodeInfo) -> bool:
     """Return whether the Node is Ready, in which case it is unlikely to be an unreachable machine."""
-    current = cluster.api.get("v1", "Node", node.name)
-    return current is not None and waits.is_ready(current) and _reports(cluster, node.name)
+    return is_reporting(cluster.api, node.name, cluster.api.clock())
 
 
-def _reports(cluster: Cluster, node: str) -> bool:
-    """Return whether the Node's kubelet has renewed its Lease in time, by the cluster's clock.
+def is_reporting(api: ApiView, node: str, now: float | None) -> bool:
+    """Return whether the Node is Ready, and its kubelet has renewed its Lease. `now` is the cluster's time.
 
-    After an API server outage, the Nodes of lost machines stay Ready for about a minute.
+    After an API server outage or a restore, the Nodes of lost machines stay Ready for about a minute.
     """
-    lease, now = cluster.api.get(*LEASE, node, _NODE_LEASES), cluster.api.clock()
+    current = api.get("v1", "Node", node)
+    if current is None or not waits.is_ready(current):
+        return False
+    lease = api.get(*LEASE, node, _NODE_LEASES)
     renewed = (lease or {}).get("spec", {}).get("renewTime")
     if not renewed or now is None:
         return True

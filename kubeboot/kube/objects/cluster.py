@@ -25,6 +25,7 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 
 NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 """The reason id when a command finds a cluster that kubeboot did not create."""
+IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
 _TYPE_FIELDS = ("apiVersion", "kind")
 
 
@@ -52,6 +53,8 @@ class ClusterFacts:
     """The adoption of the cluster from kubeadm, which may have finished."""
     ipv6: Ipv6Addition | None = None
     """The addition of IPv6 to an IPv4 cluster, which may have finished."""
+    identity: str = ""
+    """The published cluster ID; empty in a cluster that has none yet."""
 
     @property
     def changes(self) -> tuple[ChangeRecord, ...]:
@@ -100,7 +103,18 @@ def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
         rotation=Rotation.decode(settings),
         adoption=Adoption.decode(settings),
         ipv6=Ipv6Addition.decode(settings),
+        identity=_identity(settings),
     )
+
+
+def read_identity(api: ApiView) -> str:
+    """Return the published cluster ID, or an empty string."""
+    return _identity(api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM))
+
+
+def _identity(settings: Object | None) -> str:
+    annotations = settings["metadata"].get("annotations") if settings else None
+    return str((annotations or {}).get(IDENTITY_ANNOTATION, ""))
 
 
 def control_planes(api: ApiView) -> tuple[tuple[str, int], ...]:

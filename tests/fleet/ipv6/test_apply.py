@@ -62,7 +62,7 @@ def be(monkeypatch: pytest.MonkeyPatch, world: World, record: Ipv6Addition | Non
 def run(world: World, *, agrees: bool = True, **fields: Any) -> FleetResult:
     asked: FleetOptions = world.options(NAMES, ())
     spec = existing_cluster.merge(asked.spec, ClusterSpec(**fields))
-    asked = dataclasses.replace(asked, spec=spec, confirm_ipv6=lambda: agrees)
+    asked = dataclasses.replace(asked, spec=spec, confirm_ipv6=lambda cluster: agrees)
     return up_apply.up(asked, world.told.append, world._open)
 
 

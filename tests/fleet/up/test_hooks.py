@@ -136,14 +136,14 @@ def test_down_requires_only_the_playbook_that_it_runs(monkeypatch: pytest.Monkey
         monkeypatch.setattr(host, "facts", lambda: (_ for _ in ()).throw(errors.Unreachable("no answer")))
         return host
 
-    def down(place: str) -> FleetResult:
+    def run_down(place: str) -> FleetResult:
         spec = ClusterSpec.model_validate({"hooks": {place: "nowhere.yml"}}, by_alias=True)
         return down.down(FleetOptions(spec, ALL), lambda event: None, nobody)
 
     with pytest.raises(errors.ConfigInvalid, match="before_reset"):
-        down("before_reset")
+        run_down("before_reset")
     monkeypatch.setattr(ansible_programs, "search_path", lambda: "/nowhere")
-    assert [host.state for host in down("before_host").hosts] == ["unreachable", "unreachable"]
+    assert [host.state for host in run_down("before_host").hosts] == ["unreachable", "unreachable"]
 
 
 def told(*events: dict[str, Any]) -> tuple[list[Event], AnsibleEvents]:

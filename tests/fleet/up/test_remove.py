@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
 from kubeboot.fleet.discovery import record
 from kubeboot.fleet.discovery.discover import Cluster
@@ -41,6 +42,7 @@ class There:
     api: FakeApi
     surroundings: Around = Around()
 
+    known = KnownCluster("", b"", frozenset())
     node_of = Cluster.node_of
 
 

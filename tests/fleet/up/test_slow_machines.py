@@ -102,7 +102,7 @@ def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_
     world.dead.add("cp-8")
     again: list[str] = []
     monkeypatch.setattr(discover, "refresh", lambda cluster: again.extend(done(world)) or cluster)
-    agreed = dataclasses.replace(world.options((*PLANES, "w-1"), ()), confirm_reset=lambda names: True)
+    agreed = dataclasses.replace(world.options((*PLANES, "w-1"), ()), confirm_reset=lambda *_: True)
     result = apply.up(agreed, world.told.append, world._open)
     assert again == ["cp-8"] and done(world) == ["cp-8", "w-1", "cp-2", "cp-9", "cp-9"]
     assert world.states(result)["cp-8"] == world.states(result)["cp-9"] == "changed"
@@ -125,11 +125,10 @@ def test_a_new_cluster_is_created_before_a_dead_machine_times_out(world: World) 
     assert world.states(result) == {"cp-1": "changed", "w-1": "unreachable", "w-2": "changed"}
 
 
-def test_down_and_exec_are_not_delayed_by_a_dead_machine(
+def test_a_dead_machine_does_not_stop_down_or_delay_exec(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.dead.add("w-1")
-    world.slow["w-1"] = ("w-2", "resetting")
     monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
     options = world.options(("cp-1", "w-1", "w-2"), ())
     assert world.states(down.down(options, world.told.append, world._open))["w-2"] == "changed"

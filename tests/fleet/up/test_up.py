@@ -16,7 +16,7 @@ from kubeboot.fleet.address_changes import moves
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.fleet.up import apply, down, leaving, plan, remove
+from kubeboot.fleet.up import apply, plan, remove
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import ApiAccessDenied
 from tests.fakes.api import FakeApi
@@ -125,20 +125,6 @@ def test_no_second_cluster_is_created_if_the_control_plane_is_misgrouped_or_miss
     assert hint in (raised.value.hint or "")
     with pytest.raises(errors.KubebootError, match="w-1"):
         world.plan("cp-1", "w-1", "w-2")
-
-
-def test_down_refuses_an_inventory_that_lacks_live_machines_of_the_cluster(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
-    world.members |= {"cp-1"}
-    world.addresses = {"cp-1": "10.0.0.1", "cp-2": "10.0.0.2", "w-1": "10.0.0.3"}
-    world.dead.add("w-1")
-    with pytest.raises(errors.ConfigInvalid, match="lacks machines of this cluster: cp-2;") as raised:
-        down.down(world.options(("cp-1",), ()), world.told.append, world._open)
-    assert (raised.value.reason, world.worked) == ("KB_FLEET_PART", [])
-    down.down(world.options(("cp-1", "cp-2"), ()), world.told.append, world._open)
-    assert sorted(done(world)) == ["cp-1", "cp-2"]
 
 
 def test_a_run_with_nothing_to_do_locks_and_changes_nothing(world: World) -> None:

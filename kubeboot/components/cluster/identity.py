@@ -1,0 +1,113 @@
+"""The cluster ID, which distinguishes a cluster from a restored copy that has the same CA and data.
+
+The control planes' files are authoritative, because etcd's data is copied by every snapshot. The cluster
+publishes the ID only for machines that join it or ask which cluster they reach.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import uuid
+from collections.abc import Iterable
+
+from kubeboot.components.cluster import cluster_description
+from kubeboot.engine import journal
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Part, Step, StepRef, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.steps import files, objects, restarts
+
+PATH = f"{journal.STATE_DIR}/cluster-id"
+RESTORED = f"{journal.STATE_DIR}/restore-started"
+"""A file on each control plane that a restore has set up."""
+RECORD, PUBLISH = "identity/record", "identity/publish"
+_SETTINGS = "cluster/kubeboot-config"
+_AUTHORITIES = frozenset({"pki/ca", "pki/ca-certificate", "pki/etcd-ca"})
+
+
+def read(host: HostView) -> str:
+    """Return the ID that the machine has recorded, or an empty string if it is missing or damaged."""
+    try:
+        return str(uuid.UUID((host.read(PATH) or b"").decode().strip()))
+    except ValueError:
+        return ""
+
+
+def choose(host: HostView, published: str = "") -> str:
+    """Return the ID of this control plane's cluster, or a new one if it has no cluster yet.
+
+    A cluster from before IDs existed gets the same one in each run, because a run may change only workers.
+    """
+    if recorded := read(host):
+        return recorded
+    if not restarts.has_api_server(host):
+        return str(uuid.uuid4())
+    if published and host.stat(RESTORED) is None:
+        return published
+    certificate = host.read("/etc/kubernetes/pki/apiserver.crt") or b""
+    return str(uuid.uuid5(uuid.NAMESPACE_X500, certificate.hex()))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class PublishIdentity(Step):
+    """Patches the ID into ConfigMap kubeboot-config, where applying the settings does not remove it."""
+
+    cluster_id: str
+
+    def check(self, view: View, values: Values) -> Check:
+        drift = Drift(f"publish the cluster ID in ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEBOOT}")
+        return objects.check_api(
+            view, lambda: Ok() if cluster.read_identity(view.api) == self.cluster_id else drift
+        )
+
+    def apply(self, target: Target, values: Values) -> None:
+        patch = {"metadata": {"annotations": {cluster.IDENTITY_ANNOTATION: self.cluster_id}}}
+        target.api.patch_merge("v1", "ConfigMap", configmaps.KUBEBOOT, patch, KUBE_SYSTEM)
+
+
+def record_step(host: str, cluster_id: str, requires: Iterable[StepRef] = ()) -> Step:
+    """Return the step that records the ID on a machine. No running component reads the file."""
+    return files.EnsureFile(
+        id=RECORD,
+        title="Record the cluster ID",
+        on=host,
+        requires=frozenset(requires),
+        path=PATH,
+        data=f"{cluster_id}\n".encode(),
+        mode=0o600,
+    )
+
+
+def publish_step(cluster_id: str, requires: Iterable[StepRef] = ()) -> Step:
+    """Return the step that publishes the ID. ConfigMap kubeboot-config must exist."""
+    return PublishIdentity(
+        id=PUBLISH,
+        title="Publish the cluster ID",
+        on=CLUSTER,
+        part=Part.CLUSTER_OBJECTS,
+        requires=frozenset(requires),
+        cluster_id=cluster_id,
+    )
+
+
+def add_to(plan: Plan, host: str, cluster_id: str) -> Plan:
+    """Make a machine's plan record the ID, and publish it if the plan stores the cluster's settings.
+
+    The ID is recorded after the CA is installed, and before a control plane's first static pod.
+    """
+    if not cluster_id:
+        return plan
+    ids = {step.id for step in plan.steps}
+    steps = [
+        dataclasses.replace(step, requires=step.requires | {RECORD})
+        if step.id == cluster_description.STEP_ID
+        else step
+        for step in plan.steps
+    ]
+    steps.append(record_step(host, cluster_id, ids & _AUTHORITIES))
+    if _SETTINGS in ids:
+        steps.append(publish_step(cluster_id, {_SETTINGS}))
+    return dataclasses.replace(plan, steps=tuple(steps))

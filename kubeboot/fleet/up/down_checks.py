@@ -1,0 +1,197 @@
+"""The checks of `kubeboot down`: the inventory must describe exactly one cluster, and all of it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+
+from kubeboot import errors
+from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.machine.affiliation import MachineFiles
+from kubeboot.actions.setup.init import ADMIN_KUBECONFIGS
+from kubeboot.components.cluster import cluster_description, foreign_cluster
+from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine, map_parallel
+from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.up import remove
+from kubeboot.inventory.model import GROUPS, Inventory
+from kubeboot.kube.clients.api import Api
+from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects import own_node
+from kubeboot.pki import addresses
+
+_API_SERVER_LEASES = "/registry/masterleases/"
+_CHECK_INVENTORY = (
+    "check that the inventory is current; to reset a single machine, run `sudo kubeboot reset` on it"
+)
+
+
+def identify_cluster(
+    options: FleetOptions, machines: Sequence[ConnectedMachine], files: Mapping[str, MachineFiles], emit: Emit
+) -> str:
+    """Return a description of what runs on these machines. Raise unless `down` may reset all of them."""
+    in_use = [machine for machine in machines if not files[machine.name].is_empty]
+    if all(files[machine.name].is_drill for machine in in_use):
+        return "the restore drill" if in_use else "kubeboot's remaining files"
+    members = [machine for machine in in_use if not files[machine.name].is_drill]
+    planes = [m for m in members if m.role == files[m.name].role == "control_plane"]
+    for machine in planes:
+        foreign_cluster.require_none(machine.view(), machine.name)
+    if planes:
+        name = _check_cluster(options, planes, in_use, files, emit)
+    else:
+        name = _check_remains(options.inventory, machines, in_use, files, emit)
+    for machine in members:
+        _require_role(machine, files[machine.name])
+    return name
+
+
+def _check_cluster(
+    options: FleetOptions,
+    planes: Sequence[ConnectedMachine],
+    machines: Sequence[ConnectedMachine],
+    files: Mapping[str, MachineFiles],
+    emit: Emit,
+) -> str:
+    """Compare all machines with a control plane, preferably one whose API server responds."""
+    apis = {plane.name: _own_api(plane, files[plane.name]) for plane in planes}
+    answers = ((plane, affiliation.ask(api)) for plane in planes if (api := apis[plane.name]))
+    complete = max(planes, key=lambda plane: (bool(files[plane.name].id), bool(files[plane.name].authority)))
+    lead, reached = next((answer for answer in answers if answer[1]), (complete, None))
+    api = apis[lead.name] if reached else None
+    spec = _read_spec(lead, api)
+    known = affiliation.read_known(lead.view(), reached, affiliation.describe(spec) if spec else "")
+    _require_name(options.spec, spec, emit)
+    _require_members([machine for machine in machines if machine is not lead], known)
+    nodes = kube_cluster.list_nodes(api) if api else ()
+    if api is None or not nodes:
+        message = f"the Nodes of {known.name} cannot be read, so the inventory may lack some of its machines"
+        emit(Notice("warning", message))
+        return known.name
+    now = time.time() + lead.clock_offset
+    unlisted = _find_unlisted(nodes, options.inventory, machines)
+    if missing := [name for name in unlisted if remove.is_reporting(api, name, now)]:
+        raise errors.ConfigInvalid(
+            f"the inventory lacks machines of this cluster: {', '.join(missing)}; nothing was changed",
+            hint="add them to the inventory; to remove only some machines, take those out of the inventory "
+            "and run `kubeboot up`",
+            reason="KB_FLEET_PART",
+        )
+    return known.name
+
+
+def _own_api(plane: ConnectedMachine, files: MachineFiles) -> Api | None:
+    """Return the control plane's own API. It needs no CA key, and the endpoint may lead elsewhere."""
+    if files.own_server is None:
+        return None
+    server = addresses.url(*files.own_server)
+    return cluster_access.lazy_api(plane.host, ADMIN_KUBECONFIGS, server, dialler=plane.host.dial)
+
+
+def _read_spec(plane: ConnectedMachine, api: Api | None) -> ClusterSpec | None:
+    """Return the cluster's settings, or None if they are unreadable, which must not prevent its removal."""
+    try:
+        return kube_cluster.cluster_spec(api) if api else cluster_description.read_description(plane.view())
+    except (errors.ConfigInvalid, errors.Unreachable):
+        return _read_spec(plane, None) if api else None
+
+
+def _require_name(wanted: ClusterSpec, found: ClusterSpec | None, emit: Emit) -> None:
+    if "cluster_name" not in wanted.model_fields_set:
+        return
+    if found is None:
+        emit(Notice("warning", f"the cluster's name cannot be read, so it may not be {wanted.cluster_name}"))
+    elif found.cluster_name != wanted.cluster_name:
+        raise errors.Occupied(
+            f"the configuration describes cluster {wanted.cluster_name}, but the machines belong to "
+            f"{affiliation.describe(found)}; nothing was changed",
+            hint="check that --config and the inventory describe the same cluster",
+            reason=affiliation.OTHER_CLUSTER,
+        )
+
+
+def _require_members(machines: Sequence[ConnectedMachine], known: affiliation.KnownCluster) -> None:
+    _, failures = map_parallel(
+        {machine.name: machine for machine in machines},
+        lambda machine: affiliation.require_member(machine.view(), machine.name, known),
+    )
+    for error in failures.values():
+        raise error
+
+
+def _require_role(machine: ConnectedMachine, files: MachineFiles) -> None:
+    """Raise Occupied if the machine holds a cluster's data, and the inventory does not know that."""
+    if files.role is not None and files.role in DISCOVERY_ROLES and files.role not in machine.entry.roles:
+        raise errors.Occupied(
+            f"{machine.name} has the role {GROUPS[files.role]}, but its role in the inventory is "
+            f"{GROUPS[machine.role]}; nothing was changed",
+            hint=_CHECK_INVENTORY,
+            reason="KB_MEMBER",
+        )
+
+
+def _find_unlisted(
+    nodes: Sequence[kube_cluster.NodeInfo], inventory: Inventory, machines: Sequence[ConnectedMachine]
+) -> list[str]:
+    """Return the Nodes that match no machine of the inventory by name, address or machine ID."""
+    names = {remove.node_name(machine) for machine in inventory.machines}
+    names |= {node.name for machine in machines if (node := own_node.find(nodes, machine.facts))}
+    listed = {address for machine in inventory.machines for address in remove.known_addresses(machine, None)}
+    return [node.name for node in nodes if node.name not in names and listed.isdisjoint(node.addresses)]
+
+
+def _check_remains(
+    inventory: Inventory,
+    connected: Sequence[ConnectedMachine],
+    machines: Sequence[ConnectedMachine],
+    files: Mapping[str, MachineFiles],
+    emit: Emit,
+) -> str:
+    """Check machines whose control planes are lost or already reset. They may serve another cluster now."""
+    reached = {machine.name: machine for machine in connected}
+    planes = [remove.known_addresses(m, reached.get(m.name)) for m in inventory.with_role("control_plane")]
+    expected = frozenset[str]().union(*planes) if all(planes) else None
+    _, failures = map_parallel(
+        {machine.name: machine for machine in machines},
+        lambda machine: _require_abandoned(machine, files[machine.name], expected),
+    )
+    for error in failures.values():
+        raise error
+    recorded = [machine for machine in machines if files[machine.name].id]
+    if recorded:
+        _require_members(recorded[1:], affiliation.read_known(recorded[0].view()))
+    message = "no control plane of the cluster was found, so its name and its Nodes cannot be checked"
+    emit(Notice("warning", message))
+    return "the rest of a cluster without control planes"
+
+
+def _require_abandoned(machine: ConnectedMachine, files: MachineFiles, planes: frozenset[str] | None) -> None:
+    """Raise Occupied if the machine's cluster runs, or has none of the inventory's control `planes`."""
+    servers = sorted(address for address, _ in files.servers)
+    if affiliation.find_reached(machine.view(), files) or (files.role == "etcd" and _is_etcd_in_use(machine)):
+        problem = "is part of a running cluster, but none of its control planes was found in the inventory"
+    elif servers and planes is not None and planes.isdisjoint(servers):
+        problem = f"uses the control planes at {', '.join(servers)}, which are not in the inventory"
+    else:
+        return
+    raise errors.Occupied(
+        f"{machine.name} {problem}; nothing was changed",
+        hint=_CHECK_INVENTORY,
+        reason=affiliation.OTHER_CLUSTER,
+    )
+
+
+def _is_etcd_in_use(machine: ConnectedMachine) -> bool:
+    """Return whether an API server renews its lease in this etcd. None can if etcd does not respond."""
+    view = machine.view()
+    member, credentials = local_member.find_member(view), cluster_access.read_etcd_credentials(view)
+    if member is None or not credentials:
+        return False
+    hosts = (member.address, *etcd_machine.initial_peers(view))
+    try:
+        etcd = cluster_access.connect_etcd(credentials, hosts, dialler=machine.host.dial)
+        return bool(etcd.read_values(_API_SERVER_LEASES))
+    except errors.KubebootError:
+        return False
