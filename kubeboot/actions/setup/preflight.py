@@ -157,7 +157,7 @@ def raise_for_findings(
     emit_errors: bool = False,
     installed: bool = False,
 ) -> None:
-    """Emit warnings, and raise PreflightFailed on errors. A `dry` run emits errors too, and continues.
+    """Emit warnings, and raise PreflightFailed on errors. A `dry` run warns of errors, and continues.
 
     `emit_errors`: also emit errors, because they do not fit into a machine's result line.
     `installed`: see `checks.raise_for_errors`.
@@ -165,7 +165,8 @@ def raise_for_findings(
     all_findings = tuple(found)
     for finding in all_findings:
         if dry or emit_errors or finding.level == "warning":
-            emit(Notice(finding.level, f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
+            level = "warning" if dry else finding.level
+            emit(Notice(level, f"{finding.name}: {finding.message}; {finding.hint}", finding.host))
     if not dry:
         checks.raise_for_errors(all_findings, installed=installed)
 

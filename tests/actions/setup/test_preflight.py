@@ -6,6 +6,8 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.setup import preflight
+from kubeboot.cli.console import Terminal
+from kubeboot.cli.output import text
 from kubeboot.engine.events import Event, Notice
 from kubeboot.preflight.model import Finding
 
@@ -18,3 +20,11 @@ def test_a_dry_run_warns_of_findings_that_would_stop_a_real_run() -> None:
     assert told == [Notice("warning", "Swap: swap is on; swapoff -a", "cp-1")]
     with pytest.raises(errors.PreflightFailed):
         preflight.raise_for_findings((SWAP,), told.append)
+
+
+def test_a_finding_that_stops_the_run_is_printed_as_an_error() -> None:
+    told: list[Event] = []
+    with pytest.raises(errors.PreflightFailed):
+        preflight.raise_for_findings((SWAP,), told.append, emit_errors=True)
+    printed = [text.format_notice(event, Terminal()) for event in told if isinstance(event, Notice)]
+    assert printed == ["error: cp-1: Swap: swap is on; swapoff -a"]
