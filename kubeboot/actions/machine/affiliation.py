@@ -10,7 +10,7 @@ import dataclasses
 import enum
 import functools
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access
@@ -193,12 +193,9 @@ def read_files(host: HostView) -> MachineFiles:
 
 def _read_files(host: HostView) -> MachineFiles:
     contents = (identity.PATH, _AUTHORITY, _ETCD_AUTHORITY, haproxy.CONFIG, restarts.API_SERVER)
-    batch_reads.read_together(
-        (
-            *(functools.partial(host.read, path) for path in contents),
-            *(functools.partial(host.stat, path) for path in (*_ROLE_FILES, identity.RESTORED)),
-        )
-    )
+    reads: list[Callable[[], object]] = [functools.partial(host.read, path) for path in contents]
+    reads += (functools.partial(host.stat, path) for path in (*_ROLE_FILES, identity.RESTORED))
+    batch_reads.read_together(reads)
     role = next((role for path, role in _ROLE_FILES.items() if host.stat(path)), None)
     manifest = host.read(restarts.API_SERVER)
     flags = local_member.manifest_flags(manifest) if manifest else {}
