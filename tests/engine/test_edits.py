@@ -6,11 +6,13 @@ import copy
 import dataclasses
 import json
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kubeboot import render
+from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import containerd
 from kubeboot.engine import journal
@@ -214,3 +216,49 @@ def test_a_run_records_the_unchanged_files_of_an_earlier_version() -> None:
     change(world, "/opt/cni/bin/bridge", data=b"another version")
     (warning,) = warnings_of(world, INIT.steps)
     assert copy_named_in(world, warning) == b"another version"
+
+
+def edit_and_revert(world: World, replicas: int, revision: int) -> str:
+    """Scale CoreDNS as another program would, and return the warning of the run that reverts it."""
+    step, obj = next(item for item in products.objects(INIT).items() if item[1]["kind"] == "Deployment")
+    live: Any = world.api.get(*object_key(obj))
+    live["spec"]["replicas"], live["status"] = replicas, {"observedGeneration": revision}
+    live["metadata"].setdefault("annotations", {})["deployment.kubernetes.io/revision"] = str(revision)
+    live["metadata"]["managedFields"] = [{"manager": "scaler", "fieldsV1": {"f:spec": {"f:replicas": {}}}}]
+    world.api.put(live)
+    (warning,) = warnings_of(world, only(INIT, step))
+    return warning
+
+
+def test_a_repeated_edit_of_an_object_has_one_copy() -> None:
+    world = after(INIT)()
+    assert len({edit_and_revert(world, 7, revision) for revision in range(3)}) == 1
+    assert len(world.host.listdir(COPIES_DIR)) == 1
+
+
+def test_only_the_newest_copies_of_each_file_and_object_are_kept() -> None:
+    world, warnings = after(INIT)(), list[str]()
+    own = f"{COPIES_DIR}/etc_containerd_config.toml.0123abcd"
+    world.host.write(own, b"not saved by these runs")
+    for number in (10, 11, 12, 13, 14, 10, 15, 16):
+        change(world, containerd.CONFIG, data=f"a = {number}\n".encode())
+        warnings += (*warnings_of(world, config_plan("a = 1\n")), edit_and_revert(world, number, number))
+    assert len({copy_named_in(world, warning) for warning in warnings[-10:]}) == 10
+    assert len(world.host.listdir(COPIES_DIR)) == 11 and own in world.host.files
+
+
+@every("is_resumed", (True, False))
+def test_an_edit_survives_a_pause_and_is_reported_when_it_is_overwritten(is_resumed: bool) -> None:
+    world, path = after(INIT)(), api_server_pause.MANIFEST
+    edited = world.host.files[path].data + EDIT
+    change(world, path, data=edited)
+    reboot: Any = SimpleNamespace(is_current=lambda host: False)
+    stop = api_server_pause.StopApiServer(id="os/stop", title="Stop", on="cp-1", replaced=(reboot,))
+    resume = api_server_pause.ResumeApiServer(id="os/resume", title="Start", on="cp-1")
+    assert warnings_of(world, Plan("os", "", (stop,))) == []
+    if is_resumed:
+        assert warnings_of(world, Plan("os", "", (resume,))) == []
+        assert (world.host.read(path), world.host.listdir(COPIES_DIR)) == (edited, ())
+    (warning,) = warnings_of(world, only(INIT, products.files(INIT)[path]))
+    assert f"{path} was edited" in warning and copy_named_in(world, warning) == edited
+    assert len(world.host.listdir(COPIES_DIR)) == 1

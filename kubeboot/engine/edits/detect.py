@@ -29,6 +29,11 @@ class Edit:
     needs_warning: bool = True
 
 
+def of_content(path: str) -> Edit:
+    """Return the edit of a file whose content is not what kubeboot wrote."""
+    return Edit(f"{path} was edited outside of kubeboot", places.advice(path))
+
+
 def in_file(host: HostView, path: str, written: Sequence[Version], new: Version | None = None) -> Edit | None:
     """Return how a file differs from the versions that kubeboot wrote, if writing `new` would lose that."""
     stat, known = host.stat(path), (*written, *filter(None, [new]))
@@ -37,7 +42,7 @@ def in_file(host: HostView, path: str, written: Sequence[Version], new: Version 
     if stat is None or stat.kind != "file" or not stat.size:  # a power loss leaves empty files
         return None
     if fingerprints.of_file(host, path) not in {version.fingerprint for version in known}:
-        return Edit(f"{path} was edited outside of kubeboot", places.advice(path))
+        return of_content(path)
     if stat.mode not in {version.mode for version in known}:
         description = f"the mode of {path} was changed to {stat.mode:04o} outside of kubeboot"
         return Edit(description, "give other users a copy of the file instead", has_content=False)

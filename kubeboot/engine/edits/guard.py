@@ -5,18 +5,24 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
-from collections.abc import Callable, Iterable, Iterator
+import json
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import cast
 
 from kubeboot import render
-from kubeboot.engine.edits import detect, fingerprints
+from kubeboot.engine.edits import detect, fingerprints, places
 from kubeboot.engine.journal import DIR_MODE, STATE_DIR, Journal, Version
 from kubeboot.engine.step import Drift, Target
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients.api import Api, Object, describe_object
+from kubeboot.kube.objects import edited_fields
 
 COPIES_DIR = f"{STATE_DIR}/edits"
+MAX_COPIES = 5
+"""How many different edits of each file or object are kept."""
 _COPY_MODE = 0o600
+_PAUSED = "paused"
+"""The suffix of an edited manifest's copy while its static pod is paused."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -44,9 +50,8 @@ class EditGuard:
         edit = detect.in_object(drift, self.journal.written)
         if edit is not None and drift.objects is not None:
             live, wanted = drift.objects
-            data = render.dump(live).encode()
-            copy = self._copy_path(describe_object(wanted), hashlib.sha256(data).hexdigest())
-            self.host.write(copy, data, _COPY_MODE)
+            copy = self._reserve_copy(describe_object(wanted), _hash_edit(live, wanted))
+            self.host.write(copy, render.dump(live).encode(), _COPY_MODE)
             self._report(edit, f"{copy} on {self.host.name}")
 
     def keep_file(self, path: str, new: Version | None = None, data: bytes | None = None) -> None:
@@ -57,20 +62,40 @@ class EditGuard:
         elif data is not None and self.journal.was_changed_earlier(path):
             edit = detect.in_unrecorded_file(self.host, path, data)
         if edit is not None:
-            self._report(edit, self._copy_file(path) if edit.has_content else "")
+            self._report(edit, self._copy_file(path, path) if edit.has_content else "")
+
+    def pause(self, path: str, saved: Container[bytes]) -> bool:
+        """Return whether a step removes an edited manifest that it has `saved` elsewhere, to pause the pod.
+
+        The edit is then not lost yet. The next write of the manifest either restores or overwrites it.
+        """
+        written = self.journal.written.get(path) if _is_manifest(path) else None
+        if not written or (data := self.host.read(path) or b"") not in saved:
+            return False
+        if fingerprints.of_content(path, data) in {version.fingerprint for version in written}:
+            return False
+        self.host.mkdir(COPIES_DIR, DIR_MODE)
+        self.host.write(_copy_name(path, _PAUSED), data, _COPY_MODE)
+        return True
 
     @contextlib.contextmanager
     def replacing(self, path: str, new: Version, data: bytes | None = None) -> Iterator[None]:
         """Wrap a write. Both versions are recorded meanwhile, because a crash may leave either of them."""
         self.keep_file(path, new, data)
-        if not fingerprints.is_tracked(path) or self._is_restored_edit(path, data):
-            yield
-            return
-        if (written := self.journal.written.get(path)) and new not in written:
+        written = self.journal.written.get(path)
+        paused = self.host.read(_copy_name(path, _PAUSED)) if written and _is_manifest(path) else None
+        if paused and paused != data and self.host.stat(path) is None:
+            self._report(detect.of_content(path), self._copy_file(path, _copy_name(path, _PAUSED)))
+        is_edit = bool(paused and paused == data) or self._is_restored_edit(path, data)
+        is_recorded = fingerprints.is_tracked(path) and not is_edit
+        if is_recorded and written and new not in written:
             self.journal.record_written(path, *written, new)
             self.journal.flush()
         yield
-        self.journal.record_written(path, new)
+        if is_recorded:
+            self.journal.record_written(path, new)
+        if paused is not None:
+            self.host.remove(_copy_name(path, _PAUSED))
 
     def _is_restored_edit(self, path: str, data: bytes | None) -> bool:
         """Return whether a rollback or restart is restoring an edited file, which stays marked as edited."""
@@ -78,13 +103,19 @@ class EditGuard:
             return False
         return self.host.stat(_copy_name(path, hashlib.sha256(data).hexdigest())) is not None
 
-    def _copy_file(self, path: str) -> str:
+    def _copy_file(self, subject: str, path: str) -> str:
         sha256 = self.host.sha256(path) or ""
-        copy = self._copy_path(path, sha256)
+        copy = self._reserve_copy(subject, sha256)
         self.host.copy_file(path, copy, sha256, _COPY_MODE)
         return copy
 
-    def _copy_path(self, subject: str, sha256: str) -> str:
+    def _reserve_copy(self, subject: str, sha256: str) -> str:
+        """Record a copy and return its path. The oldest recorded copies are deleted to make room."""
+        record, new = f"copies of {subject}", Version(sha256[:8])
+        copies = (*(each for each in self.journal.written.get(record, ()) if each != new), new)
+        for old in copies[:-MAX_COPIES]:
+            self.host.remove(_copy_name(subject, old.fingerprint))
+        self.journal.record_written(record, *copies[-MAX_COPIES:])
         self.host.mkdir(COPIES_DIR, DIR_MODE)
         return _copy_name(subject, sha256)
 
@@ -92,6 +123,17 @@ class EditGuard:
         kept = f"; a copy was saved as {copy}" if copy else ""
         if edit.needs_warning:
             self.warn(f"{edit.description}, and this run overwrites it{kept}; {edit.advice}")
+
+
+def _hash_edit(live: Object, wanted: Object) -> str:
+    """Hash the values that are overwritten. A Secret's UID keeps a weak password from being guessed."""
+    replaced = edited_fields.replaced_part(live, wanted, edited_fields.find(live, wanted))
+    salt = live["metadata"].get("uid") if wanted["kind"] == "Secret" else None
+    return hashlib.sha256(json.dumps([replaced, salt], sort_keys=True, default=str).encode()).hexdigest()
+
+
+def _is_manifest(path: str) -> bool:
+    return path.startswith(f"{places.MANIFESTS}/")
 
 
 def _copy_name(subject: str, sha256: str) -> str:
@@ -103,6 +145,7 @@ class _GuardedHost:
     def __init__(self, host: HostTarget, guard: EditGuard) -> None:
         self._host = host
         self._guard = guard
+        self._saved: set[bytes] = set()
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._host, name)
@@ -110,6 +153,7 @@ class _GuardedHost:
     def write(self, path: str, data: bytes, mode: int = 0o644, owner: str = "root:root") -> None:
         with self._guard.replacing(path, Version(fingerprints.of_content(path, data), mode), data):
             self._host.write(path, data, mode, owner)
+        self._saved.add(data)
 
     def put(self, path: str, chunks: Iterable[bytes], sha256: str, mode: int = 0o755) -> None:
         with self._guard.replacing(path, Version(sha256, mode)):
@@ -125,6 +169,9 @@ class _GuardedHost:
         self._host.chmod(path, mode, owner)
 
     def remove(self, path: str) -> None:
+        if self._guard.pause(path, self._saved):
+            self._host.remove(path)
+            return
         self._guard.keep_file(path)
         self._host.remove(path)
         self._guard.journal.record_removed(path)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Any
 
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
@@ -34,6 +34,13 @@ def describe(live: Object, wanted: Object) -> str:
     """Describe the edited fields that applying the object would revert; empty if there are none."""
     edits = find(live, wanted)
     return f"{', '.join(edits)}, set by {', '.join(sorted({*edits.values()}))}" if edits else ""
+
+
+def replaced_part(live: object, wanted: object, edited: Container[str], path: str = "") -> object:
+    """Return the live values that applying an object replaces. `edited` is the result of `find`."""
+    if path[:-1] in edited or not (isinstance(live, Mapping) and isinstance(wanted, Mapping)):
+        return live
+    return {name: replaced_part(live.get(name), wanted[name], edited, f"{path}{name}.") for name in wanted}
 
 
 def find_missing(live: object, wanted: object, path: str = "") -> list[str]:
