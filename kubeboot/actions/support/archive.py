@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import errno
 import io
 import os
 import tarfile
 from collections.abc import Mapping
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot import errors, user_files
 from kubeboot.actions.support import redact
 from kubeboot.actions.support.sources import SOURCES, SupportContext
 from kubeboot.host.api import HostView
@@ -29,12 +30,14 @@ class SupportBundle:
     problems: tuple[str, ...]
 
 
-def pack(host: HostView, api: ApiView, at: datetime.datetime, path: str) -> SupportBundle:
+def pack(
+    host: HostView, api: ApiView, at: datetime.datetime, path: str, *, dry_run: bool = False
+) -> SupportBundle:
     """Write the archive. Only its owner can read it, and an existing file is never replaced."""
     parts, problems = collect_parts(host, api, at)
     if problems:
         parts["problems.txt"] = "\n".join(problems) + "\n"
-    _write(path, f"kubeboot-support-{host.name}", parts, at)
+    _write(path, f"kubeboot-support-{host.name}", parts, at, dry_run=dry_run)
     return SupportBundle(path, tuple(sorted(parts)), tuple(problems))
 
 
@@ -58,8 +61,13 @@ def default_file_name(host: str, at: datetime.datetime) -> str:
     return f"kubeboot-support-{host}-{at:%Y-%m-%dT%H-%M-%S}.tar.gz"
 
 
-def _write(path: str, root: str, parts: Mapping[str, str], at: datetime.datetime) -> None:
+def _write(path: str, root: str, parts: Mapping[str, str], at: datetime.datetime, *, dry_run: bool) -> None:
     try:
+        if dry_run:
+            if os.path.lexists(path):
+                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
+            user_files.check_writable(path)
+            return
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600)
     except OSError as error:
         message = (error.strerror or "").lower()

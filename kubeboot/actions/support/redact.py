@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 import json
+import posixpath
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -16,6 +17,7 @@ from typing import Any
 import yaml
 
 from kubeboot import render
+from kubeboot.actions.support import declared_secrets
 from kubeboot.actions.support.secret_values import HIDDEN, NAMES, hide_values
 from kubeboot.components.runtime import containerd
 from kubeboot.config import derived
@@ -40,6 +42,15 @@ CONFIG_DIRECTORY = "/etc/kubeboot"
 def without_secrets(data: Any) -> Any:  # noqa: ANN401 - YAML, JSON and TOML are untyped
     """Return the data without the values of secret fields and of environment variables."""
     return _clean(data, hide=False)
+
+
+def clean_document(host: HostView, document: object) -> object:
+    """Return a YAML document without the secrets that it declares, or that their names reveal."""
+    return without_secrets(declared_secrets.hide(document, _yaml_reader(host)))
+
+
+def _yaml_reader(host: HostView) -> declared_secrets.ReadYaml:
+    return lambda path: next(iter(_parsed(_read(host, posixpath.join(CONFIG_DIRECTORY, path))) or ()), None)
 
 
 def _clean(data: Any, *, hide: bool) -> Any:  # noqa: ANN401
@@ -88,7 +99,7 @@ class Cleaner:
 
 
 def _secrets(host: HostView) -> Iterator[str]:
-    """Yield the secrets in this machine's key files, kubeconfigs and registry logins."""
+    """Yield the secrets in this machine's key files, kubeconfigs, configuration and registry logins."""
     for path in _key_files(host):
         for match in _PEM.findall(_read(host, path)):
             yield from (line for line in match.split() if len(line) > _LONG)
@@ -98,6 +109,8 @@ def _secrets(host: HostView) -> Iterator[str]:
     for name in host.listdir(CONFIG_DIRECTORY):
         config = _parsed(_read(host, f"{CONFIG_DIRECTORY}/{name}"))
         yield from _values(config)
+        for document in config or ():
+            yield from declared_secrets.find(document, _yaml_reader(host))
         for path in _credential_files(config):
             yield from _logins(_read(host, path))
 

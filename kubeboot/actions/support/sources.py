@@ -43,8 +43,13 @@ _MAX_BYTES = 1 << 20
 """How much of a file is packed, from its end."""
 _MAX_LOGS = 10
 """How many of kubeboot's own logs are packed."""
-_YAML = ("/etc/kubernetes/manifests", redact.CONFIG_DIRECTORY)
-_YAML_FILES = ("/var/lib/kubelet/config.yaml", "/var/lib/kubelet/instance-config.yaml")
+_MANIFESTS = "/etc/kubernetes/manifests"
+_YAML_FILES = (
+    f"{redact.CONFIG_DIRECTORY}/cluster.yaml",
+    f"{redact.CONFIG_DIRECTORY}/lock.yaml",
+    "/var/lib/kubelet/config.yaml",
+    "/var/lib/kubelet/instance-config.yaml",
+)
 _TOML_FILES = (containerd.CONFIG,)
 _TEXT_FILES = (
     journal.PATH,
@@ -60,24 +65,25 @@ _SYSTEM_PODS = tuple(f"{namespace}_" for namespace in SYSTEM_NAMESPACES)
 
 
 def yaml_files(context: SupportContext) -> Iterator[Part]:
-    """Configuration in YAML without its secret fields. A file that is not valid YAML is left out."""
-    paths = (f"{directory}/{name}" for directory in _YAML for name in context.host.listdir(directory))
-    for path in (*paths, *_YAML_FILES):
+    """Configuration in YAML without its secret fields. Unknown and invalid files are left out."""
+    for path in _paths_in(context.host, redact.CONFIG_DIRECTORY):
+        if path not in _YAML_FILES:
+            yield f"files{path}", "(left out: kubeboot does not know which parts of it are secret)\n"
+    for path in (*_paths_in(context.host, _MANIFESTS), *_YAML_FILES):
         data = context.host.read(path)
         if data is not None:
-            yield f"files{path}", _without_secrets(path, data)
+            yield f"files{path}", _without_secrets(context.host, path, data)
 
 
-def _without_secrets(path: str, data: bytes) -> str:
+def _without_secrets(host: HostView, path: str, data: bytes) -> str:
     try:
         if path.endswith(".toml"):
             return render.dump(redact.without_secrets(tomllib.loads(data.decode())))
         documents = render.load_all(data)
     except (yaml.YAMLError, ValueError):
         return "(left out: it is not valid, so secrets cannot be removed from it)\n"
-    return render.dump_all(
-        [document for document in map(redact.without_secrets, documents) if isinstance(document, dict)]
-    )
+    cleaned = (redact.clean_document(host, document) for document in documents)
+    return render.dump_all([document for document in cleaned if isinstance(document, dict)])
 
 
 def toml_files(context: SupportContext) -> Iterator[Part]:
@@ -85,7 +91,7 @@ def toml_files(context: SupportContext) -> Iterator[Part]:
     for path in _TOML_FILES:
         data = context.host.read(path)
         if data is not None:
-            yield f"files{path}.yaml", _without_secrets(path, data)
+            yield f"files{path}.yaml", _without_secrets(context.host, path, data)
 
 
 def text_files(context: SupportContext) -> Iterator[Part]:

@@ -333,3 +333,52 @@ def test_the_command_prints_only_the_file_name_to_stdout(tmp_path: Path) -> None
     assert (ran.code, ran.out) == (0, "out.tar.gz\n")
     assert "left out: containers: no" in ran.err
     assert "2 files" in ran.err
+
+
+_LICENSED = {
+    "title": "Shop",
+    "options": {
+        "licenseKey": {"title": "The licence", "secret": True, "default": "canary-default"},
+        "greeting": {"title": "The greeting"},
+    },
+    "question": {"ask": "Does it run?", "path": "/version"},
+}
+_POD_LOG = "/var/log/pods/kube-system_shop_1/shop/0.log"
+
+
+@pytest.mark.parametrize("value", ["canary-value", ["canary-value"], {"name": "canary-value"}], ids=repr)
+@pytest.mark.parametrize("declared", ["inline", "/etc/kubeboot/addons", "addons", "/elsewhere"])
+def test_an_addon_option_is_hidden_unless_it_is_declared_as_not_secret(declared: str, value: Any) -> None:
+    host = FakeHost()
+    inline = {"shop": {"description": _LICENSED, "objects": "kind: Secret\ndata: {a: canary-object}"}}
+    config = {
+        "addons": {
+            "shop": {"licenseKey": value, "greeting": "good morning"},
+            "metrics-server": {"replicas": 2},
+        },
+        "addonTemplates": {"inline": inline} if declared == "inline" else {"directory": declared},
+    }
+    _put(host, "/etc/kubeboot/cluster.yaml", render.dump(config))
+    _put(host, "/etc/kubeboot/addons/shop/addon.yaml", render.dump(_LICENSED))
+    _put(host, _POD_LOG, "started with canary-value")
+    parts, problems = archive.collect_parts(host, _api(), AT)
+    assert ([name for name, text in parts.items() if "canary" in text], problems) == ([], [])
+    assert "replicas: 2" in parts["files/etc/kubeboot/cluster.yaml"]
+    assert ("good morning" in parts["files/etc/kubeboot/cluster.yaml"]) is (declared != "/elsewhere")
+
+
+@pytest.mark.parametrize("path", ["kubeboot/secret.yaml", "kubeboot/cluster.yaml", "kubernetes/manifests/a"])
+def test_secret_manifests_and_unknown_files_are_not_packed(path: str) -> None:
+    host, encoded = FakeHost(), base64.b64encode(b"canary-data").decode()
+    secret = {"kind": "Secret", "data": {"name": encoded}, "stringData": {"url": "canary-text"}}
+    _put(host, f"/etc/{path}", render.dump_all([secret, {"kind": "List", "items": [secret]}]))
+    _put(host, "/etc/kubeboot/values.yaml", "licence: canary-of-a-chart")
+    parts, _ = archive.collect_parts(host, _api(), AT)
+    assert [name for name, text in parts.items() if "canary" in text or encoded in text] == []
+
+
+@pytest.mark.parametrize("text", ["password: [canary\n\t}", "addons: [canary]", "addons: {a: canary}"])
+def test_a_malformed_configuration_reveals_nothing(text: str) -> None:
+    host = FakeHost()
+    _put(host, "/etc/kubeboot/cluster.yaml", text)
+    assert "canary" not in archive.collect_parts(host, _api(), AT)[0]["files/etc/kubeboot/cluster.yaml"]

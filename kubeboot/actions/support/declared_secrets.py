@@ -1,0 +1,78 @@
+"""Finds the secrets that a document declares, whatever their names: addon options and the data of Secrets."""
+
+from __future__ import annotations
+
+import copy
+import posixpath
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from kubeboot.actions.support.secret_values import HIDDEN
+from kubeboot.config import addons
+
+ReadYaml = Callable[[str], object]
+"""Returns the document in a file whose path is written in the configuration, or None."""
+Field = tuple[dict[str, Any], str]
+"""A mapping, and one of its keys."""
+
+
+def hide(document: object, read: ReadYaml) -> object:
+    """Return the document without its declared secrets, and without templates, which may contain Secrets."""
+    cleaned = copy.deepcopy(document)
+    templates = ((each, "objects") for each in _at(cleaned, "addonTemplates", "inline").values() if _at(each))
+    for parent, key in (*_fields(cleaned, read), *templates):
+        parent[key] = HIDDEN
+    return cleaned
+
+
+def find(document: object, read: ReadYaml) -> Iterator[str]:
+    """Yield the text of each declared secret."""
+    values = _descendants([parent[key] for parent, key in _fields(document, read)])
+    return (str(value) for value in values if not isinstance(value, dict | list | bool | None))
+
+
+def _fields(document: object, read: ReadYaml) -> Iterator[Field]:
+    for mapping in map(_at, _descendants(document)):
+        if mapping.get("kind") == "Secret":  # `kubectl apply` repeats the data in an annotation
+            yield from _unless_public(mapping, "data")
+            yield from _unless_public(mapping, "stringData")
+            yield from _unless_public(_at(mapping, "metadata"), "annotations")
+    for template in _at(document, "addonTemplates", "inline").values():
+        options = map(_at, _at(template, "description", "options").values())
+        yield from ((option, "default") for option in options if option.get("secret") and "default" in option)
+    enabled = _at(document, "addons")
+    yield from _unless_public(_at(document), "addons", *enabled)
+    for name in enabled:
+        yield from _unless_public(enabled, name, *_public_options(document, name, read))
+
+
+def _unless_public(parent: dict[str, Any], key: str, *public: str) -> Iterator[Field]:
+    """Yield the entries of a field except for the public ones, or the whole field if it is not a mapping."""
+    if isinstance(value := parent.get(key), dict):
+        yield from ((value, name) for name in value if name not in public)
+    elif value:
+        yield parent, key
+
+
+def _public_options(document: object, addon: str, read: ReadYaml) -> list[str]:
+    """Return the options that are known not to be secret. Without the addon's description, there are none."""
+    if shipped := addons.shipped().get(addon):
+        return [name for name, option in shipped.description.options.items() if not option.secret]
+    templates = _at(document, "addonTemplates")
+    description = _at(templates, "inline", addon, "description")
+    if not description and isinstance(directory := templates.get("directory"), str):
+        description = _at(read(posixpath.join(directory, str(addon), addons.DESCRIPTION)))
+    return [name for name, option in _at(description, "options").items() if not _at(option).get("secret")]
+
+
+def _at(value: object, *keys: str) -> dict[str, Any]:
+    """Return the mapping below these keys, or an empty one, because the document may be malformed."""
+    if not isinstance(value, dict):
+        return {}
+    return _at(value.get(keys[0]), *keys[1:]) if keys else value
+
+
+def _descendants(value: object) -> Iterator[object]:
+    yield value
+    for child in value if isinstance(value, list) else _at(value).values():
+        yield from _descendants(child)
