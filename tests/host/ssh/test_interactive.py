@@ -154,3 +154,33 @@ def test_a_wrong_host_key_is_refused(server: sshd.Sshd) -> None:
     other = (server.folder / "client_key.pub").read_text().strip()
     done = support.run("ssh", *configure(server, other), "cp-1", "--", "true")
     assert done.code == 5 and "KB_HOST_KEY" in done.err
+
+
+@pytest.mark.parametrize(("here", "there"), [("", "cp-1:"), ("cp-1:", "")])
+@pytest.mark.parametrize("sources", ["a/pki/ca.key b/pki/ca.key", "a/pki b/pki", "a/pki/. b/pki/ca.key"])
+def test_sources_with_the_same_target_are_refused_before_anything_is_copied(
+    server: sshd.Sshd, tmp_path: Path, here: str, there: str, sources: str
+) -> None:
+    for name in ("a", "b"):
+        (tmp_path / name / "pki").mkdir(parents=True)
+        (tmp_path / name / "pki/ca.key").write_text(name)
+    (target := tmp_path / "to").mkdir()
+    paths = (f"{here}{tmp_path}/{source}" for source in sources.split())
+    done = support.run("cp", *configure(server), "-r", *paths, f"{there}{target}")
+    assert done.code == 1 and "would both be copied to" in done.err and not list(target.iterdir()), done.err
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "umask", "mode"), [("", "cp-1:", 0, 0o755), ("cp-1:", "", 0o27, 0o750)]
+)
+def test_a_umask_applies_to_a_new_file(
+    server: sshd.Sshd, tmp_path: Path, here: str, there: str, umask: int, mode: int
+) -> None:
+    (tmp_path / "a").touch()
+    (tmp_path / "a").chmod(0o777)
+    arguments, before = configure(server), os.umask(umask)
+    try:
+        support.run("cp", *arguments, f"{here}{tmp_path}/a", f"{there}{tmp_path}/b")
+    finally:
+        os.umask(before)
+    assert (tmp_path / "b").stat().st_mode & 0o777 == mode

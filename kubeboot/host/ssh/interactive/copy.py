@@ -29,6 +29,8 @@ _FIND_SERVER = (
 )
 _PERMISSIONS = 0o777
 """Without setuid and setgid: the copy may belong to another user."""
+_UPLOAD_UMASK = 0o022
+"""On a machine, only its owner can write to a new file, whatever the local umask is."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,6 +48,12 @@ def copy(connection: Connection, request: CopyRequest, warn: Callable[[str], Non
     """Copy as cp does, and return the number of files. Each file appears whole or not at all."""
     with _sftp_session(connection, root=request.root) as session:
         return _Copier(session, connection.name, request, warn).copy_all()
+
+
+def preview(connection: Connection, request: CopyRequest, warn: Callable[[str], None]) -> tuple[str, ...]:
+    """Describe each file and directory that `copy` would create or replace."""
+    with _sftp_session(connection, root=request.root) as session:
+        return tuple(_Copier(session, connection.name, request, warn).describe())
 
 
 @contextlib.contextmanager
@@ -90,6 +98,20 @@ class _Side:
             return 0
 
 
+@dataclasses.dataclass(frozen=True)
+class _Entry:
+    """A file or directory to copy. `mode` has the type and the permissions that the target ends up with."""
+
+    source: str
+    target: str
+    mode: int
+    exists: bool
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.mode)
+
+
 class _Copier:
     def __init__(
         self, session: paramiko.Channel, machine: str, request: CopyRequest, warn: Callable[[str], None]
@@ -100,11 +122,45 @@ class _Copier:
         local = _Side("", os, os.path.realpath, os.replace)
         remote = _Side(f"{machine}:", sftp, sftp.normalize, sftp.posix_rename)
         self._from, self._to = (local, remote) if request.uploads else (remote, local)
+        self._umask = _UPLOAD_UMASK if request.uploads else _local_umask()
 
     def copy_all(self) -> int:
-        """Every source is checked before the first one is copied."""
-        targets = {source: self._find_target(source) for source in self._request.sources}
-        return sum(self._copy(source, target) for source, target in targets.items())
+        entries = self._plan()
+        for entry in entries:
+            with self._explained(entry.source, entry.target):
+                if not entry.is_directory:
+                    self._copy_file(entry.source, entry.target, entry.mode, exists=entry.exists)
+                elif not entry.exists:
+                    self._to.files.mkdir(entry.target, entry.mode & _PERMISSIONS | stat.S_IRWXU)
+        return sum(not entry.is_directory for entry in entries)
+
+    def describe(self) -> Iterator[str]:
+        for entry in self._plan():
+            source, target = self._from.prefix + entry.source, self._to.prefix + entry.target
+            if not entry.is_directory:
+                yield f"replace {target} with {source}" if entry.exists else f"copy {source} to {target}"
+            elif not entry.exists:
+                yield f"create the directory {target}"
+
+    def _plan(self) -> tuple[_Entry, ...]:
+        """List and check everything before anything is copied. Only directories can share a target."""
+        by_target: dict[str, _Entry] = {}
+        for source in self._request.sources:
+            for entry in self._walk(source, self._find_target(source)):
+                with self._explained(entry.source, entry.target):
+                    target = self._to.resolve(entry.target) if entry.exists else entry.target
+                    self._require_no_clash(by_target.setdefault(posixpath.normpath(target), entry), entry)
+        return tuple(by_target.values())
+
+    def _require_no_clash(self, first: _Entry, second: _Entry) -> None:
+        if first == second or (first.is_directory and second.is_directory):
+            return
+        if self._from.resolve(first.source) != self._from.resolve(second.source):
+            sources = " and ".join(self._from.prefix + entry.source for entry in (first, second))
+            raise _error(
+                f"{sources} would both be copied to {self._to.prefix}{second.target}; nothing was copied",
+                "copy them with separate commands, to different destinations",
+            )
 
     def _find_target(self, source: str) -> str:
         destination, shown = self._request.destination, self._from.prefix + source
@@ -127,7 +183,7 @@ class _Copier:
                 raise _error(f"the directory {self._to.prefix}{directory} does not exist", "create it first")
             return destination
 
-    def _copy(self, source: str, target: str) -> int:
+    def _walk(self, source: str, target: str) -> Iterator[_Entry]:
         with self._explained(source, target):
             mode, existing = self._from.mode(source), self._to.mode(target)
             is_directory = stat.S_ISDIR(mode) and (
@@ -135,18 +191,15 @@ class _Copier:
             )
             if not (is_directory or stat.S_ISREG(mode)):
                 self._warn(f"{self._from.prefix}{source} was skipped: it is neither a file nor a directory")
-                return 0
+                return
             if existing and stat.S_IFMT(existing) != stat.S_IFMT(mode):
                 kind = "directory" if is_directory else "regular file"
                 raise _error(f"{self._to.prefix}{target} is not a {kind}", "choose another destination")
-            if not is_directory:
-                self._copy_file(source, target, existing or mode & _PERMISSIONS, exists=bool(existing))
-                return 1
-            if not existing:
-                self._to.files.mkdir(target, mode & _PERMISSIONS | stat.S_IRWXU)
-            # A name with a slash could lead out of the destination; only a malicious server sends one.
-            names = sorted(name for name in self._from.files.listdir(source) if name and "/" not in name)
-        return sum(self._copy(posixpath.join(source, name), posixpath.join(target, name)) for name in names)
+            names = self._from.files.listdir(source) if is_directory else ()
+        yield _Entry(source, target, existing or mode & ~self._umask, bool(existing))
+        # A name with a slash could lead out of the destination; only a malicious server sends one.
+        for name in sorted(name for name in names if name and "/" not in name):
+            yield from self._walk(posixpath.join(source, name), posixpath.join(target, name))
 
     def _copy_file(self, source: str, target: str, mode: int, *, exists: bool) -> None:
         """The partial file begins with a dot, so that a kubelet does not take it for a manifest."""
@@ -192,6 +245,13 @@ class _Copier:
             if isinstance(error, PermissionError) and is_remote and not self._request.root:
                 hint = "add --sudo to read and write as root on the machine"
             raise _error(f"{what}: {error.strerror or error}", hint) from error
+
+
+def _local_umask() -> int:
+    """The umask can only be read by setting it."""
+    umask = os.umask(0o077)
+    os.umask(umask)
+    return umask
 
 
 def _error(message: str, hint: str) -> errors.KubebootError:
