@@ -80,7 +80,7 @@ def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None, progress: Pro
 
 def specs_to_bundle(spec: ClusterSpec, others: Sequence[str], origin: Path | None) -> tuple[ClusterSpec, ...]:
     """Return one spec for each Kubernetes version of a bundle, with `origin` or upstream as the source."""
-    first = _with_origin(spec, origin)
+    first = with_origin(spec, origin)
     found = (sources.available_patch(first.artifacts, v) if versions.is_minor(v) else v for v in others)
     return (first, *(first.model_copy(update={"kubernetes_version": versions.normalize(v)}) for v in found))
 
@@ -102,10 +102,10 @@ def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path, progress: P
 
 
 def _upstream(spec: ClusterSpec, arch: str, progress: ProgressCallbacks) -> ReleaseSource:
-    return sources.release_source(_with_origin(spec, None), arch, progress=progress)
+    return sources.release_source(with_origin(spec, None), arch, progress=progress)
 
 
-def _with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
+def with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
     """Return the spec with upstream or a directory as its source, even if a bundle is configured."""
     overrides = {"bundle": None, "directory": str(origin) if origin else None}
     return sources.with_available_patch(
@@ -130,11 +130,13 @@ def bundle_contents(path: Path) -> tuple[api.Catalog, ...]:
     return tuple(Bundle(path, version).catalog() for version in Bundle(path).versions())
 
 
-def push_bundle(spec: ClusterSpec, path: Path, prefix: str, progress: ProgressCallbacks) -> push.Pushed:
+def push_bundle(
+    spec: ClusterSpec, path: Path, prefix: str, progress: ProgressCallbacks, *, dry_run: bool = False
+) -> push.Pushed:
     """Verify a bundle and push it to a registry."""
     bundle = sources.open_signed(path, sources.bundle_key(spec.artifacts))
     bundle.verify()
     settings = sources.upstream_settings(spec.artifacts, progress)
     registries = Registries(settings.web, Mirrors(), settings.credentials, settings.retries)
     with contextlib.closing(settings.web):
-        return push.Pusher(registries, prefix, progress, settings.retries).push(bundle)
+        return push.Pusher(registries, prefix, progress, settings.retries, dry_run=dry_run).push(bundle)

@@ -45,7 +45,7 @@ class Repository:
 
 
 class Pusher:
-    """Pushes to one registry, below a prefix (`registry.example:5000/k8s`)."""
+    """Pushes to one registry, below a prefix (`registry.example:5000/k8s`). A dry run only reads from it."""
 
     def __init__(
         self,
@@ -53,7 +53,10 @@ class Pusher:
         prefix: str,
         progress: ProgressCallbacks,
         retries: RetryPolicy | None = None,
+        *,
+        dry_run: bool = False,
     ) -> None:
+        self._dry_run = dry_run
         self._registries = registries
         self._prefix = prefix
         self._progress = progress
@@ -91,7 +94,8 @@ class Pusher:
             self._with_retries(target, functools.partial(push_manifest, tag, oci.INDEX, index))
         else:
             self._with_retries(target, functools.partial(push_manifest, tag, entry.media_type, data))
-        self._progress.on_message(f"pushed {target.name}:{tag}")
+        if not self._dry_run:
+            self._progress.on_message(f"pushed {target.name}:{tag}")
         return f"{target.name}:{tag}"
 
     def _repository(self, repository: str) -> Repository:
@@ -111,8 +115,9 @@ class Pusher:
             if reply.status == 200:
                 self._pushed_to[blob.digest] = target.base
                 return
-        upload_url = self._start_upload(blob, target)
-        if upload_url is not None:
+        if self._dry_run:
+            self._uploaded += blob.digest not in self._pushed_to
+        elif (upload_url := self._start_upload(blob, target)) is not None:
             self._upload(bundle, blob, upload_url)
             self._uploaded += 1
         self._pushed_to[blob.digest] = target.base
@@ -149,6 +154,8 @@ class Pusher:
             self._progress.on_progress(blob.digest, done, blob.size)
 
     def _push_manifest(self, target: Repository, reference: str, media_type: str, data: bytes) -> None:
+        if self._dry_run:
+            return
         headers = {"Content-Type": media_type, "Content-Length": str(len(data))}
         with self._registries.open(f"{target.base}/manifests/{reference}", headers, "PUT", data) as reply:
             if reply.status != 201:

@@ -63,11 +63,7 @@ class Upstream:
         if self._offline or not unlocked:
             return lock_data
         if self._locked:
-            raise invalid_artifact(
-                f"{len(unlocked)} artifacts are not in a lock file, and artifacts.locked is set:"
-                f" {unlocked[0]} …",
-                "run `kubeboot artifacts lock` to add them from upstream, or set artifacts.locked to false",
-            )
+            raise unlocked_error(unlocked)
         return LockUpdater(self._settings, self._registries, self, self._download_files).over(
             release, lock_data
         )
@@ -251,6 +247,14 @@ def missing_entries(release: Release, lock_data: LockData) -> tuple[str, ...]:
         if _is_incomplete(lock_data.image(n, release.arch), release.members(n))
     )
     return (*files, *images)
+
+
+def unlocked_error(unlocked: Sequence[str]) -> errors.KubebootError:
+    """Return the error for artifacts without a lock entry while `artifacts.locked` is set."""
+    return invalid_artifact(
+        f"{len(unlocked)} artifacts are not in a lock file, and artifacts.locked is set: {unlocked[0]} …",
+        "run `kubeboot artifacts lock` to add them from upstream, or set artifacts.locked to false",
+    )
 
 
 def _is_incomplete(entry: Entry | None, members: Sequence[str]) -> bool:

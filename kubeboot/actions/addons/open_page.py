@@ -235,15 +235,28 @@ def open_page(
     name: str, spec: ClusterSpec, kubeconfig: str, show: Callable[[str, str], None], port: int = 0
 ) -> None:
     """Serve an addon's page until interrupted. `show` receives its address and a login token."""
-    api = cluster_access.connect_with_kubeconfig(kubeconfig)
-    enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
-    addon = find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
+    api, addon = _find_in_cluster(name, spec, kubeconfig)
     page, account = Page.of(addon.description.page), addon.description.login
     server = PortServer(page, api, port) if account else PageServer(page, api, port)
     with server:
         show(server.url, _new_token(api, account) if account else "")
         with contextlib.suppress(KeyboardInterrupt):
             server.serve_forever()
+
+
+def preview(name: str, spec: ClusterSpec, kubeconfig: str, port: int = 0) -> tuple[str, ...]:
+    """Describe what `open_page` would do, or raise the error with which it would refuse."""
+    _, addon = _find_in_cluster(name, spec, kubeconfig)
+    serve = f"serve the page of {addon.name} on {f'port {port}' if port else 'a free port'} of 127.0.0.1"
+    if account := addon.description.login:
+        return (serve, f"issue a token for the ServiceAccount {account}, valid for {LOGIN_HOURS} hours")
+    return (serve,)
+
+
+def _find_in_cluster(name: str, spec: ClusterSpec, kubeconfig: str) -> tuple[Client, Addon]:
+    api = cluster_access.connect_with_kubeconfig(kubeconfig)
+    enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
+    return api, find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
 
 
 def _new_token(api: Api, account: str) -> str:

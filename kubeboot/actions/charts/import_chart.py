@@ -53,6 +53,7 @@ class ImportOptions:
     namespace: str | None = None
     directory: str = "addons"
     replace: bool = False
+    dry_run: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -95,7 +96,8 @@ def import_chart(options: ImportOptions, progress: Callable[[str], None] = lambd
     addon = _to_addon(name, str(about.get("description") or name), template, renderings)
     made = renderings.all_objects()
     secrets = tuple(str(key) for key, obj in made.items() if addon_records.has_secret_content(obj))
-    _save(addon, directory, is_secret=bool(secrets) or renderings.generated.has_secrets)
+    is_secret = bool(secrets) or renderings.generated.has_secrets
+    _save(addon, directory, is_secret=is_secret, dry_run=options.dry_run)
     foreign, listed = dependencies.foreign_kinds(made.values()), set(addon.description.images.values())
     possible = (image for image in renderings.images.possible if with_registry(image) not in listed)
     return Imported(
@@ -188,12 +190,15 @@ def _to_addon(name: str, title: str, template: Template, renderings: Renderings)
     return addon
 
 
-def _save(addon: Addon, directory: Path, *, is_secret: bool) -> None:
+def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> None:
     """Write the files. A file with secret values is never readable by others, even while it is written."""
     description = render.dump(addon.own.description if addon.own else {})
     has_secret_default = any(each.secret and each.default for each in addon.description.options.values())
     files = ((OBJECTS, addon.template, is_secret), (DESCRIPTION, description, has_secret_default))
     try:
+        if dry_run:
+            user_files.check_writable(directory / OBJECTS, parents=True)
+            return
         directory.mkdir(parents=True, exist_ok=True)
         for name, text, is_private in files:
             with user_files.replacing(directory / name, 0o600 if is_private else 0o644) as file:

@@ -107,12 +107,7 @@ def find_path(host: HostView, text: str) -> str:
 def save_now(host: HostTarget | None = None) -> str:
     """Run the snapshot service and return the new snapshot's path. Raise KubebootError if it fails."""
     host = host or LocalHost(LocalView().name)
-    local.find_local_member(host)
-    if host.unit(snapshots.TIMER).active != "active":
-        raise errors.UsageProblem(
-            "scheduled snapshots are not active on this machine",
-            hint="specify a file: kubeboot etcd snapshot save FILE",
-        )
+    _require_timer(host)
     directory = _settings(host).directory
     before = snapshots.list_snapshots(host, directory)[:1]
     with contextlib.suppress(errors.TimedOut, CommandFailed):  # the unit's state gives more detail
@@ -125,6 +120,30 @@ def save_now(host: HostTarget | None = None) -> str:
         hint = f"see `journalctl -u {snapshots.SERVICE}`, then run the same command again"
         raise errors.KubebootError(f"{problem}{saved}", hint=hint, reason="KB_SNAPSHOT_FAILED")
     return f"{directory}/{newest[0].name}"
+
+
+def preview() -> tuple[str, ...]:
+    """Describe what `save_now` would change, or raise the error with which it would refuse."""
+    host = LocalView()
+    _require_timer(host)
+    settings = _settings(host)
+    age = f", or are older than {settings.max_age_days} days" if settings.max_age_days else ""
+    copy = "an encrypted backup" if settings.recipients else "it"
+    return (
+        f"save a snapshot in {settings.directory}",
+        *([f"upload {copy} to the S3 bucket {settings.s3.bucket}"] if settings.s3 else []),
+        *([f"pass {copy} to etcd.snapshots.command"] if settings.command else []),
+        f"delete this machine's scheduled snapshots that are not among the newest {settings.keep}{age}",
+    )
+
+
+def _require_timer(host: HostView) -> None:
+    local.find_local_member(host)
+    if host.unit(snapshots.TIMER).active != "active":
+        raise errors.UsageProblem(
+            "scheduled snapshots are not active on this machine",
+            hint="specify a file: kubeboot etcd snapshot save FILE",
+        )
 
 
 def _failure(host: HostView) -> str | None:

@@ -30,17 +30,33 @@ def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
 
     The file is only created when the snapshot is complete.
     """
-    path = str(Path(options.path).absolute())
-    require_writable(path, options.force)
-    host = LocalView()
-    member, etcd = local.find_local_member(host), local.connect(host)
-    server = _server(etcd, member.client_url, emit)
+    path, etcd, server = _prepare(options, emit)
     try:
         with etcd.snapshot(server) as chunks:
             files.replace(path, verified_chunks(chunks), _MODE, None)
     except CommandFailed as error:
         raise _write_error(path, error) from error
     return status(path, server)
+
+
+def preview(options: EtcdSnapshotSaveOptions, emit: Emit) -> tuple[str, ...]:
+    """Describe what `save` would change, or raise the error with which it would refuse."""
+    path, _, server = _prepare(options, emit)
+    try:
+        with files.wrap_os_errors(path):
+            user_files.check_writable(path, parents=True)
+    except CommandFailed as error:
+        raise _write_error(path, error) from error
+    return (f"{user_files.describe_write(path)} with a snapshot from {server}",)
+
+
+def _prepare(options: EtcdSnapshotSaveOptions, emit: Emit) -> tuple[str, Client, str]:
+    """Return the snapshot's absolute path, the client, and the URL of the member that provides it."""
+    path = str(Path(options.path).absolute())
+    require_writable(path, options.force)
+    host = LocalView()
+    member, etcd = local.find_local_member(host), local.connect(host)
+    return path, etcd, _server(etcd, member.client_url, emit)
 
 
 def status(path: str, server: str = "") -> EtcdSnapshot:

@@ -264,6 +264,7 @@ def _set_options(command: F) -> F:
     "--templates", metavar="DIR", default="addons", help="the directory that contains your custom addons"
 )
 @click.option("--replace", is_flag=True, help="overwrite an existing addon of the same name")
+@options.dry_run_option
 @click.pass_context
 def import_(
     ctx: click.Context,
@@ -273,7 +274,9 @@ def import_(
     **params: Any,  # noqa: ANN401 - click's parameters
 ) -> int:
     """Write the addon's directory, and report which parts of the chart were left out."""
+    from kubeboot import user_files
     from kubeboot.actions.charts import import_chart as action
+    from kubeboot.config.addons import DESCRIPTION, OBJECTS
 
     runtime = command_output.open_log(ctx, dry_run=True)
     assignments = tuple(
@@ -293,6 +296,9 @@ def import_(
         )
     for note in done.notes:
         runtime.say(note)
+    if wanted.dry_run:
+        files = (done.directory / file for file in (DESCRIPTION, OBJECTS))
+        return command_output.print_preview(runtime, map(user_files.describe_write, files))
     name = done.addon.name
     data = {"name": name, "directory": str(done.directory), "images": list(done.addon.images.values())}
     data |= {"hooks": list(done.hooks), "jobs": list(done.jobs), "secrets": list(done.secrets)}

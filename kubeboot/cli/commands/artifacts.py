@@ -69,16 +69,18 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 )
 @options.architectures_option
 @options.download_options
+@options.dry_run_option
 @click.pass_context
 def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the lock file, and print only its path on stdout."""
-    from kubeboot.artifacts import commands
+    from kubeboot.artifacts import commands, preview
 
     spec = config_flags.load_config(ctx, params["config"]).spec
-    runtime = command_output.open_log(ctx)
-    locked = commands.lock(
-        spec, options.resolve_architectures(params["arch"]), options.progress_printer(runtime)
-    )
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
+    archs = options.resolve_architectures(params["arch"])
+    if params["dry_run"]:
+        return command_output.print_preview(runtime, preview.lock(spec, archs))
+    locked = commands.lock(spec, archs, options.progress_printer(runtime))
     data = {"path": str(locked.path), "files": locked.files, "images": locked.images}
     command_output.print_output(runtime, "Lock", data, lambda: str(locked.path))
     return 0
@@ -95,16 +97,18 @@ def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @click.option("--to", metavar="DIR", help="also copy the artifacts to this directory")
 @options.architectures_option
 @options.download_options
+@options.dry_run_option
 @click.pass_context
 def pull(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Download the artifacts, and print only the directory on stdout."""
-    from kubeboot.artifacts import commands
+    from kubeboot.artifacts import commands, preview
 
     spec = config_flags.load_config(ctx, params["config"]).spec
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     to = Path(params["to"]) if params["to"] is not None else None
-    directory = commands.pull(
-        spec, options.resolve_architectures(params["arch"]), to, options.progress_printer(runtime)
-    )
+    archs = options.resolve_architectures(params["arch"])
+    if params["dry_run"]:
+        return command_output.print_preview(runtime, preview.pull(spec, archs, to))
+    directory = commands.pull(spec, archs, to, options.progress_printer(runtime))
     command_output.print_output(runtime, "Pull", {"path": str(directory)}, lambda: str(directory))
     return 0

@@ -55,10 +55,11 @@ def bundle() -> None:
 )
 @options.architecture_option
 @options.download_options
+@options.dry_run_option
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the bundle, and print its checksum and name on stdout, as `sha256sum` does."""
-    from kubeboot.artifacts import commands, signatures
+    from kubeboot.artifacts import commands, preview, signatures
 
     key = None if params["sign_key"] is None else Path(params["sign_key"])
     if key is not None:
@@ -68,7 +69,11 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     origin = Path(params["from"]) if params["from"] is not None else None
     specs = commands.specs_to_bundle(spec, params["also_version"], origin)
     to = Path(params["to"] or f"kubeboot-{specs[0].kubernetes_version}-{arch}.bundle")
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
+    if params["dry_run"]:
+        changes = dict.fromkeys(preview.create_bundle(specs, arch, to))
+        signing = [] if key is None else [f"sign it with {key}, in {signatures.signature_path(to)}"]
+        return command_output.print_preview(runtime, (*changes, *signing))
     sha256 = commands.create_bundle(specs, arch, to, options.progress_printer(runtime))
     signature = None if key is None else str(signatures.sign(to, key))
     if signature:
@@ -154,6 +159,7 @@ def show(ctx: click.Context, file: str) -> int:
 @click.argument("prefix", metavar="REGISTRY/PREFIX")
 @options.bundle_key_option
 @options.config_option
+@options.dry_run_option
 @click.pass_context
 def push(ctx: click.Context, /, file: str, prefix: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Push with the credentials of artifacts.credentialsFile, and print the full names on stdout."""
@@ -163,8 +169,12 @@ def push(ctx: click.Context, /, file: str, prefix: str, **params: Any) -> int:  
     if problem := artifact_push.prefix_problem(prefix):
         raise errors.UsageProblem(f"`{prefix}` {problem}", hint="write it like registry.example.org:5000/k8s")
     spec = config_flags.load_config(ctx, params["config"]).spec
-    runtime = command_output.open_log(ctx)
-    pushed = commands.push_bundle(spec, Path(file), prefix, options.progress_printer(runtime, "uploaded"))
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
+    progress = options.progress_printer(runtime, "uploaded")
+    pushed = commands.push_bundle(spec, Path(file), prefix, progress, dry_run=params["dry_run"])
+    if params["dry_run"]:
+        blobs = [f"upload {pushed.uploaded} blobs that the registry lacks"] if pushed.uploaded else []
+        return command_output.print_preview(runtime, (*blobs, *(f"push {name}" for name in pushed.names)))
     data = {"names": list(pushed.names), "uploaded": pushed.uploaded}
     command_output.print_output(runtime, "Push", data, lambda: "\n".join(pushed.names))
     return 0

@@ -83,18 +83,20 @@ def snapshot() -> None:
 )
 @click.argument("file", metavar="FILE", required=False)
 @click.option("--force", is_flag=True, help="overwrite the file if it exists")
+@options.dry_run_option
 @click.pass_context
-def save(ctx: click.Context, file: str | None, force: bool) -> int:
+def save(ctx: click.Context, file: str | None, force: bool, dry_run: bool) -> int:
     """Save the snapshot, and print its details."""
     from kubeboot.actions.etcd import scheduled
     from kubeboot.actions.etcd import snapshot as etcd_snapshot
     from kubeboot.actions.options import EtcdSnapshotSaveOptions
 
-    with command_output.open_output(ctx) as emit:
-        if file is None:
-            saved = etcd_snapshot.status(scheduled.save_now())
-        else:
-            saved = etcd_snapshot.save(EtcdSnapshotSaveOptions(file, force), emit)
+    to_file = None if file is None else EtcdSnapshotSaveOptions(file, force)
+    with command_output.open_output(ctx, dry_run=dry_run) as emit:
+        if dry_run:
+            changes = etcd_snapshot.preview(to_file, emit) if to_file else scheduled.preview()
+            return command_output.print_preview(current_runtime(ctx), changes)
+        saved = etcd_snapshot.save(to_file, emit) if to_file else etcd_snapshot.status(scheduled.save_now())
     command_output.print_output(
         current_runtime(ctx), "EtcdSnapshot", _snapshot_data(saved), lambda: _snapshot_text(saved)
     )

@@ -146,31 +146,41 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
     show_default=True,
     help="the kind of machine that will use the file",
 )
+@options.dry_run_option
 @click.pass_context
 def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write a file that only its owner can read; `-` is standard output, unless that is a terminal."""
+    from kubeboot import user_files
     from kubeboot.actions.etcd import member
     from kubeboot.config import etcd_access
     from kubeboot.host.local import LocalView
 
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     file, joining = params["file"], params["for"]
     if file == "-" and sys.stdout is not None and sys.stdout.isatty():
         raise errors.UsageProblem("this would show a private key on the terminal", hint="specify a file name")
     data = etcd_access.encode(member.export(LocalView(), for_members=joining == "members"))
+    if file != "-":
+        _write(file, data, dry_run=params["dry_run"])
+    purpose = f"for {joining.replace('-', ' ')}; it contains a private key"
+    if params["dry_run"]:
+        change = "print the file" if file == "-" else user_files.describe_write(file)
+        return command_output.print_preview(runtime, [f"{change} {purpose}"])
     if file == "-":
         runtime.console.print_data(data.decode().rstrip("\n"))
-        return 0
-    _write(file, data)
-    runtime.say(f"wrote {file} for {joining.replace('-', ' ')}; it contains a private key")
+    else:
+        runtime.say(f"wrote {file} {purpose}")
     return 0
 
 
-def _write(path: str, data: bytes) -> None:
+def _write(path: str, data: bytes, *, dry_run: bool) -> None:
     """Write a file that nobody else can read at any time."""
     from kubeboot import user_files
 
     try:
+        if dry_run:
+            user_files.check_writable(path)
+            return
         with user_files.replacing(path, 0o600) as file:
             file.write(data)
     except OSError as error:

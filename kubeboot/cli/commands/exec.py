@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Any
 
 import click
@@ -27,13 +28,18 @@ from kubeboot.cli.output import command_output
 @fleet_options.login_options
 @click.option("--sudo", is_flag=True, help="run the command as root")
 @click.argument("argv", metavar="-- COMMAND [ARGUMENT]...", nargs=-1, type=click.UNPROCESSED)
+@options.dry_run_option
 @click.pass_context
 def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Prefix each output line with its machine. The exit code is 1 if the command failed on any machine."""
     if not params["argv"]:
         raise errors.UsageProblem("no command was given: put it after `--`")
     inventory, prompter = fleet_options.load_inventory(ctx, params)
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
+    if params["dry_run"]:
+        command = f"`{shlex.join(params['argv'])}`{' as root' if params['sudo'] else ''}"
+        machines = inventory.select(params["limit"])
+        return command_output.print_preview(runtime, (f"run {command} on {each.name}" for each in machines))
     width = max(len(machine.name) for machine in inventory.machines)
 
     def print_line(machine: str, line: str, is_error: bool) -> None:

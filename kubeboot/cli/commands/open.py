@@ -26,6 +26,7 @@ from kubeboot.cli.runtime import current_runtime
 @click.option("--no-browser", is_flag=True, help="print the address without starting a browser")
 @options.config_option
 @options.kubeconfig_option
+@options.dry_run_option
 @click.pass_context
 def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Serve the page on the loopback address; the address goes to stdout."""
@@ -34,6 +35,9 @@ def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN4
     spec = config_flags.load_config(ctx, params["config"]).spec
     command_output.open_log(ctx, dry_run=True)
     runtime = current_runtime(ctx)
+    if params["dry_run"]:
+        changes = open_page.preview(name, spec, params["kubeconfig"], params["port"])
+        return command_output.print_preview(runtime, changes)
 
     def show(url: str, token: str) -> None:
         runtime.console.print_data(url)

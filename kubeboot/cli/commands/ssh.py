@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import re
+import shlex
 import sys
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -47,6 +48,7 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
 @click.option("-y", "--yes", is_flag=True, help="has no effect: there is nothing to confirm")
 @click.argument("machine")
 @click.argument("argv", metavar="[-- COMMAND [ARGUMENT]...]", nargs=-1, type=click.UNPROCESSED)
+@options.dry_run_option
 @click.pass_context
 def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Run the shell or the command, and return its exit code."""
@@ -58,6 +60,11 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
     streams = (_binary(ctx, sys.stdin), _binary(ctx, sys.stdout), _binary(ctx, sys.stderr))
     has_terminal = streams[0].isatty() and streams[1].isatty() if params["tty"] is None else params["tty"]
     with _connect(ctx, params, params["machine"], root=params["sudo"] and not has_terminal) as connection:
+        if params["dry_run"]:
+            words = params["argv"]
+            action = f"run `{shlex.join(words) if words[1:] else words[0]}`" if words else "open a shell"
+            change = f"{action} as {'root' if params['sudo'] else connection.user} on {connection.name}"
+            return command_output.print_preview(current_runtime(ctx), [change])
         return ssh_and_cp.run(
             connection, params["argv"], streams, root=params["sudo"], has_terminal=has_terminal
         )
@@ -80,6 +87,7 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
 @click.option("-y", "--yes", is_flag=True, help="has no effect: files are replaced without confirmation")
 @click.argument("sources", metavar="[MACHINE:]SOURCE...", nargs=-1, required=True)
 @click.argument("destination", metavar="[MACHINE:]DESTINATION")
+@options.dry_run_option
 @click.pass_context
 def cp(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Copy files. Either all sources or the destination must be on the remote machine."""
@@ -94,9 +102,15 @@ def cp(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
     from kubeboot.host.ssh.interactive import copy
 
     runtime = current_runtime(ctx)
+
+    def warn(message: str) -> None:
+        runtime.say(f"warning: {message}")
+
     request = copy.CopyRequest(sources, destination, bool(machine), params["recursive"], params["sudo"])
     with _connect(ctx, params, machine or origins[0], root=params["sudo"]) as connection:
-        count = copy.copy(connection, request, lambda message: runtime.say(f"warning: {message}"))
+        if params["dry_run"]:
+            return command_output.print_preview(runtime, copy.preview(connection, request, warn))
+        count = copy.copy(connection, request, warn)
     runtime.say(f"copied {count} file{'' if count == 1 else 's'} to {params['destination']}")
     return 0
 
@@ -120,5 +134,5 @@ def _connect(
     from kubeboot.fleet.access import ssh_and_cp
 
     fleet, prompter = fleet_options.build_options(ctx, {**params, "limit": (), "skip_phases": ()})
-    command_output.open_log(ctx)
+    command_output.open_log(ctx, dry_run=params["dry_run"])
     return ssh_and_cp.connect(ssh_and_cp.find(fleet.inventory, name), prompter, root=root)

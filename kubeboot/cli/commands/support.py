@@ -6,6 +6,7 @@ import datetime
 
 import click
 
+from kubeboot.cli import options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 
@@ -19,8 +20,9 @@ from kubeboot.cli.output import command_output
     ),
 )
 @click.option("-o", "--output", "file", metavar="FILE", help="write this file, which must not exist yet")
+@options.dry_run_option
 @click.pass_context
-def support(ctx: click.Context, file: str | None) -> int:
+def support(ctx: click.Context, file: str | None, dry_run: bool) -> int:
     """Write the archive, and print only its name on stdout."""
     from kubeboot.actions.health import status
     from kubeboot.actions.machine import cluster_access
@@ -28,12 +30,17 @@ def support(ctx: click.Context, file: str | None) -> int:
     from kubeboot.actions.support import archive
     from kubeboot.host.local import LocalView
 
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=dry_run)
     host, time = LocalView(), datetime.datetime.now(datetime.UTC)
     api = cluster_access.lazy_api(host, (ADMIN_CONF, status.KUBELET_CONF))
-    packed = archive.pack(host, api, time, file or archive.default_file_name(host.name, time))
+    packed = archive.pack(
+        host, api, time, file or archive.default_file_name(host.name, time), dry_run=dry_run
+    )
     for problem in packed.problems:
         runtime.say(f"{runtime.stderr.paint('warn', 'left out:')} {problem}")
+    if dry_run:
+        parts = (f"add {name}" for name in packed.parts)
+        return command_output.print_preview(runtime, (f"create {packed.path}", *parts))
     runtime.say(
         f"collected {len(packed.parts)} files without keys, tokens or passwords; review them before sharing"
     )

@@ -14,7 +14,9 @@ from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
+    from kubeboot.actions.options import TokenCreateOptions
     from kubeboot.kube.bootstrap.bootstrap_tokens import StoredToken
+    from kubeboot.kube.clients.api import ApiView
 
 
 @click.group(
@@ -53,6 +55,7 @@ def token() -> None:
 @click.option("--print-join-command", is_flag=True, help="print the complete join command, not the token")
 @options.certificate_key_options
 @options.kubeconfig_option
+@options.dry_run_option
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create the token, and print only the token or the join command on stdout."""
@@ -76,8 +79,10 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     )
     from kubeboot.actions.machine import cluster_access
 
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     api = cluster_access.connect_with_kubeconfig(token_options.kubeconfig)
+    if params["dry_run"]:
+        return command_output.print_preview(runtime, [_preview_creation(api, token_options)])
     result = cluster_access.create_token(api, token_options)
     if result.expires is not None:
         left = result.expires - datetime.datetime.now(datetime.UTC)
@@ -93,6 +98,23 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         runtime, "Token", data, lambda: (result.join_command or result.token).reveal()
     )
     return 0
+
+
+def _preview_creation(api: ApiView, wanted: TokenCreateOptions) -> str:
+    """Describe the new token without its secret, or raise the error with which it would be refused."""
+    from kubeboot.config import syntax
+    from kubeboot.kube.bootstrap import bootstrap_tokens
+    from kubeboot.kube.objects import cluster
+    from kubeboot.pki import tokens
+
+    cluster.require_own(api)
+    token_id = tokens.parse(wanted.token.reveal()).id if wanted.token else ""
+    if token_id and bootstrap_tokens.exists(api, token_id):
+        raise bootstrap_tokens.taken_error(token_id)
+    name = f"the token {token_id}" if token_id else "a random token"
+    expiry = f"expires in {syntax.format_duration(wanted.ttl)}" if wanted.ttl else "never expires"
+    usages, groups = wanted.usages or bootstrap_tokens.USAGES, wanted.groups or (tokens.BOOTSTRAP_GROUP,)
+    return f"create {name}, which {expiry} (usages: {', '.join(usages)}; groups: {', '.join(groups)})"
 
 
 def _check(params: dict[str, Any]) -> None:
@@ -165,24 +187,29 @@ def _time_left(token: StoredToken, now: datetime.datetime) -> str:
 )
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @options.kubeconfig_option
+@options.dry_run_option
 @click.pass_context
-def delete(ctx: click.Context, ids: tuple[str, ...], kubeconfig: str) -> int:
+def delete(ctx: click.Context, ids: tuple[str, ...], kubeconfig: str, dry_run: bool) -> int:
     """Delete the tokens. The exit code is 1 if any of them does not exist."""
     token_ids = [_id(ctx, text) for text in ids]
     from kubeboot.actions.machine import cluster_access
     from kubeboot.kube.bootstrap import bootstrap_tokens
     from kubeboot.kube.objects import cluster
 
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=dry_run)
     api = cluster_access.connect_with_kubeconfig(kubeconfig)
     cluster.require_own(api)
-    existed = {token_id: bootstrap_tokens.delete(api, token_id) for token_id in token_ids}
+    action = bootstrap_tokens.exists if dry_run else bootstrap_tokens.delete
+    existed = {token_id: action(api, token_id) for token_id in dict.fromkeys(token_ids)}
     deleted = [token_id for token_id in existed if existed[token_id]]
     missing = [token_id for token_id in existed if not existed[token_id]]
-    data = {"deleted": deleted, "missing": missing}
-    command_output.print_output(
-        runtime, "TokenDeletion", data, lambda: "\n".join(f"token {token_id} deleted" for token_id in deleted)
-    )
+    if dry_run:
+        command_output.print_preview(runtime, (f"delete the token {token_id}" for token_id in deleted))
+    else:
+        text = "\n".join(f"token {token_id} deleted" for token_id in deleted)
+        command_output.print_output(
+            runtime, "TokenDeletion", {"deleted": deleted, "missing": missing}, lambda: text
+        )
     if missing:
         raise errors.KubebootError(
             f"there is no token {', '.join(missing)}",

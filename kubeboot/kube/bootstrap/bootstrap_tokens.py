@@ -125,11 +125,21 @@ def create(api: Api, token: StoredToken) -> None:
     except ApiError as error:
         if error.status != 409:
             raise
-        raise errors.KubebootError(
-            f"a token with the ID {token.token.id} already exists",
-            hint=f"delete it with `kubeboot token delete {token.token.id}`, or choose a different ID",
-            reason="KB_TOKEN_EXISTS",
-        ) from None
+        raise taken_error(token.token.id) from None
+
+
+def taken_error(token_id: str) -> errors.KubebootError:
+    """Return the error for a new token whose id is taken."""
+    return errors.KubebootError(
+        f"a token with the ID {token_id} already exists",
+        hint=f"delete it with `kubeboot token delete {token_id}`, or choose a different ID",
+        reason="KB_TOKEN_EXISTS",
+    )
+
+
+def exists(api: ApiView, token_id: str) -> bool:
+    """Return whether a Secret has this token's name, even if its content is invalid."""
+    return api.get("v1", "Secret", tokens.SECRET_PREFIX + token_id, rbac.KUBE_SYSTEM) is not None
 
 
 def delete(api: Api, token_id: str) -> bool:
