@@ -114,6 +114,9 @@ class ClusterRotation(StagedRun):
         self._write(dataclasses.replace(self._record, finished=True))
         if kept:
             self._notify(f"earlier snapshots need the old key, which is kept in {kept}")
+        if not self._record.undone:
+            text = "earlier backups have only the retired key; create a new one with `kubeboot backup create`"
+            self._run.runner.emit(Notice("warning", text))
 
     # What a stage does.
 
