@@ -130,6 +130,14 @@ class HostView(Protocol):
         """containerd's namespaces that have containers or images."""
         ...
 
+    def neighbour_replies(self, address: str, seconds: int) -> bool | None:
+        """Whether a neighbour replies to the kernel's probes, or None if that is unknown."""
+        ...
+
+    def kubelet_version(self, path: str = "") -> str:
+        """The version of the running kubelet, or of the executable at `path`; empty if it is unknown."""
+        ...
+
     def runtime_config_of(self, executable: str, config: str) -> str:
         """A configuration file as this copy of containerd reads it; empty if the copy cannot be run."""
         ...

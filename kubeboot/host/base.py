@@ -8,7 +8,17 @@ from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 from kubeboot.config import cri
-from kubeboot.host import commands, containerd, iptables, os_updates, packages, scripts, selinux
+from kubeboot.host import (
+    commands,
+    containerd,
+    iptables,
+    kubelet,
+    neighbours,
+    os_updates,
+    packages,
+    scripts,
+    selinux,
+)
 from kubeboot.host.command import Command, Query, Result, Runner
 from kubeboot.host.cri import commands as cri_commands
 from kubeboot.host.cri import logs
@@ -168,6 +178,14 @@ class CommandView(abc.ABC):
     def containerd_namespaces(self) -> tuple[str, ...]:
         """containerd's namespaces that have containers or images."""
         return self._query(containerd.list_namespaces())
+
+    def neighbour_replies(self, address: str, seconds: int) -> bool | None:
+        """Whether a neighbour replies to the kernel's probes, or None if that is unknown."""
+        return self._query(neighbours.replies(address, seconds))
+
+    def kubelet_version(self, path: str = "") -> str:
+        """The version of the running kubelet, or of the executable at `path`; empty if it is unknown."""
+        return self._query(kubelet.version(path))
 
     def runtime_config_of(self, executable: str, config: str) -> str:
         """Return a configuration file as this copy of containerd reads it."""

@@ -292,6 +292,15 @@ class FakeView:
         self._reach()
         return self.namespaces
 
+    def neighbour_replies(self, address: str, seconds: int) -> bool | None:
+        return any(host == address for host, _ in self.dialers)
+
+    def kubelet_version(self, path: str = "") -> str:
+        if not path and self.unit("kubelet.service").active != "active":
+            return ""
+        found = re.search(rb"v\d+\.\d+\.\d+", self.read(path or "/usr/local/bin/kubelet") or b"")
+        return found[0].decode() if found else ""
+
     def runtime_config_of(self, executable: str, config: str) -> str:
         return self.runtime_config()
 
