@@ -43,7 +43,7 @@ class ClusterUpdate:
     def connecting_leaving_machines(self) -> Iterator[None]:
         """Connect to machines that left the inventory or the control plane, if the user confirms that."""
         run = self._run
-        self._removed = _confirm_removal(run, removed_machines(run, self._cluster))
+        self._removed = _confirm_removal(run, self._cluster, removed_machines(run, self._cluster))
         self._demoted = _confirm_demotion(run, self._cluster)
         machines = (*self._removed, *self._demoted)
         with connect.connect_all(machines, run.runner.emit, run.connector.opener) as reached:
@@ -220,10 +220,10 @@ def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
     return removed
 
 
-def _confirm_removal(run: FleetRun, removed: tuple[Machine, ...]) -> tuple[Machine, ...]:
+def _confirm_removal(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ...]) -> tuple[Machine, ...]:
     """Return the machines if the user agrees to remove them, or else none."""
     names = tuple(machine.name for machine in removed)
-    if not removed or run.options.confirm_reset(names):
+    if not removed or run.options.confirm_reset(names, cluster.known.name):
         return removed
     message = (
         f"these machines are no longer in the inventory and were left unchanged: {', '.join(names)}; "
@@ -236,7 +236,7 @@ def _confirm_removal(run: FleetRun, removed: tuple[Machine, ...]) -> tuple[Machi
 def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
     """Return the demoted control planes if the user agrees, or else mark them as failed."""
     demoted = remove.find_demoted(cluster, run.options.inventory.select(run.options.limit), run.connector)
-    if not demoted or run.options.confirm_reset(tuple(machine.name for machine in demoted)):
+    if not demoted or run.options.confirm_reset(tuple(m.name for m in demoted), cluster.known.name):
         return demoted
     run.results.fail({machine.name: _demotion_refused(machine) for machine in demoted})
     run.drop_failed()
