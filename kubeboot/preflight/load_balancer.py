@@ -14,6 +14,8 @@ _ARP_TIMEOUT = 1.0
 """Seconds; long enough for an ARP reply."""
 _ARP_TABLE = "/proc/net/arp"
 _ARP_COMPLETE = 0x2
+_ARP_EXPIRY, _ARP_PROBES = 60, 15
+"""Seconds. Linux trusts a reply for up to 45 s. The next packet then starts probes, which take 8 s."""
 
 
 def leads(context: PreflightContext) -> Iterable[Finding]:
@@ -83,14 +85,37 @@ def virtual_taken(context: PreflightContext) -> Iterable[Finding]:
     is_new_cluster = not context.is_managed and context.cluster is None
     if not virtual or not is_new_cluster or not _is_in_own_network(context, virtual):
         return
-    problem, _ = _connect_problem(context, virtual, context.spec.load_balancer.port, _ARP_TIMEOUT)
-    mac = _find_mac(context, virtual)
-    if mac or not problem:
+    is_taken, mac = _replies(context, virtual), _find_mac(context, virtual)
+    if is_taken is None:
+        yield Finding(
+            "VirtualIPTaken",
+            f"the ARP table lists {mac} for the virtual IP {virtual}, and whether that machine still uses it "
+            "could not be checked",
+            f"run `ip neighbour del {virtual} dev {context.node.interface}` to check it again",
+            "warning",
+        )
+    elif is_taken:
         yield Finding(
             "VirtualIPTaken",
             f"the virtual IP {virtual} is already in use{f' by {mac}' if mac else ''}",
             "set loadBalancer.virtualIP.address to a free address",
         )
+
+
+def _replies(context: PreflightContext, address: str) -> bool | None:
+    """Return whether a machine replies at this address now, or None if that is unknown."""
+    for seconds in (_ARP_EXPIRY, _ARP_PROBES):
+        try:
+            context.host.dial(address, context.spec.load_balancer.port, _ARP_TIMEOUT).close()
+        except ConnectionRefusedError:
+            return bool(_find_mac(context, address))
+        except OSError:
+            replies = bool(_find_mac(context, address)) and context.host.neighbour_replies(address, seconds)
+            if replies is not None:
+                return replies
+        else:
+            return True
+    return None
 
 
 def _virtual_ip(context: PreflightContext) -> str:
