@@ -5,6 +5,8 @@ Its API server describes the machines of the original cluster, so no command may
 
 from __future__ import annotations
 
+import os
+
 from kubeboot import errors
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
@@ -22,6 +24,11 @@ def is_drill(view: HostView) -> bool:
     """Return whether a drill was started on the machine, and has not been removed completely."""
     entries = batch_reads.fetch_and_read(view, lambda: journal.read_entries(view))
     return any(entry.get("run") == RUN for entry in entries)
+
+
+def local_kubeconfig(path: str) -> str:
+    """Return `path`, or the drill's kubeconfig if this machine has only that."""
+    return KUBECONFIG if os.access(KUBECONFIG, os.F_OK) and not os.access(path, os.F_OK) else path
 
 
 def require_none(view: HostView, machine: str = "this machine") -> None:

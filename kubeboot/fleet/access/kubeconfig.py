@@ -2,36 +2,88 @@
 
 from __future__ import annotations
 
+import base64
+import contextlib
 import dataclasses
-from collections.abc import Mapping, Sequence
+import os
+import socket
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render, user_files
 from kubeboot.actions.machine import cluster_access
+from kubeboot.components.cluster import drill_machine, identity
+from kubeboot.config.derived import value_at
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.options import MergeOptions
-from kubeboot.pki import kubeconfig
+from kubeboot.host.local import LocalView
+from kubeboot.kube.clients import client, http
+from kubeboot.kube.objects import cluster
+from kubeboot.pki import kubeconfig, pem
 
 _TABLES = ("clusters", "users", "contexts")
+_EXTENSION = "kubeboot.io/cluster"
+"""Holds the cluster ID in a cluster's entry. Unlike the CA, the ID survives a rotation."""
+_DIAL_TIMEOUT = 3.5
 
 
-def merge(options: MergeOptions, opener: login.OpenHost = login.open_host) -> str:
+def merge(
+    options: MergeOptions,
+    opener: login.OpenHost = login.open_host,
+    *,
+    dry_run: bool = False,
+    warn: Callable[[str], None] = lambda text: None,
+) -> str:
     """Add a context for the cluster and make it the current one; returns its name."""
-    config = _decode(_read_admin_conf(options, opener), options.path)
+    data, cluster_id = _read_admin_conf(options, opener)
+    config = _decode(data, options.path)
     name = options.context or config.cluster
     config = dataclasses.replace(config, server=options.server or config.server)
     path = Path(options.target).expanduser()
-    _write(path, render.dump(with_context(_read(path), config, name, str(path))))
+    existing = _read(path)
+    merged = with_context(existing, config, name, str(path), cluster_id)
+    former = _cluster_entry(existing, name, str(path)) or {}
+    server = str(former.get("server") or config.server)
+    if server != config.server and not (cluster_id and cluster_id == _recorded_id(former)):
+        former_id = _ask_for_id(dataclasses.replace(config, server=server))
+        if former_id not in (None, cluster_id):
+            raise _name_taken(
+                f"the context {name} in {path} belongs to another cluster with the same CA, which still runs "
+                f"at {server}; one of the two is a restored copy"
+            )
+        if not former_id:
+            warn(
+                f"the context {name} moves from {server} to {config.server}, and whether both are the same "
+                "cluster could not be checked; give a restored copy its own name with --context NAME"
+            )
+    _write(path, render.dump(merged), dry_run=dry_run)
     return name
 
 
+def _ask_for_id(config: kubeconfig.Kubeconfig) -> str | None:
+    """Return the ID of the cluster at this server, which may have none. Return None without a response."""
+
+    def dial(host: str, port: int, timeout: float) -> socket.socket:
+        return http.dial_directly(host, port, min(timeout, _DIAL_TIMEOUT))
+
+    try:
+        with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config), dial)) as api:
+            return cluster.read_identity(api)
+    except errors.KubebootError:
+        return None
+
+
 def with_context(
-    existing: Mapping[str, Any], config: kubeconfig.Kubeconfig, name: str, path: str
+    existing: Mapping[str, Any], config: kubeconfig.Kubeconfig, name: str, path: str, cluster_id: str = ""
 ) -> dict[str, Any]:
     """Return the kubeconfig with an added context. Raise ConfigInvalid if the name is taken."""
     added = render.load(kubeconfig.encode(dataclasses.replace(config, cluster=name, user=f"{name}-admin")))
     added["contexts"][0]["name"] = name
+    if cluster_id:
+        added["clusters"][0]["cluster"]["extensions"] = [
+            {"name": _EXTENSION, "extension": {"id": cluster_id}}
+        ]
     _require_free_names(existing, added, name, path)
     tables = {
         table: [
@@ -45,21 +97,45 @@ def with_context(
 
 def _require_free_names(existing: Mapping[str, Any], added: Mapping[str, Any], name: str, path: str) -> None:
     """Raise ConfigInvalid if a cluster, context or user of another cluster would be replaced."""
-    field, user = "certificate-authority-data", added["users"][0]["name"]
-    clusters = {row["name"]: row.get("cluster") or {} for row in _rows(existing, "clusters", path)}
-    authority = added["clusters"][0]["cluster"][field]
-    taken = "cluster" if name in clusters and clusters[name].get(field) != authority else ""
+    user, former = added["users"][0]["name"], _cluster_entry(existing, name, path)
+    taken = "" if former is None or _may_be_same(former, added["clusters"][0]["cluster"]) else "cluster"
     for row in _rows(existing, "contexts", path):
         context = row.get("context") or {}
         if context.get("cluster") != name:
             taken = taken or ("context" if row["name"] == name else "")
             taken = taken or ("cluster's user" if context.get("user") == user else "")
     if taken:
-        raise errors.ConfigInvalid(
-            f"{path} already has another {taken} called {user if 'user' in taken else name}",
-            hint="choose another name for this cluster with --context NAME",
-            reason="KB_KUBECONFIG",
-        )
+        raise _name_taken(f"{path} already has another {taken} called {user if 'user' in taken else name}")
+
+
+def _name_taken(message: str) -> errors.ConfigInvalid:
+    hint = "choose another name for this cluster with --context NAME"
+    return errors.ConfigInvalid(message, hint=hint, reason="KB_KUBECONFIG")
+
+
+def _may_be_same(former: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
+    """Return whether two entries have the same ID or a common CA. An entry has two CAs during a rotation."""
+    before, after = (entry.get("certificate-authority-data") for entry in (former, new))
+    if before == after or _recorded_id(former) == _recorded_id(new) != "":
+        return True
+    try:
+        old, current = (set(pem.certificates(base64.b64decode(str(data)))) for data in (before, after))
+    except ValueError:
+        return False
+    return not old.isdisjoint(current)
+
+
+def _recorded_id(entry: Mapping[str, Any]) -> str:
+    extensions = entry.get("extensions")
+    rows = extensions if isinstance(extensions, list) else ()
+    return next(
+        (str(value_at(row, "extension.id")) for row in rows if value_at(row, "name") == _EXTENSION), ""
+    )
+
+
+def _cluster_entry(config: Mapping[str, Any], name: str, path: str) -> Mapping[str, Any] | None:
+    entries = (row.get("cluster") for row in _rows(config, "clusters", path) if row["name"] == name)
+    return next((entry if isinstance(entry, Mapping) else {} for entry in entries), None)
 
 
 def _rows(config: Mapping[str, Any], table: str, path: str) -> Sequence[Mapping[str, Any]]:
@@ -95,9 +171,12 @@ def _invalid(message: str) -> errors.ConfigInvalid:
     return errors.ConfigInvalid(message, hint=hint, reason="KB_KUBECONFIG")
 
 
-def _write(path: Path, text: str) -> None:
+def _write(path: Path, text: str, *, dry_run: bool) -> None:
     """Write the file and remove access for other users, because it now contains a key to the cluster."""
     try:
+        if dry_run:
+            user_files.check_writable(path, parents=True)
+            return
         path.resolve().parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         mode = path.stat().st_mode & 0o770 if path.exists() else 0o600
         with user_files.replacing(path, mode) as file:
@@ -110,15 +189,17 @@ def _write(path: Path, text: str) -> None:
         ) from None
 
 
-def _read_admin_conf(options: MergeOptions, opener: login.OpenHost) -> bytes:
-    """Read admin.conf from this machine, or from the first control plane that has it."""
+def _read_admin_conf(options: MergeOptions, opener: login.OpenHost) -> tuple[bytes, str]:
+    """Read admin.conf and the cluster ID from this machine, or from the first control plane that has it."""
     if options.inventory is None:
-        return cluster_access.read_kubeconfig(options.path, None).reveal().encode()
+        text = cluster_access.read_kubeconfig(drill_machine.local_kubeconfig(options.path), None).reveal()
+        return text.encode(), identity.read(LocalView()) if os.access(identity.PATH, os.R_OK) else ""
     machines = options.inventory.with_role("control_plane")
     with connect.connect_all(machines, lambda event: None, opener) as connected:
         for reached in connected.machines:
-            if (data := reached.host.read(options.path)) is not None:
-                return data
+            for path in (options.path, drill_machine.KUBECONFIG):
+                if (data := reached.host.read(path)) is not None:
+                    return data, identity.read(reached.host)
     raise errors.Unreachable(
         f"no reachable control plane has {options.path}",
         hint="`kubeboot plan` shows the state of the machines",
