@@ -1,0 +1,248 @@
+"""An API server, at the level of HTTP. It authenticates clients and encrypts Secrets, but has no RBAC."""
+
+from __future__ import annotations
+
+import base64
+import functools
+import hashlib
+import json
+import re
+import time
+from typing import Any
+from urllib.parse import parse_qsl, unquote
+
+from kubeboot.components.rotation import service_account_tokens
+from kubeboot.kube.clients import built_in_kinds
+from kubeboot.kube.clients.api import FIELD_MANAGER
+from kubeboot.kube.clients.http import Endpoint, Response
+from kubeboot.pki import pem, tokens
+from tests.fakes import managed_fields
+from tests.fakes.api import copied, has_field, matches, merge
+from tests.fakes.datacentre import trust
+from tests.fakes.datacentre.programs import Program, Request, answer, parsed
+from tests.fakes.datacentre.store import Entry, Key, Store, name_of, plural
+
+_PATH = re.compile(r"/(?:api/(v1)|apis/([^/]+/[^/]+))(?:/namespaces/([^/]+)(?=/))?/?([^/]*)/?([^/]*)/?(.*)")
+_PUBLIC = ("/version", "/api/v1/namespaces/kube-public/configmaps/cluster-info")
+
+
+class _Status(Exception):
+    """An error response: its code and message."""
+
+
+class ApiServer(Program):
+    def start(self) -> None:
+        etcd = ("etcd-cafile", "etcd-certfile")
+        self.require_files(
+            *etcd, "tls-cert-file", "client-ca-file", "encryption-provider-config", "service-account-key-file"
+        )
+        address = self.flags.get("bind-address", "")
+        self.listens = {("" if address == "0.0.0.0" else address, int(self.flags.get("secure-port", 6443)))}  # noqa: S104
+        self.etcd = [Endpoint(url, *map(self.file, etcd)) for url in self.flags["etcd-servers"].split(",")]
+        self.keys = encryption_keys(self.file("encryption-provider-config"))
+        public = pem.public_keys(self.file("service-account-key-file"))
+        self.key_ids = [tokens.encode(hashlib.sha256(pem.spki(key)).digest()) for key in public]
+
+    @property
+    def store(self) -> Any:
+        """The data that this server can read now, or None."""
+        return self.machine.centre.remember(self, self._find_store)
+
+    def _find_store(self) -> Store | None:
+        return next(
+            (each.store for each in map(self.machine.reach, self.etcd) if each and each.is_serving()), None
+        )
+
+    def is_ready(self) -> bool:
+        return self.store is not None
+
+    def certificate(self, client: Endpoint) -> bytes:
+        return self.file("tls-cert-file")
+
+    def accepts(self, client: Endpoint) -> bool:
+        if client.certificate:
+            return trust.is_trusted(
+                client.certificate,
+                self.file(
+                    "requestheader-client-ca-file"
+                    if "X-Remote-User" in dict(client.headers)
+                    else "client-ca-file"
+                ),
+            )
+        id, _, secret = client.token.partition(".")
+        if known := self.store.get("secrets", f"kube-system/bootstrap-token-{id}"):
+            return base64.b64decode(known["data"]["token-secret"]).decode() == secret
+        return bool(client.token) and service_account_tokens.key_of(client.token.encode()) in self.key_ids
+
+    def respond(self, request: Request) -> Response:
+        path, _, query = request.path.partition("?")
+        if path.startswith(("/readyz", "/livez", "/healthz")):
+            return (
+                Response(200, b"ok") if self.is_ready() else Response(500, b"[-]etcd failed: reason withheld")
+            )
+        try:
+            if not self.is_ready():
+                raise _Status(500, "etcdserver: request timed out")
+            is_anonymous = not (request.client.certificate or request.client.token)
+            if not (path in _PUBLIC if is_anonymous else self.accepts(request.client)):
+                raise _Status(403, "Forbidden") if is_anonymous else _Status(401, "Unauthorized")
+            return self._route(request, unquote(path), _parameters(query))
+        except _Status as error:
+            code, message = error.args
+            return answer({"kind": "Status", "code": code, "message": message}, code)
+
+    def _route(self, request: Request, path: str, query: dict[str, str]) -> Response:
+        if path == "/version":
+            return Response(200, json.dumps({"gitVersion": self.version}).encode(), date=int(time.time()))
+        if path == "/openid/v1/jwks":
+            return answer({"keys": [{"kid": id} for id in self.key_ids]})
+        if path == "/apis":
+            versions = [{"groupVersion": each} for each in built_in_kinds._KINDS if "/" in each]
+            return answer(
+                {
+                    "groups": [
+                        {
+                            "name": each["groupVersion"].partition("/")[0],
+                            "versions": [each],
+                            "preferredVersion": each,
+                        }
+                        for each in versions
+                    ]
+                }
+            )
+        if not (found := _PATH.fullmatch(path)):
+            raise _Status(404, "not found")
+        core, group, namespace, resource, name, action = found.groups("")
+        if not resource:
+            return _resources(core or group)
+        name = f"{namespace}/{name}" if namespace else name
+        if request.method == "GET" and not found[5]:
+            return self._list(resource, name, query)
+        entry = self._decrypted(self.store.tables[resource].get(name))
+        may_create = "apply" in request.content_type or (request.method == "POST" and not action)
+        if entry is None and not may_create:
+            raise _Status(404, f'{resource} "{name}" not found')
+        if action == "token":
+            return self._token(name)
+        if request.method == "DELETE" or action == "eviction":
+            self._delete(resource, name, action or "delete")
+        elif request.method != "GET":
+            if namespace and not self.store.get("namespaces", namespace):
+                raise _Status(404, f'namespaces "{namespace}" not found')
+            entry = self._modified(request, resource, entry)
+            if "dryRun" not in query:
+                entry = self.write(resource, entry.obj)
+        return Response(200, entry.json)
+
+    def _decrypted(self, entry: Entry | None) -> Any:
+        if entry and entry.key and entry.key not in self.keys:
+            raise _Status(
+                500, "Internal error occurred: no matching key was found for the provided transformer"
+            )
+        return entry
+
+    def _list(self, resource: str, prefix: str, query: dict[str, str]) -> Response:
+        entries = (
+            self._decrypted(each)
+            for name, each in sorted(self.store.tables[resource].items())
+            if name.startswith(prefix)
+        )
+        fields = query.get("fieldSelector", "").split(",")
+        items = (
+            each.json
+            for each in entries
+            if matches(each.obj, query.get("labelSelector"))
+            and all(has_field(each.obj, term.replace("!=", "=")) != ("!=" in term) for term in fields)
+        )
+        return Response(200, b'{"metadata":{},"items":[%s]}' % b",".join(items))
+
+    def _modified(self, request: Request, resource: str, entry: Any) -> Entry:
+        if "apply" in request.content_type:
+            cache = entry.applied if entry else {}
+            if request.body not in cache:
+                cache[request.body] = Entry(
+                    _applied(entry.obj if entry else {"metadata": {}}, _decode(request.body))
+                )
+            return cache[request.body]
+        obj = _decode(request.body)
+        if request.method == "POST":
+            if "name" not in obj["metadata"]:
+                obj["metadata"]["name"] = f"{obj['metadata']['generateName']}{self.store.revision}"
+            if self.store.get(resource, name_of(obj)):
+                raise _Status(409, f'{resource} "{name_of(obj)}" already exists')
+        elif obj.get("metadata", {}).get("resourceVersion") not in (
+            None,
+            entry.obj["metadata"]["resourceVersion"],
+        ):
+            raise _Status(409, "the object has been modified")
+        return Entry(merge(entry.obj, obj, drop_none=True) if request.method == "PATCH" else obj)
+
+    def write(self, resource: str, obj: dict[str, Any]) -> Entry:
+        store, revision = self.store, self.store.revision
+        entry = store.put(resource, obj, self.keys[0] if resource == "secrets" else None)
+        if store.revision != revision:
+            self.machine.centre.changed(store, "write", f"{resource}/{name_of(obj)}")
+        return entry
+
+    def _delete(self, resource: str, name: str, verb: str) -> None:
+        store, centre = self.store, self.machine.centre
+        if verb == "eviction":
+            centre.disrupt(store.get(resource, name)["spec"].get("nodeName", ""), "evict", name)
+        store.delete(resource, name)
+        for table in store.tables.values() if resource == "namespaces" else ():
+            for inside in [each for each in table if each.startswith(f"{name}/")]:
+                del table[inside]
+        centre.changed(store, verb, f"{resource}/{name}")
+
+    def _token(self, account: str) -> Response:
+        claims = {
+            "sub": f"system:serviceaccount:{account.replace('/', ':')}",
+            "exp": time.time() + 86400 * 365,
+        }
+        parts = (tokens.encode(json.dumps(each).encode()) for each in ({"kid": self.key_ids[0]}, claims, ""))
+        return answer({"status": {"token": ".".join(parts)}})
+
+
+def encryption_keys(config: bytes) -> list[Key | None]:
+    """Return the keys of an EncryptionConfiguration. The first one encrypts; None is plain text."""
+    providers = parsed(config)["resources"][0]["providers"] if config else [{"identity": {}}]
+    return [
+        key and (provider, key["name"], key["secret"])
+        for each in providers
+        for provider, settings in each.items()
+        for key in settings.get("keys", [None])
+    ]
+
+
+@functools.cache
+def _parameters(query: str) -> dict[str, str]:
+    return dict(parse_qsl(query))
+
+
+def _resources(version: str) -> Response:
+    if version not in built_in_kinds._KINDS:
+        raise _Status(404, "not found")
+    rows = [
+        {"name": plural(kind), "kind": kind, "namespaced": is_namespaced, "verbs": ["delete", "get", "list"]}
+        for kinds, is_namespaced in zip(built_in_kinds._KINDS[version], (True, False), strict=True)
+        for kind in kinds.split()
+    ]
+    return answer({"resources": rows})
+
+
+def _decode(body: bytes) -> dict[str, Any]:
+    obj = json.loads(body)
+    for name, text in obj.pop("stringData", {}).items():
+        obj.setdefault("data", {})[name] = base64.b64encode(text.encode()).decode()
+    return obj
+
+
+def _applied(live: dict[str, Any], obj: dict[str, Any]) -> dict[str, Any]:
+    """Apply an object. Fields that only kubeboot owned, and that it now omits, are removed."""
+    entries, paths = live["metadata"].get("managedFields", ()), list(managed_fields._paths(obj))
+    others, live = [each for each in entries if each["manager"] != FIELD_MANAGER], copied(live)
+    for path in managed_fields._owned(entries) - managed_fields._owned(others) - set(paths):
+        managed_fields._remove(live, path)
+    merged = merge(live, obj)
+    merged["metadata"]["managedFields"] = [*others, managed_fields._entry(FIELD_MANAGER, "Apply", paths)]
+    return merged

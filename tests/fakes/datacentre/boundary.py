@@ -1,0 +1,156 @@
+"""Connects kubeboot to a data centre: it replaces machines, the network, downloads and time."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import inspect
+import pkgutil
+import platform
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import kubeboot
+from kubeboot import log, user_files
+from kubeboot.actions.etcd import local as etcd_local
+from kubeboot.artifacts import sources
+from kubeboot.components.kubelet import serving
+from kubeboot.fleet.access import login
+from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.kube.clients import http
+from kubeboot.kube.etcd import etcd_snapshot
+from kubeboot.pki import age
+from tests.fakes.datacentre import releases, threads
+from tests.fakes.datacentre.programs import Request, split
+
+if TYPE_CHECKING:
+    from tests.fakes.datacentre.centre import DataCentre
+    from tests.fakes.datacentre.machine import Machine
+
+Replacement = tuple[object, str, object]
+
+
+class _ThisMachine:
+    """Takes the place of LocalView and LocalHost."""
+
+    machine: Any = None
+
+    def __new__(cls, *_: object, **__: object) -> Any:
+        return cls.machine
+
+
+@contextlib.contextmanager
+def replacing(*replacements: Replacement) -> Iterator[None]:
+    """Like `mock.patch.object` for many attributes, at a fraction of its cost."""
+    originals = [(owner, name, getattr(owner, name)) for owner, name, _ in replacements]
+    try:
+        for replacement in replacements:
+            setattr(*replacement)
+        yield
+    finally:
+        for original in originals:
+            setattr(*original)
+
+
+@functools.cache
+def _references() -> tuple[Replacement, ...]:
+    """Find kubeboot's imports of the local machine, and the default arguments that refer to real time."""
+    found: list[Replacement] = []
+    virtual = {id(time.sleep): threads.sleep, id(time.monotonic): threads.monotonic}
+    for entry in pkgutil.walk_packages(kubeboot.__path__, "kubeboot."):
+        if entry.name.endswith(("__main__", ".live")) or ".charts" in entry.name:
+            continue
+        module = importlib.import_module(entry.name)
+        for name, value in vars(module).items():
+            if value is LocalView or value is LocalHost:
+                found.append((module, name, _ThisMachine))
+            function = value.__init__ if inspect.isclass(value) else value
+            if not inspect.isfunction(function):
+                continue
+            defaults, named = function.__defaults__ or (), function.__kwdefaults__ or {}
+            if any(id(each) in virtual for each in (*defaults, *named.values())):
+                found.append(
+                    (function, "__defaults__", tuple(virtual.get(id(each), each) for each in defaults))
+                )
+                found.append(
+                    (
+                        function,
+                        "__kwdefaults__",
+                        {key: virtual.get(id(each), each) for key, each in named.items()},
+                    )
+                )
+    return tuple(found)
+
+
+def _forbidden(*arguments: object, **_: object) -> None:
+    raise AssertionError(f"a simulated command tried to use the real machine: {arguments[1:]}")
+
+
+def _kubelet_problem(host: Machine, address: str, authority: bytes) -> str | None:
+    try:
+        return None if host.dial(address, serving.PORT).program.server() else "it has no certificate yet"
+    except OSError as error:
+        return f"it does not respond: {error.strerror}"
+
+
+def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextManager[None]:
+    """Return a context in which kubeboot runs on the machine `here`."""
+    read = user_files.read
+
+    def request(
+        session: Any, method: str, path: str, body: Any = None, headers: Any = None, *_: object, **__: object
+    ) -> http.Response:
+        client = session.endpoint
+        centre.settle()
+        with session._named_errors():
+            server = session._dialler(*split(client.server), 1.0).handshake(client)
+        centre.contacted.add(server.machine.name)
+        return server.respond(
+            Request(client, method, path, body or b"", (headers or {}).get("Content-Type", ""))
+        )
+
+    def stream(*arguments: Any) -> contextlib.AbstractContextManager[http.Stream]:
+        response = request(*arguments)
+        return contextlib.nullcontext(http.Stream(response.status, (), iter((response.body,))))
+
+    def real_path(path: Any) -> Path:
+        """Return a copy of the machine's file, for the code that opens local files without a host."""
+        if not str(path).startswith(("/etc/", "/var/lib/", "/var/backups/", "/mnt/")):
+            return Path(path)
+        copy = Path(centre.directory, ".copy")
+        copy.unlink(missing_ok=True)
+        if (data := here.read(str(path))) is not None:
+            copy.write_bytes(data)
+        return copy
+
+    return replacing(
+        *_references(),
+        *threads.REPLACEMENTS,
+        (LocalView, "__init__", _forbidden),
+        (subprocess.Popen, "_execute_child", _forbidden),
+        (socket, "getaddrinfo", _forbidden),
+        (_ThisMachine, "machine", here),
+        (platform, "node", lambda: here.name),
+        (
+            login,
+            "open_host",
+            lambda entry, *_: (
+                here if entry.access.local else centre.find(entry.access.host or entry.address or entry.name)
+            ),
+        ),
+        (socket, "create_connection", lambda where, *_: here.dial(*where)),
+        (http.Session, "request", request),
+        (http.Session, "stream", stream),
+        (serving, "problem", _kubelet_problem),
+        (sources, "select_source", releases.select),
+        (user_files, "read", lambda path, *more, **options: read(real_path(path), *more, **options)),
+        (etcd_snapshot, "Path", real_path),
+        (etcd_local, "Path", real_path),
+        (log, "default_directory", lambda *_: None),
+        (age, "KDF_ROUNDS", 1),
+    )

@@ -1,0 +1,211 @@
+"""What API servers, the controller manager and the scheduler do on their own."""
+
+from __future__ import annotations
+
+import base64
+import ipaddress
+from typing import Any
+
+from cryptography import x509
+
+from kubeboot.pki import build, profiles, tokens
+from tests.fakes.datacentre.api_server import ApiServer
+from tests.fakes.datacentre.kubelet import Kubelet, status_of_pod
+from tests.fakes.datacentre.programs import Program, read_kubeconfig
+from tests.fakes.datacentre.store import Store, name_of
+
+_MAX_ROUNDS = 10
+"""Two kubelets with the same name would never stop."""
+NODE_GRACE = 50.0
+"""Seconds after which the state of a silent Node is Unknown."""
+
+
+def settle(
+    store: Store, servers: list[ApiServer], kubelets: list[Kubelet], manager: ControllerManager | None
+) -> None:
+    """Let the programs of one cluster react until nothing changes."""
+    now = servers[0].machine.centre.now
+    store.heard |= {each.node: now for each in kubelets}
+    programs = [
+        (each.pid, each.is_ready()) for kubelet in kubelets for each in kubelet.machine.programs.values()
+    ]
+    inputs = (
+        programs,
+        [each.pid for each in servers],
+        manager and manager.pid,
+        [now - last > NODE_GRACE for last in store.heard.values()],
+    )
+    for _ in range(_MAX_ROUNDS):
+        if store.settled == (store.revision, inputs):
+            return
+        store.settled = (store.revision, inputs)
+        _publish_api_servers(store, servers)
+        for kubelet in kubelets:
+            kubelet.report(store)
+        if manager:
+            manager.reconcile(store)
+
+
+def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
+    if not store.tables["namespaces"]:
+        for name in ("default", "kube-system", "kube-public", "kube-node-lease"):
+            store.ensure("v1", "Namespace", {"name": name})
+        for name in ("cluster-admin", "system:kube-controller-manager", "system:kube-scheduler"):
+            for kind in ("ClusterRole", "ClusterRoleBinding"):
+                store.ensure("rbac.authorization.k8s.io/v1", kind, {"name": name})
+    addresses = sorted(each.flags.get("advertise-address", each.machine.address) for each in servers)
+    store.ensure(
+        "discovery.k8s.io/v1",
+        "EndpointSlice",
+        {"name": "kubernetes", "namespace": "default"},
+        endpoints=[{"addresses": [each]} for each in addresses],
+        ports=[{"port": port} for _, port in servers[0].listens],
+    )
+    for address in store.tables["masterleases"].keys() - set(addresses):
+        store.delete("masterleases", address)
+    for address in addresses:
+        store.ensure("v1", "MasterLease", {"name": address}, cluster=store.id)
+    authorities = {
+        flag: servers[0].file(flag).decode() for flag in ("client-ca-file", "requestheader-client-ca-file")
+    }
+    store.ensure(
+        "v1",
+        "ConfigMap",
+        {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
+        data=authorities,
+    )
+
+
+class ControllerManager(Program):
+    """Also does the work of the scheduler."""
+
+    def start(self) -> None:
+        self.require_files("root-ca-file", "cluster-signing-cert-file", "cluster-signing-key-file")
+        self.client = read_kubeconfig(self.machine, self.flags["kubeconfig"])
+        self.authority = self.file("root-ca-file").decode()
+        self.signer = build.KeyPair(*(self.file(f"cluster-signing-{half}-file") for half in ("cert", "key")))
+
+    def reconcile(self, store: Store) -> None:
+        for namespace in store.tables["namespaces"]:
+            store.ensure(
+                "v1",
+                "ConfigMap",
+                {"name": "kube-root-ca.crt", "namespace": namespace},
+                data={"ca.crt": self.authority},
+            )
+            store.ensure("v1", "ServiceAccount", {"name": "default", "namespace": namespace})
+        self._watch_nodes(store)
+        self._sign_requests(store)
+        _sign_tokens(store)
+        _run_workloads(store)
+
+    def _watch_nodes(self, store: Store) -> None:
+        now = self.machine.centre.now
+        for node in store.list("nodes"):
+            if "podCIDR" not in node["spec"] and "cluster-cidr" in self.flags:
+                used = {each["spec"].get("podCIDR") for each in store.list("nodes")}
+                ranges = ipaddress.ip_network(self.flags["cluster-cidr"].split(",")[0]).subnets(new_prefix=24)
+                free = next(each for each in map(str, ranges) if each not in used)
+                store.put("nodes", {**node, "spec": {**node["spec"], "podCIDR": free, "podCIDRs": [free]}})
+            elif now - store.heard.setdefault(name_of(node), now) > NODE_GRACE:
+                unknown = {
+                    "type": "Ready",
+                    "status": "Unknown",
+                    "message": "Kubelet stopped posting node status.",
+                }
+                store.put("nodes", {**node, "status": {**node["status"], "conditions": [unknown]}})
+                for pod in store.list("pods"):
+                    if pod["spec"].get("nodeName") == name_of(node):
+                        store.put("pods", {**pod, "status": status_of_pod(False)})
+
+    def _sign_requests(self, store: Store) -> None:
+        for found in store.list("certificatesigningrequests"):
+            if "status" not in found and self.signer.key:
+                asked = x509.load_pem_x509_csr(base64.b64decode(found["spec"]["request"]))
+                name = asked.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[0].value
+                profile = profiles.kubelet_profile(name.removeprefix("system:node:"))
+                made = build.certificate(
+                    profile, asked.public_key(), self.signer, days=365, at=build.utc_now()
+                )
+                status = {
+                    "conditions": [{"type": "Approved", "status": "True"}],
+                    "certificate": base64.b64encode(made).decode(),
+                }
+                store.put("certificatesigningrequests", {**found, "status": status})
+
+
+def _sign_tokens(store: Store) -> None:
+    if info := store.get("configmaps", "kube-public/cluster-info"):
+        data = {"kubeconfig": info["data"]["kubeconfig"]}
+        for secret in store.list("secrets"):
+            if "usage-bootstrap-signing" in secret.get("data", {}):
+                halves = (
+                    base64.b64decode(secret["data"][f"token-{half}"]).decode() for half in ("id", "secret")
+                )
+                token = tokens.parse(".".join(halves))
+                data[tokens.SIGNATURE_PREFIX + token.id] = tokens.sign_cluster_info(data["kubeconfig"], token)
+        store.put("configmaps", {**info, "data": data})
+
+
+def is_ready(obj: Any) -> bool:
+    return any(each["status"] == "True" for each in obj.get("status", {}).get("conditions", ()))
+
+
+def _fits(pod: Any, node: Any) -> bool:
+    tolerated = {each.get("key") for each in pod.get("tolerations", ())}
+    taints = {each["key"] for each in node["spec"].get("taints") or ()}
+    return (None in tolerated or taints <= tolerated) and pod.get("nodeSelector", {}).items() <= node[
+        "metadata"
+    ]["labels"].items()
+
+
+def _run_workloads(store: Store) -> None:
+    nodes, wanted = store.list("nodes"), set()
+    usable = [each for each in nodes if is_ready(each) and not each["spec"].get("unschedulable")]
+    for owner in store.list("daemonsets"):
+        names = [name_of(each) for each in nodes if _fits(owner["spec"]["template"]["spec"], each)]
+        pods = [_pod(store, owner, name, name) for name in names]
+        wanted |= _report(
+            store,
+            "daemonsets",
+            owner,
+            pods,
+            "desiredNumberScheduled updatedNumberScheduled currentNumberScheduled",
+            "numberAvailable numberReady",
+        )
+    for owner in store.list("deployments"):
+        names = [name_of(each) for each in usable if _fits(owner["spec"]["template"]["spec"], each)] or [""]
+        pods = [
+            _pod(store, owner, str(index), names[index % len(names)])
+            for index in range(owner["spec"].get("replicas", 1))
+        ]
+        wanted |= _report(
+            store, "deployments", owner, pods, "replicas updatedReplicas", "availableReplicas readyReplicas"
+        )
+    for name, entry in tuple(store.tables["pods"].items()):
+        owners = {each["kind"] for each in entry.obj["metadata"].get("ownerReferences", ())}
+        node = entry.obj["spec"].get("nodeName")
+        if (owners - {"Node"} and name not in wanted) or (node and node not in store.tables["nodes"]):
+            store.delete("pods", name)
+
+
+def _pod(store: Store, owner: Any, suffix: str, node: str) -> Any:
+    meta, template = owner["metadata"], owner["spec"]["template"]
+    name = f"{meta['name']}-{meta['generation']}-{suffix}"
+    pod = store.get("pods", f"{meta['namespace']}/{name}")
+    if pod and (pod["spec"]["nodeName"] or not node):
+        return pod
+    kind = "DaemonSet" if owner["kind"] == "DaemonSet" else "ReplicaSet"
+    owners = [{"apiVersion": "apps/v1", "kind": kind, "name": meta["name"], "controller": True}]
+    own = {**template["metadata"], "name": name, "namespace": meta["namespace"], "ownerReferences": owners}
+    return store.ensure(
+        "v1", "Pod", own, spec={**template["spec"], "nodeName": node}, status={"phase": "Pending"}
+    )
+
+
+def _report(store: Store, resource: str, owner: Any, pods: list[Any], totals: str, ready: str) -> set[str]:
+    status = dict.fromkeys(totals.split(), len(pods)) | dict.fromkeys(ready.split(), sum(map(is_ready, pods)))
+    store.put(
+        resource, {**owner, "status": {**status, "observedGeneration": owner["metadata"]["generation"]}}
+    )
+    return set(map(name_of, pods))

@@ -1,0 +1,153 @@
+"""A kubelet's dealings with the API server that its kubeconfig reaches, and the state that its pods leave."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from typing import Any
+
+from kubeboot import render
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import cni_config, flannel
+from kubeboot.host.model import Link
+from kubeboot.kube.clients.http import Response
+from tests.fakes.datacentre import trust
+from tests.fakes.datacentre.programs import Crash, Program, Request, parsed, read_kubeconfig
+from tests.fakes.datacentre.store import Store, name_of
+
+
+def status_of_pod(is_ready: bool) -> dict[str, Any]:
+    return {
+        "phase": "Running",
+        "conditions": [{"type": "Ready", "status": str(is_ready)}],
+        "containerStatuses": [
+            {"name": "main", "ready": is_ready, "restartCount": 0, "state": {"running": {}}}
+        ],
+    }
+
+
+class Kubelet(Program):
+    def start(self) -> None:
+        program = self.machine.content(self.command[0])
+        if not program:
+            raise Crash(f"{self.command[0]} does not exist")
+        self.version = program.decode().split()[1]
+        self.client = (
+            read_kubeconfig(self.machine, self.flags["kubeconfig"]) if "kubeconfig" in self.flags else None
+        )
+        if self.client and not self.client.certificate:
+            raise Crash("there is no client certificate")
+        self.node = (
+            trust.common_name(self.client.certificate).removeprefix("system:node:") if self.client else ""
+        )
+        self.taints = (parsed(self.machine.content(kubelet_service.NODE_CONFIG)) or {}).get(
+            "registerWithTaints"
+        )
+        self.listens = {("", 10250), ("127.0.0.1", 10248)}
+        self.has_registered = False
+
+    def respond(self, request: Request) -> Response:
+        is_known = trust.is_trusted(request.client.certificate, self.machine.content(haproxy.CA))
+        return (
+            Response(200, b"ok")
+            if is_known or request.client.server.startswith("http:")
+            else Response(401, b"Unauthorized")
+        )
+
+    def server(self) -> Any:
+        """Return the API server that accepts this kubelet's requests now, or None."""
+        return self.client and self.machine.reach_api(self.client)
+
+    def report(self, store: Store) -> None:
+        machine = self.machine
+        node = store.get("nodes", self.node) or (None if self.has_registered else self._new_node())
+        self.has_registered = True
+        if node is None:
+            return
+        self._run_pods(store, node)
+        is_ready = cni_config.PATH in machine.files or cni_config.PATH in machine.symlinks
+        status = {
+            "addresses": [{"type": "InternalIP", "address": machine.address}],
+            "conditions": [
+                {
+                    "type": "Ready",
+                    "status": str(is_ready),
+                    "message": "" if is_ready else "cni plugin not initialized",
+                }
+            ],
+            "nodeInfo": {
+                "machineID": machine.known_facts.machine_id,
+                "kubeletVersion": self.version,
+                "containerRuntimeVersion": "containerd://2.3.8",
+                "architecture": "amd64",
+                "operatingSystem": "linux",
+            },
+        }
+        store.put("nodes", {**node, "status": status})
+        lease = {"name": self.node, "namespace": "kube-node-lease"}
+        holder = {
+            "holderIdentity": self.node,
+            "leaseTransitions": self.server().pid,
+        }  # renewed at each new server
+        store.ensure("coordination.k8s.io/v1", "Lease", lease, spec=holder)
+        self._mirror(store)
+
+    def _new_node(self) -> dict[str, Any]:
+        labels = {"kubernetes.io/hostname": self.node, "kubernetes.io/os": "linux"}
+        labels |= dict(each.split("=") for each in self.flags.get("node-labels", "").split(",") if each)
+        spec = {"taints": self.taints} if self.taints else {}
+        return {
+            "apiVersion": "v1",
+            "kind": "Node",
+            "metadata": {"name": self.node, "labels": labels},
+            "spec": spec,
+        }
+
+    def _mirror(self, store: Store) -> None:
+        for name, program in self.machine.programs.items():
+            if program.manifest:
+                pod = parsed(program.manifest)
+                annotations = {**pod["metadata"].get("annotations", {}), "kubernetes.io/config.mirror": name}
+                owners = [{"kind": "Node", "name": self.node, "controller": True}]
+                meta = {
+                    **pod["metadata"],
+                    "name": f"{name}-{self.node}",
+                    "annotations": annotations,
+                    "ownerReferences": owners,
+                }
+                meta.pop("creationTimestamp", None)
+                store.ensure(
+                    "v1",
+                    "Pod",
+                    meta,
+                    spec={**pod["spec"], "nodeName": self.node},
+                    status=status_of_pod(program.is_ready()),
+                )
+
+    def _run_pods(self, store: Store, node: Any) -> None:
+        for pod in store.list("pods"):
+            if pod["spec"].get("nodeName") != self.node:
+                continue
+            if static := pod["metadata"].get("annotations", {}).get("kubernetes.io/config.mirror"):
+                if static not in self.machine.programs:
+                    store.delete("pods", name_of(pod))
+                continue
+            if pod.get("status") != (running := status_of_pod(True)):
+                store.put("pods", {**pod, "status": running})
+            if pod["metadata"]["namespace"] == flannel.NAMESPACE and "podCIDR" in node["spec"]:
+                self._run_flannel(store, node["spec"]["podCIDR"])
+
+    def _run_flannel(self, store: Store, pod_range: str) -> None:
+        machine, config = self.machine, store.get("configmaps", f"{flannel.NAMESPACE}/kube-flannel-cfg")
+        if config is None or ("cni0" in machine.link_table and cni_config.SUBNET_FILE in machine.files):
+            return
+        network = parsed(config["data"]["net-conf.json"])
+        mtu = network["Backend"].get("MTU", flannel.FALLBACK_MTU) - flannel.VXLAN
+        machine.leave(cni_config.PATH, render.template("flannel/cni-conf.json").encode())
+        machine.leave(cni_config.SUBNET_FILE, flannel.subnet_env(network["Network"], pod_range, mtu).encode())
+        bridge = Link("cni0", "bridge", mtu=mtu, addresses=(re.sub("0/", "1/", pod_range),))
+        machine.link_table |= {
+            "cni0": bridge,
+            "flannel.1": dataclasses.replace(bridge, name="flannel.1", kind="vxlan", addresses=()),
+        }

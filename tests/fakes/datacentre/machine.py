@@ -1,0 +1,430 @@
+"""A machine of the data centre: a FakeHost whose units, static pods and containers really run programs."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import dataclasses
+import hashlib
+import posixpath
+import signal
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from kubeboot.components.kubelet import certificate, kubeconfig
+from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.config import containerd
+from kubeboot.engine.journal import STATE_DIR
+from kubeboot.host.model import (
+    Container,
+    EtcdRestore,
+    Facts,
+    Link,
+    Listener,
+    Nic,
+    Process,
+    StandaloneContainer,
+    Stat,
+)
+from kubeboot.kube.clients.http import Endpoint
+from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
+from tests.fakes.datacentre.api_server import ApiServer
+from tests.fakes.datacentre.controllers import ControllerManager
+from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
+from tests.fakes.datacentre.kubelet import Kubelet
+from tests.fakes.datacentre.programs import (
+    Crash,
+    Haproxy,
+    Keepalived,
+    Program,
+    parsed,
+    read_kubeconfig,
+    split,
+)
+from tests.fakes.entries import File
+from tests.fakes.etcd import log_of
+from tests.fakes.host import FakeHost
+from tests.fakes.kubeadm_site import _start_kubelet
+from tests.fakes.world import _name_server
+from tests.preflight import seeds
+
+if TYPE_CHECKING:
+    from tests.fakes.datacentre.centre import DataCentre
+
+CONTAINERD_UNIT = "containerd.service"
+_PROGRAMS = {
+    "etcd": Etcd,
+    "kube-apiserver": ApiServer,
+    "kube-controller-manager": ControllerManager,
+    "haproxy": Haproxy,
+    "keepalived": Keepalived,
+}
+_BOOT_SECONDS = 20.0
+_RESTART_SECONDS = 1.0
+
+
+class Machine(FakeHost):
+    def __init__(self, centre: DataCentre, name: str, address: str) -> None:
+        machine_id = hashlib.sha256(f"{name} {centre.next_number()}".encode()).hexdigest()[:32]
+        facts = dataclasses.replace(seeds.FIT, hostname=name, machine_id=machine_id, default_source=address)
+        vars(self).update(vars(seeds.fit(FakeHost(name, facts))))
+        self.systemd.files = lambda: self.files
+        self.files["/etc/machine-id"] = File(f"{machine_id}\n".encode())
+        self.files["/etc/hosts"] = File(f"127.0.0.1 localhost\n127.0.1.1 {name}\n".encode())
+        self.link_table["eth0"] = Link("eth0", addresses=(f"{address}/24",))
+        self.centre, self.address = centre, address
+        self.programs: dict[str, Any] = {}
+        """By the name of the static pod, the ID of the container, or `kubelet`."""
+        self.crashes: dict[str, str] = {}
+        """Why each program that should run does not."""
+        self.boots_at: float | None = None
+        self._backoff: dict[str, float] = {}
+        self._start_times: dict[int, float] = {}
+        self.on_start = {KUBELET_UNIT: _start_kubelet, haproxy.SERVICE: Machine.update_backends}
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Machine:
+        twin = memo[id(self)] = copy.copy(self)
+        vars(twin).update(
+            {name: value.copy() for name, value in vars(self).items() if isinstance(value, dict | list | set)}
+        )
+        twin.centre = copy.deepcopy(self.centre, memo)
+        twin.systemd = dataclasses.replace(
+            self.systemd,
+            files=lambda: twin.files,
+            units=dict(self.systemd.units),
+            loaded=dict(self.systemd.loaded),
+            broken=dict(self.systemd.broken),
+        )
+        twin.programs = {name: copy.copy(program) for name, program in self.programs.items()}
+        for program in twin.programs.values():
+            program.machine = twin
+        return twin
+
+    # --- for tests and programs ---
+
+    def content(self, path: str) -> bytes:
+        """Return a file's bytes, or none if it is missing. This works while the machine is off."""
+        file = self.files.get(path) or self.files.get(self._real(path))
+        return file.data if file else b""
+
+    def leave(self, path: str, data: bytes = b"state") -> None:
+        """Create a missing file, as a running program would."""
+        if not self._exists(path):
+            self.files[self._parents(path)] = File(data)
+
+    def running(self, kind: type[Program]) -> list[Any]:
+        return [each for each in self.programs.values() if type(each) is kind]
+
+    def reach(self, client: Endpoint) -> Any:
+        """Return the server that a program on this machine reaches and trusts, or None."""
+        try:
+            return self.centre.connect(self, *split(client.server)).handshake(client)
+        except OSError:
+            return None
+
+    def reach_api(self, client: Endpoint) -> Any:
+        server = self.reach(client)
+        return server if server and server.is_ready() and server.accepts(client) else None
+
+    def power_off(self) -> None:
+        self.unreachable, self.boots_at = True, None
+        for program in tuple(self.programs.values()):
+            self.end(program)
+        for unit in (KUBELET_UNIT, CONTAINERD_UNIT):
+            self.systemd.stop(unit)
+        self.files = {path: file for path, file in self.files.items() if not path.startswith("/run/")}
+        self.link_table = {name: self.link_table[name] for name in ("lo", "eth0")}
+        self.locks.clear()
+
+    def power_on(self) -> None:
+        self.unreachable, self.boots_at = False, None
+        self.systemd.reload()
+        for name in (CONTAINERD_UNIT, KUBELET_UNIT):
+            if self.systemd.show(name).enabled and self.systemd._on_disk(name):
+                self.systemd.start(name)
+                self.on_start.get(name, bool)(self)
+        self.centre.invalidate()
+        self.react()
+
+    def update_backends(self) -> None:
+        """Do what the haproxy updater does within an hour: it adds servers, and removes none."""
+        self._reload_haproxy()
+        path = haproxy_machine.KUBECONFIG if haproxy_machine.KUBECONFIG in self.files else kubeconfig.PATH
+        with contextlib.suppress(Crash):
+            server, config = self.reach_api(read_kubeconfig(self, path)), self.content(haproxy.CONFIG)
+            known = set(haproxy.parse_servers(config))
+            live = {
+                f"{each.machine.address}:{port}"
+                for each in self.centre.running(ApiServer)
+                if server and each.store is server.store
+                for _, port in each.listens
+            }
+            if config and live - known:
+                mark = " backup" if "OTHERS=backup" in str(self.systemd._on_disk(haproxy.SERVICE)) else ""
+                lines = (
+                    haproxy.server_line(each, "" if haproxy.server_line(each).encode() in config else mark)
+                    for each in sorted(live | known)
+                )
+                self.files[haproxy.CONFIG] = File(self.content(haproxy.BASE_CONFIG) + "".join(lines).encode())
+                self._reload_haproxy()
+
+    def _reload_haproxy(self) -> None:
+        if "haproxy" in self.programs:
+            with contextlib.suppress(Crash):
+                self.programs["haproxy"].start()
+            self.centre.invalidate()
+
+    # --- the kubelet and containerd ---
+
+    def is_active(self, unit: str) -> bool:
+        return unit in self.systemd.units and self.systemd.units[unit].active == "active"
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the passing of time may start a program."""
+        return bool(self.crashes) or self.boots_at is not None
+
+    def react(self) -> None:
+        """Start and stop programs. Static pods outlive their kubelet, but nothing replaces them then."""
+        if self.boots_at is not None and self.boots_at <= self.centre.now:
+            self.power_on()
+        self.crashes = {}
+        if self.is_active(CONTAINERD_UNIT):
+            self.leave("/var/lib/containerd/meta.db")
+            self.leave("/run/containerd/containerd.sock")
+        elif "/var/lib/containerd/meta.db" not in self.files:
+            self.image_table.clear()
+        pid = self.systemd.units[KUBELET_UNIT].pid if self.is_active(KUBELET_UNIT) else 0
+        if "kubelet" in self.programs and self.programs["kubelet"].pid != pid:
+            self.end(self.programs["kubelet"])
+        if pid and "kubelet" not in self.programs:
+            self._start_kubelet(pid)
+        if "kubelet" in self.programs and self.is_active(CONTAINERD_UNIT):
+            self._run_static_pods()
+
+    def _start_kubelet(self, pid: int) -> None:
+        try:
+            kubelet = self.programs["kubelet"] = Kubelet(self, self.process_table[pid].cmdline, "", {})
+        except Crash as crash:
+            self.crashes["kubelet"] = str(crash)
+            return
+        kubelet.pid, self._start_times[pid] = pid, self.centre.now
+        self.leave("/var/lib/kubelet/cpu_manager_state")
+        self.centre.invalidate()
+
+    def _run_static_pods(self) -> None:
+        paths = [path for path in self.files if path.startswith(MANIFEST_DIR) and "/." not in path]
+        manifests = {parsed(data)["metadata"]["name"]: data for data in map(self.content, paths)}
+        for name, program in tuple(self.programs.items()):
+            if program.manifest and program.manifest != manifests.get(name):
+                self.end(program)
+        for name, data in manifests.items():
+            if name in self.programs:
+                continue
+            if self._backoff.get(name, 0) > self.centre.now:
+                self.crashes[name] = "it was killed"
+                continue
+            spec = parsed(data)["spec"]
+            container = spec["containers"][0]
+            volumes = {
+                each["name"]: each["hostPath"] for each in spec.get("volumes", ()) if "hostPath" in each
+            }
+            if missing := [
+                each["path"]
+                for each in volumes.values()
+                if each.get("type") == "File" and not self.content(each["path"])
+            ]:
+                self.crashes[name] = f"cannot mount {missing[0]}"
+                continue
+            mounts = {
+                each["mountPath"]: volumes[each["name"]]["path"]
+                for each in container.get("volumeMounts", ())
+                if each["name"] in volumes
+            }
+            self._run(
+                name,
+                (*container.get("command", (name,)), *container.get("args", ())),
+                container["image"],
+                mounts,
+                data,
+            )
+
+    def _run(
+        self, name: str, command: tuple[str, ...], image: str, mounts: dict[str, str], manifest: bytes = b""
+    ) -> None:
+        kind = posixpath.basename(image).partition(":")[0]
+        try:
+            program = _PROGRAMS.get(kind, Program)(self, command, image, mounts, manifest)
+        except Crash as crash:
+            self.crashes[name] = str(crash)
+            return
+        self.programs[name] = program
+        pid = program.pid = 10000 + 2 * self.centre.next_number()
+        cgroup = f"/kubepods.slice/pod{pid:032x}/{name}" if manifest else f"/{name}"
+        for each in (pid, pid + 1) if kind == "haproxy" else (pid,):
+            self.process_table[each] = Process(each, kind[:15], cgroup, command)
+        pod = (name, f"{name}-{self.name}", "kube-system") if manifest else ()
+        self.container_table[name] = Container(name, image, *pod, pid=pid)
+        self._start_times[pid] = self.centre.now
+        self.centre.invalidate()
+
+    def end(self, program: Program) -> None:
+        name = next(name for name, each in self.programs.items() if each is program)
+        del self.programs[name]
+        self.container_table.pop(name, None)
+        self.process_table = {
+            pid: each
+            for pid, each in self.process_table.items()
+            if pid != program.pid and not each.cgroup.endswith(f"/{name}")
+        }
+        if program.manifest or name == "kubelet":
+            self.centre.disrupt(self.name, "stop", name)
+        self.centre.invalidate()
+
+    # --- HostTarget ---
+
+    def _reach(self) -> None:
+        self.centre.require_alive()
+        if self.unreachable:
+            super()._reach()
+
+    def _real(self, path: str, last: bool = True) -> str:
+        is_plain = (
+            path in self.files
+            or path in self.dirs
+            or (path.rpartition("/")[0] in self.dirs and path[-1] not in "./" and path not in self.symlinks)
+        )
+        return path if is_plain else super()._real(path, last)
+
+    @contextlib.contextmanager
+    def _change(self, op: str, subject: str) -> Iterator[None]:
+        if op in ("stop", "restart") and subject == CONTAINERD_UNIT and self.programs:
+            self.centre.disrupt(self.name, "stop", "containerd")
+        with super()._change(op, subject):
+            yield
+        if subject.endswith((".crt", "/pki")):
+            self.centre.invalidate()
+        if not subject.startswith(STATE_DIR) and (
+            self.crashes or op not in ("write", "put", "mkdir") or subject.startswith(MANIFEST_DIR)
+        ):
+            self.react()
+        self.centre.changed(self, op, subject)
+
+    def with_cached_commands(self) -> Machine:
+        return self
+
+    def kubelet_version(self, path: str = "") -> str:
+        self._reach()
+        return (
+            self.programs["kubelet"].version
+            if "kubelet" in self.programs and not path
+            else super().kubelet_version(path)
+        )
+
+    def neighbour_replies(self, address: str, seconds: int) -> bool:
+        owner = self.centre.owner(address)
+        return owner is not None and not owner.unreachable
+
+    def facts(self) -> Facts:
+        pem = self.content(certificate.CURRENT_LINK).decode().partition("CERTIFICATE-----")[2]
+        virtual = (
+            f"{each.address}/32"
+            for each in self.running(Keepalived)
+            if self.centre.owner(each.address) is self
+        )
+        return dataclasses.replace(
+            super().facts(),
+            nics=(Nic("eth0", (f"{self.address}/24", *virtual)),),
+            clock=time.time(),
+            joined=kubeconfig.PATH in self.files,
+            kubelet_certificate="".join(pem.partition("-----")[0].split()),
+            kept_containerd=self.content(containerd.KEPT).decode().partition("\n")[0],
+        )
+
+    def read(self, path: str) -> bytes | None:
+        data = super().read(path)
+        if data is None:
+            return self._read_proc(path) if path.startswith("/proc/") else self._read_shared(path)
+        return self.centre.database(data.decode()) if path.endswith("/snap/db") and data.isdigit() else data
+
+    def _read_shared(self, path: str) -> bytes | None:
+        is_shared = path.startswith(self.centre.directory) and Path(path).is_file()
+        return Path(path).read_bytes() if is_shared else None
+
+    def _read_proc(self, path: str) -> bytes | None:
+        match path.split("/")[2:]:
+            case ["stat"]:
+                return b"btime 0\n"
+            case ["uptime"]:
+                return b"%f 0\n" % self.centre.now
+            case [pid, "stat"] if pid.isdigit() and int(pid) in self._start_times:
+                return b"1 (x)" + b" 0" * 19 + b" %d" % (self._start_times[int(pid)] * 100)
+            case [pid, "status"] if pid.isdigit():
+                return b"PPid:\t%d\n" % (int(pid) - 1 if int(pid) % 2 else 1)
+        return None
+
+    def stat(self, path: str) -> Stat | None:
+        found = super().stat(path)
+        if found and not path.endswith("/snap/db"):
+            return found
+        data = self.read(path) if found else self._read_shared(path)
+        return None if data is None else Stat("file", 0o600, 0, 0, len(data))
+
+    def listeners(self) -> tuple[Listener, ...]:
+        return super().listeners() + tuple(
+            Listener("tcp", address or "::", port, each.pid, self.process_table[each.pid].name)
+            for each in self.programs.values()
+            for address, port in sorted(each.listens)
+        )
+
+    def dial(self, address: str, port: int, timeout: float = 5.0) -> Any:
+        self._reach()
+        if port == 53:
+            return _name_server(f"{address.rpartition('.')[0]}.1")
+        return self.centre.connect(self, address, port)
+
+    def reboot(self) -> None:
+        with self._change("reboot", "machine"):
+            self.centre.disrupt(self.name, "reboot", "")
+            self.power_off()
+            self.boots_at = self.centre.now + _BOOT_SECONDS
+
+    def kill(self, pid: int, number: int) -> None:
+        with self._change("kill", str(pid)):
+            for name, program in tuple(self.programs.items()):
+                if program.pid == pid and number == signal.SIGUSR2:
+                    self._reload_haproxy()
+                elif program.pid == pid:
+                    self._backoff[name] = self.centre.now + _RESTART_SECONDS
+                    self.end(program)
+
+    def _drop(self, id: str) -> None:
+        if id in self.programs:
+            self.end(self.programs[id])
+        super()._drop(id)
+
+    def start_container(self, container: StandaloneContainer) -> None:
+        mounts, command = {inside: path for path, inside, _ in container.mounts}, container.command
+        with self._change("start_container", container.id):
+            self._drop(container.id)
+            output = ""
+            if command[0] in ("etcdctl", "etcdutl"):
+                output = self._etcd_tool(tuple(map(Program(self, (), "", mounts).on_host, command)))
+            else:
+                self._run(container.id, command, container.image, mounts)
+            self.files[self._parents(container.log)] = File(self.crashes.get(container.id, output).encode())
+
+    def _etcd_tool(self, command: tuple[str, ...]) -> str:
+        for member in self.running(Etcd) if "save" in command else ():
+            self.files[self._parents(command[-1])] = File(self.centre.snapshot(member.store), 0o600)
+        return "No custom content found" if "v2store" in command else '{"revision":1}'
+
+    def restore_snapshot(self, snapshot: str, to: str, tool: EtcdRestore) -> None:
+        with self._change("restore_snapshot", to):
+            store = copy.deepcopy(self.centre.snapshots[self.read(snapshot)[-32:]])
+            store.revision += tool.revision_bump
+            id = self.centre.found_etcd(store, tool.member, tool.peer_url)
+            self.leave(f"{to}/{LOG}", log_of(int(id)))
+            self.leave(f"{to}/{DATABASE}", id.encode())

@@ -1,0 +1,62 @@
+"""The artifacts of each release: real names and versions, with a few bytes as their content."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import hashlib
+
+from kubeboot.artifacts import recorded, releases
+from kubeboot.artifacts.api import Binary, Catalog, Image
+from kubeboot.config import addons, endpoint
+from kubeboot.config.spec import ClusterSpec
+
+
+@dataclasses.dataclass(frozen=True)
+class Source:
+    listed: Catalog
+
+    def catalog(self) -> Catalog:
+        return self.listed
+
+    def binary(self, binary: Binary) -> tuple[bytes]:
+        return (f"{binary.name} {binary.version}".encode(),)
+
+    def image(self, image: Image) -> tuple[bytes]:
+        return (image.name.encode(),)
+
+    image_parts = image
+
+    def identity(self) -> str:
+        return self.listed.kubernetes_version
+
+    def verify(self) -> None:
+        pass
+
+
+def select(spec: ClusterSpec, arch: str, *, stored: Catalog | None = None, **_: object) -> Source:
+    release = releases.find_release(
+        spec.kubernetes_version,
+        arch,
+        spec.artifacts.image_repository,
+        endpoint.optional_images(spec),
+        addons.images(spec),
+        endpoint.unused_components(spec),
+    )
+    return _source(recorded.from_catalog(release, stored) if stored else release)
+
+
+@functools.cache
+def _source(release: releases.Release) -> Source:
+    def digest(text: str) -> str:
+        return hashlib.sha256(text.encode()).hexdigest()
+
+    texts = {each: f"{each.name} {each.version}" for each in release.executables}
+    binaries = (
+        Binary(each.name, each.version, digest(text), len(text), each.path) for each, text in texts.items()
+    )
+    images = (
+        Image(each.component, each.name, f"sha256:{digest(each.name)}", len(each.name))
+        for each in release.images
+    )
+    return Source(Catalog(release.kubernetes_version, release.arch, tuple(binaries), tuple(images)))

@@ -1,0 +1,172 @@
+"""The data and the members of one etcd cluster, and its snapshots as real bbolt files."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import functools
+import hashlib
+import json
+import re
+import struct
+from collections import defaultdict
+from typing import Any
+
+import nacl.secret
+
+from kubeboot.kube.etcd import etcd_snapshot
+from tests.fakes.backups import _PAGE, _leaf, _map
+from tests.fakes.stored import message, stored
+
+Key = tuple[str, str, str]
+"""An encryption key: its provider, name and secret."""
+PREFIX = "/registry/"
+
+
+@dataclasses.dataclass(frozen=True, eq=False)
+class Entry:
+    """A stored object, which is never modified, and the key that encrypted it."""
+
+    obj: dict[str, Any]
+    key: Key | None = None
+    applied: dict[bytes, Entry] = dataclasses.field(default_factory=dict)
+    """A cache of the results of server-side applies, by request body."""
+
+    def __deepcopy__(self, memo: object) -> Entry:
+        return self
+
+    @functools.cached_property
+    def json(self) -> bytes:
+        return json.dumps(self.obj).encode()
+
+    @functools.cached_property
+    def value(self) -> bytes:
+        plain = _protobuf(self.obj)
+        if self.key is None:
+            return plain
+        provider, name, secret = self.key
+        box = nacl.secret.SecretBox(base64.b64decode(secret))
+        return f"k8s:enc:{provider}:v1:{name}:".encode() + box.encrypt(plain)
+
+
+@dataclasses.dataclass(eq=False)
+class Store:
+    """One etcd cluster. A restored snapshot is another Store."""
+
+    id: int
+    members: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
+    tables: dict[str, dict[str, Entry]] = dataclasses.field(default_factory=lambda: defaultdict(dict))
+    """The entries by resource, such as `secrets`, and by `namespace/name`."""
+    revision: int = 1
+    leader: str = ""
+    version: str = ""
+    """The minor version of the data. An older etcd cannot start with it."""
+    is_downgrading: bool = False
+    heard: dict[str, float] = dataclasses.field(default_factory=dict)
+    """When each Node's kubelet last reported."""
+    settled: object = None
+    """The state in which the controllers last had nothing to do."""
+
+    def get(self, resource: str, name: str) -> Any:
+        entry = self.tables[resource].get(name)
+        return entry.obj if entry else None
+
+    def list(self, resource: str) -> list[Any]:
+        return [entry.obj for entry in self.tables[resource].values()]
+
+    def put(self, resource: str, obj: dict[str, Any], key: Key | None = None) -> Entry:
+        """Store the object, unless neither it nor its key has changed."""
+        name = name_of(obj)
+        old = self.tables[resource].get(name)
+        if old and (old.obj, old.key) == (obj, key):
+            return old
+        self.revision += 1
+        meta = {"uid": f"{self.id:08x}-{self.revision:x}", "creationTimestamp": "2026-11-20T00:00:00Z"}
+        meta |= obj["metadata"] | {"resourceVersion": str(self.revision)}
+        if resource in ("daemonsets", "deployments") and (not old or old.obj["spec"] != obj["spec"]):
+            meta["generation"] = meta.get("generation", 0) + 1
+        entry = self.tables[resource][name] = Entry({**obj, "metadata": meta}, key)
+        return entry
+
+    def ensure(self, version: str, kind: str, meta: dict[str, Any], **fields: object) -> Any:
+        """Create an object, or replace the given fields of the existing one."""
+        old = self.get(plural(kind), name_of({"metadata": meta})) or {
+            "apiVersion": version,
+            "kind": kind,
+            "metadata": {},
+        }
+        return self.put(plural(kind), {**old, "metadata": old["metadata"] | meta, **fields}).obj
+
+    def delete(self, resource: str, name: str) -> None:
+        if self.tables[resource].pop(name, None):
+            self.revision += 1
+
+    def entries(self) -> dict[str, Entry]:
+        """Return the entries by etcd key."""
+        return {
+            f"{PREFIX}{'minions' if resource == 'nodes' else resource}/{name}": entry
+            for resource, table in self.tables.items()
+            for name, entry in table.items()
+        }
+
+    def database(self) -> bytes:
+        entries = self.entries()
+        values = _leaf(
+            [
+                (
+                    struct.pack(">QcQ", self.revision, b"_", index),
+                    message((1, key.encode()), (5, entry.value)),
+                )
+                for index, (key, entry) in enumerate(entries.items())
+            ]
+        )
+        members = _leaf([(b"%x" % int(id), json.dumps(each).encode()) for id, each in self.members.items()])
+        cluster = _leaf([(b"clusterVersion", f"{self.version}.0".encode())])
+        pages = {b"cluster": 3, b"key": 5, b"members": 4}
+        root = _leaf([(name, struct.pack("<QQ", page, 0)) for name, page in pages.items()])
+        meta = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 2, 0, 0, 0, 1)
+        first = (bytes(16) + meta + struct.pack("<Q", etcd_snapshot._fnv1a(meta))).ljust(_PAGE, b"\0")
+        return 2 * first + root + cluster + members + values
+
+    def snapshot(self) -> bytes:
+        data = self.database()
+        return data + hashlib.sha256(data).digest()
+
+
+@functools.cache
+def plural(kind: str) -> str:
+    return re.sub("ss$", "sse", re.sub("y$", "ie", kind.lower())).removesuffix("s") + "s"
+
+
+def name_of(obj: dict[str, Any]) -> str:
+    meta = obj["metadata"]
+    return f"{meta['namespace']}/{meta['name']}" if meta.get("namespace") else meta["name"]
+
+
+def locate(key: str) -> tuple[str, str]:
+    """Return the resource and the name that an etcd key stands for."""
+    resource, _, name = key.removeprefix(PREFIX).partition("/")
+    return "nodes" if resource == "minions" else resource, name
+
+
+def _texts(values: dict[str, Any], **numbers: int) -> bytes:
+    return message(*((number, values[name].encode()) for name, number in numbers.items() if values.get(name)))
+
+
+def _protobuf(obj: dict[str, Any]) -> bytes:
+    """Encode the fields that kubeboot reads, with the numbers of k8s.io/api/core/v1/generated.proto."""
+    meta, spec, status = obj["metadata"], obj.get("spec", {}), obj.get("status", {})
+    metadata = _texts(meta, name=1, namespace=3, uid=5, resourceVersion=6)
+    metadata += message(*_map(11, meta.get("labels")), *_map(12, meta.get("annotations")))
+    if obj["kind"] != "Node":
+        data = _map(2, obj.get("data"), is_base64=obj["kind"] == "Secret")
+        return stored((1, metadata), *data, *_map(3, obj.get("binaryData"), is_base64=True))
+    taints = ((5, _texts(each, key=1, value=2, effect=3)) for each in spec.get("taints") or ())
+    addresses = ((5, _texts(each, type=1, address=2)) for each in status["addresses"])
+    info = _texts(status["nodeInfo"], machineID=1, containerRuntimeVersion=6, kubeletVersion=7)
+    cordon = b"\x20\x01" if spec.get("unschedulable") else b""
+    return stored(
+        (1, metadata),
+        (2, _texts(spec, podCIDR=1) + cordon + message(*taints)),
+        (3, message(*addresses, (7, info))),
+    )
