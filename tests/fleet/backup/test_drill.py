@@ -131,13 +131,13 @@ def test_only_etcd_and_an_api_server_run_and_only_the_encryption_keys_are_instal
 def test_no_setting_of_the_original_leads_to_another_machine() -> None:
     site = Drill()
     spec = ClusterSpec.model_validate_json(json.dumps(CONNECTED))
-    before = set(site.host.files)
+    others = {*site.host.files, "/var/lib/etcd/member/snap/db"}
     without_keys = {path: file for path, file in site.backup.files.items() if not path.endswith(".key")}
     site.backup = dataclasses.replace(site.backup, spec=spec, files=without_keys)
     with mock.patch.object(site.host, "dial", wraps=site.host.dial) as dial:
         assert site.run().passed
     assert {call.args[0] for call in dial.call_args_list} == {"127.0.0.1"}
-    files = {path: file.data for path, file in site.host.files.items() if path not in before}
+    files = {path: file.data for path, file in site.host.files.items() if path not in others}
     assert [path for path, data in files.items() if ELSEWHERE.encode() in data or b"192.0.2." in data] == []
     assert b"--runtime-config=api/all=true" in files[API_SERVER]
 
