@@ -7,6 +7,7 @@ import datetime
 import json
 import os
 import platform
+import re
 import tomllib
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
@@ -43,6 +44,8 @@ _MAX_BYTES = 1 << 20
 """How much of a file is packed, from its end."""
 _MAX_LOGS = 10
 """How many of kubeboot's own logs are packed."""
+_ADDON_DIFF = re.compile(r"(StepFinished\(step='addons/.*?, diff=).*(?=, reason=)")
+"""In the logs of earlier versions, the diff of an addon's object may contain a secret option."""
 _MANIFESTS = "/etc/kubernetes/manifests"
 _YAML_FILES = (
     f"{redact.CONFIG_DIRECTORY}/cluster.yaml",
@@ -103,8 +106,8 @@ def own_logs(context: SupportContext) -> Iterator[Part]:
     """kubeboot's newest logs."""
     directory = str(log.default_directory(os.environ, os.geteuid()))
     newest = sorted(name for name in context.host.listdir(directory) if name.endswith(".log"))[-_MAX_LOGS:]
-    for name in newest:
-        yield from _read_ends(context.host, (f"{directory}/{name}",), "files")
+    for part, text in _read_ends(context.host, (f"{directory}/{name}" for name in newest), "files"):
+        yield part, _ADDON_DIFF.sub(r"\1None", text)
 
 
 def pod_logs(context: SupportContext) -> Iterator[Part]:

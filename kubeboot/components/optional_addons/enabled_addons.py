@@ -117,7 +117,8 @@ def _steps(
         requires=frozenset({applicable.id}),
         record=record,
     )
-    applied = _object_steps(group, objects, begin.id)
+    has_secrets = addon.shown_options(options) != addon.options(options)
+    applied = _object_steps(group, objects, begin.id, secret=has_secrets)
     pruned = DeleteObjects(
         id=f"{group}/delete",
         title=f"Delete obsolete objects of {addon.name}",
@@ -160,7 +161,9 @@ def works_step(addon: Addon, objects: Iterable[ObjectKey]) -> Step:
     )
 
 
-def _object_steps(group: str, objects: tuple[Object, ...], record: StepRef) -> tuple[Step, ...]:
+def _object_steps(
+    group: str, objects: tuple[Object, ...], record: StepRef, *, secret: bool
+) -> tuple[Step, ...]:
     """Return a step for each object, ordered after the objects that it depends on."""
     keys = tuple(map(ObjectKey.of, objects))
     ids = _step_ids(group, keys)
@@ -184,7 +187,7 @@ def _object_steps(group: str, objects: tuple[Object, ...], record: StepRef) -> t
             found.append(accepted)
             before = frozenset({accepted.id})
         step = ensure_object(obj, group, before, apply.STEPS.get(key.kind, EnsureObject))
-        found.append(dataclasses.replace(step, id=ids[key]))
+        found.append(dataclasses.replace(step, id=ids[key], secret=secret))
     return tuple(found)
 
 

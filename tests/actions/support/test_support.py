@@ -21,14 +21,17 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kubeboot import errors, render
+from kubeboot import errors, log, render
 from kubeboot.actions.support import archive, redact, secret_values, sources
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import StepFinished
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.local import LocalView
 from kubeboot.host.model import Process
 from kubeboot.pki import build, pem
 from tests.cli.actions import replaced
 from tests.cli.support import run
+from tests.fakes import optional_addons
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
@@ -382,3 +385,25 @@ def test_a_malformed_configuration_reveals_nothing(text: str) -> None:
     host = FakeHost()
     _put(host, "/etc/kubeboot/cluster.yaml", text)
     assert "canary" not in archive.collect_parts(host, _api(), AT)[0]["files/etc/kubeboot/cluster.yaml"]
+
+
+def test_a_secret_option_is_not_shown_in_the_diff_of_an_object(monkeypatch: pytest.MonkeyPatch) -> None:
+    events: list[object] = []
+    monkeypatch.setattr(optional_addons, "quiet", events.append)
+    objects = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: kube-system}\n"
+    objects += "data:\n  a: {{ options.licenseKey }}\n"
+    description = {**_LICENSED, "question": optional_addons.MINE["question"]}
+    spec = ClusterSpec.model_validate(
+        {"addonTemplates": {"inline": {"shop": {"description": description, "objects": objects}}}}
+    )
+    optional_addons.enable(optional_addons.a_cluster(), "shop", spec, greeting="a").raise_for_failure()
+    assert "create ConfigMap kube-system/a" in repr(events) and "canary" not in repr(events)
+
+
+def test_the_diffs_of_addons_in_earlier_logs_are_not_packed() -> None:
+    host, path = FakeHost(), f"{log.default_directory(os.environ, os.geteuid())}/a.log"
+    diffs = {"addons/shop/a": "+a: 'canary'\n", "dns/a": "+replicas: 3\n"}
+    events = (StepFinished(step, "cp-1", "", "changed", 1, 1, diff=diff) for step, diff in diffs.items())
+    _put(host, path, "\n".join(map(str, events)))
+    text = archive.collect_parts(host, _api(), AT)[0][f"files{path}"]
+    assert "canary" not in text and "+replicas: 3" in text
