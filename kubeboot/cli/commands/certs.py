@@ -42,21 +42,28 @@ def certs() -> None:
 )
 @options.certificate_key_options
 @options.kubeconfig_option
+@options.dry_run_option
 @click.pass_context
 def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upload the certificates, and print only the key on stdout."""
     from kubeboot.actions.machine import cluster_access
     from kubeboot.engine.values import Secret
     from kubeboot.host.local import LocalView
+    from kubeboot.kube.bootstrap import rbac, uploaded_certs
     from kubeboot.pki import sealed
 
     key = secret_options.read_certificate_key(ctx, params["certificate_key"], params["certificate_key_file"])
     key = key or Secret(sealed.new_key())
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     runtime.redactor.add_secret(key.reveal())
-    cluster_access.upload_shared_files(
-        cluster_access.connect_with_kubeconfig(params["kubeconfig"]), LocalView(), key.reveal()
-    )
+    api = cluster_access.connect_with_kubeconfig(params["kubeconfig"])
+    names = cluster_access.upload_shared_files(api, LocalView(), key.reveal(), dry_run=params["dry_run"])
+    if params["dry_run"]:
+        secret = f"the Secret {rbac.KUBE_SYSTEM}/{uploaded_certs.NAME}"
+        changes = [f"store {', '.join(names)} in {secret}, encrypted, for two hours"]
+        if api.get("v1", "Secret", uploaded_certs.NAME, rbac.KUBE_SYSTEM):
+            changes.append("replace the previous upload, so that only this command's key works")
+        return command_output.print_preview(runtime, changes)
     runtime.say("use this key to join with --control-plane; keep it secret, it is valid for two hours")
     command_output.print_output(runtime, "CertificateKey", {"certificateKey": key.reveal()}, key.reveal)
     return 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -12,6 +13,7 @@ import click
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
+from kubeboot.cli.runtime import current_runtime
 
 
 @click.command(
@@ -31,20 +33,26 @@ from kubeboot.cli.output import command_output
 @fleet_options.inventory_option
 @options.config_option
 @fleet_options.login_options
+@options.dry_run_option
 @click.pass_context
 def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the kubeconfig only to stdout or to one file, because it gives full access to the cluster."""
-    runtime = command_output.open_log(ctx)
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     server = _server_url(params["server"])
     if params["merge"]:
         file = user_kubeconfig(runtime.environ.get("KUBECONFIG", ""))
         context = _merge(ctx, params, file, server)
+        if params["dry_run"]:
+            change = f"write the context {context} to {file}, and make it the current context"
+            return command_output.print_preview(runtime, [change])
         runtime.say(f"{file}: the current context is {context}")
         return 0
     from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
+    from kubeboot.components.cluster import drill_machine
 
-    runtime.console.print_data(cluster_access.read_kubeconfig(ADMIN_CONF, server).reveal())
+    path = drill_machine.local_kubeconfig(ADMIN_CONF)
+    runtime.console.print_data(cluster_access.read_kubeconfig(path, server).reveal())
     return 0
 
 
@@ -53,11 +61,16 @@ def _merge(ctx: click.Context, params: Mapping[str, Any], file: str, server: str
     from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
     from kubeboot.fleet.options import MergeOptions
 
+    merge = functools.partial(
+        fleet_kubeconfig.merge,
+        dry_run=params["dry_run"],
+        warn=lambda text: current_runtime(ctx).say(f"warning: {text}"),
+    )
     if params["inventory"] is None and not params["config"]:
-        return fleet_kubeconfig.merge(MergeOptions(file, server=server, context=params["context"]))
+        return merge(MergeOptions(file, server=server, context=params["context"]))
     inventory, prompter = fleet_options.load_inventory(ctx, params)
     merge_options = MergeOptions(file, inventory, server=server, context=params["context"])
-    return fleet_kubeconfig.merge(merge_options, prompter)
+    return merge(merge_options, prompter)
 
 
 def user_kubeconfig(variable: str) -> str:
