@@ -1,13 +1,17 @@
-"""Checks whether a run would overwrite manual edits to a control plane's static pod manifests."""
+"""Checks a control plane's static pods: manual edits that a run would overwrite, and listen addresses."""
 
 from __future__ import annotations
 
+import ipaddress
+import re
 from collections.abc import Callable, Iterable
 
 from kubeboot.components.control_plane import control_plane_pods, static_pod, static_pod_edits
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
-from kubeboot.host import batch_reads
+from kubeboot.config import own_address
+from kubeboot.host import batch_reads, model
+from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, PreflightContext
 
 
@@ -28,6 +32,28 @@ def edited(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+def listen_addresses(context: PreflightContext) -> Iterable[Finding]:
+    """Warn about a shared flag with an address that this machine lacks. It may still get a virtual IP."""
+    if context.node.role != "control_plane":
+        return
+    own = model.machine_addresses(context.facts)
+    for section, component in context.spec.component_sections:
+        if section == "etcd" and context.spec.etcd.external is not None:
+            continue
+        for flag in component.extra_args:
+            listens = own_address.LISTENING.fullmatch(flag.name) and "advertise" not in flag.name
+            hosts = (re.sub(r"^\w+://\[?(.*?)\]?:\d+$", r"\1", each) for each in flag.value.split(","))
+            for ip in map(ipaddress.ip_address, filter(addresses.is_ip, hosts) if listens else ()):
+                if not (ip.is_loopback or ip.is_unspecified or str(ip) in own):
+                    yield Finding(
+                        "ListenAddress",
+                        f"--{flag.name} in {section}.extraArgs has {ip}, which is not an address of this "
+                        "machine, so the component may not start",
+                        f"replace it with `{own_address.PLACEHOLDER}` in the configuration",
+                        "warning",
+                    )
+
+
 def _pods(context: PreflightContext) -> Iterable[StaticPod]:
     spec, node = context.spec, context.node
     pods = (
@@ -40,4 +66,4 @@ def _pods(context: PreflightContext) -> Iterable[StaticPod]:
         yield stacked_etcd.pod(spec, node, "")
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (edited,)
+CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (edited, listen_addresses)

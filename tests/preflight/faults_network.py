@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kubeboot.config.spec import Component, HostPathMount, NodeOptions, Registry
+from kubeboot.config.spec import Argument, Component, HostPathMount, NodeOptions, Registry
 from kubeboot.host.model import Chain, Nic
 from kubeboot.kube.objects.cluster import NodeInfo
 from tests.preflight.seeds import (
@@ -188,6 +188,13 @@ FAULTS = (
         "warning",
         "spec",
         spec(scheduler=Component(extra_volumes=(HostPathMount(name="v", host_path="/v", mount_path="/v"),))),
+    ),
+    Fault(
+        "-",
+        "ListenAddress",
+        "warning",
+        "spec",
+        spec(scheduler=Component(extra_args=(Argument(name="bind-address", value="198.51.100.7"),))),
     ),
     Fault("61", "CIDRCapacity", "warning", "spec", spec(networking={"pod_subnet": "10.244.0.0/23"})),
     Fault("61", "CIDRCapacity", "error", "spec", spec(networking={"pod_subnet": "10.244.0.0/25"})),
