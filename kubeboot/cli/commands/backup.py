@@ -200,7 +200,7 @@ def _data(path: str, opened: Backup) -> dict[str, Any]:
 
 
 def _summary(data: dict[str, Any]) -> str:
-    kind = "an intact but incomplete" if data["missing"] else "a complete"
+    kind = "an intact but partial" if data["missing"] else "a complete"
     return (
         f"{data['path']} is {kind} backup of the cluster {data['clusterName']} "
         f"({data['kubernetesVersion']}) at revision {data['snapshot']['revision']}, "

@@ -11,13 +11,13 @@ import ipaddress
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from kubeboot import render
-from kubeboot.components.backup import archive, saved_files
+from kubeboot.components.backup import archive, restore_steps, saved_files
 from kubeboot.components.cluster import cluster_description
-from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.components.etcd import etcd_machine, local_member, own_snapshots
 from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ObjectStore, Snapshots
@@ -30,6 +30,7 @@ from kubeboot.host.model import CONTAINER_PREFIX
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
+from kubeboot.pki.profiles import PKI_DIRECTORY
 from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
@@ -39,8 +40,6 @@ SERVICE = "kubeboot-etcd-snapshot.service"
 TIMER = "kubeboot-etcd-snapshot.timer"
 UNFINISHED = ".unfinished.db"
 """The suffix of a snapshot's file name until the snapshot has been verified."""
-BEFORE_UPGRADE = "before-"
-"""The prefix of the snapshots that an upgrade saves. The timer never removes them."""
 TIMER_STEP = "snapshots/timer"
 _SNAPSHOTS = NodeService(
     purpose="saves etcd snapshots",
@@ -55,6 +54,7 @@ _SNAPSHOTS = NodeService(
 _STAMP = f"/var/lib/systemd/timers/stamp-{TIMER}"
 """systemd's record of the timer's last run, which it uses to catch up on a missed run."""
 _NAME = re.compile(r"etcd-(\d{6,})-(\d{8}T\d{6})Z(?:-(.+)-([\da-f]+)(?:\.\d+)?)?\.db", re.ASCII)
+_OF_UPGRADE = re.compile(r"before-(v[\d.]+|adopt)(-\d+)?\.db")
 _MINUTES_APART = 3
 _MODE = 0o600
 
@@ -80,9 +80,13 @@ def find_spec(view: HostView) -> ClusterSpec | None:
 
 
 def list_snapshots(view: HostView, directory: str) -> tuple[SavedSnapshot, ...]:
-    """Return the snapshots that this machine's timer saved, newest first. The directory may be shared."""
-    member = local_member.find_member(view)
-    return _of_machine(_read_names(view, directory), member.name if member else "")
+    """Return the snapshots with this machine's name, newest first. The directory may be shared.
+
+    Those after the last recorded one are left out, because they are from another cluster's machine.
+    """
+    member, recorded = local_member.find_member(view), own_snapshots.read_scheduled(view)
+    named = _of_machine(_read_names(view, directory), member.name if member else "")
+    return named[next((index for index, saved in enumerate(named) if saved.name in recorded), 0) :]
 
 
 def _read_names(view: HostView, directory: str) -> tuple[SavedSnapshot, ...]:
@@ -117,24 +121,31 @@ def describe_remaining(view: HostView, undos: Iterable[tuple[str, Undo]]) -> str
     if not left:
         return None
     places = ", ".join(f"{directory} ({len(names)})" for directory, names in left.items())
-    remove = "; ".join(_removal(view, directory, names) for directory, names in left.items())
     return (
-        f"etcd snapshots remain in {places} and contain the cluster's Secrets; "
-        f"when you no longer need them, run: {remove}"
+        f"etcd snapshots remain in {places} and contain the cluster's Secrets. They can be restored only "
+        f"with the keys in {PKI_DIRECTORY}, which are lost with the last control plane unless you first run "
+        f"`kubeboot backup create FILE`. {' '.join(_advise_removal(view, left))}"
     )
 
 
 def _list_remaining(view: HostView, directory: str, machine: str) -> tuple[str, ...]:
-    of_upgrades = (name for name in view.listdir(directory) if name.startswith(BEFORE_UPGRADE))
+    of_upgrades = filter(_OF_UPGRADE.fullmatch, view.listdir(directory))
     return (*(saved.name for saved in _of_machine(_read_names(view, directory), machine)), *of_upgrades)
 
 
-def _removal(view: HostView, directory: str, names: Sequence[str]) -> str:
-    """Return the command that removes these snapshots, but no other machine's in a shared directory."""
-    others = {saved.name for saved in _read_names(view, directory)} - set(names)
-    own = [name for name in names if not name.startswith(BEFORE_UPGRADE)]
-    own += sorted({f"{name.removesuffix('.db')}.backup" for name in own} & set(view.listdir(directory)))
-    return f"cd {directory} && rm {' '.join(own)}" if others else f"rm -r {directory}"
+def _advise_removal(view: HostView, left: Mapping[str, Sequence[str]]) -> Iterator[str]:
+    """Name the files, and give a command that removes only the recorded ones."""
+    scheduled = own_snapshots.read_scheduled(view)
+    recorded = scheduled | {posixpath.basename(entry.path) for entry in own_snapshots.read_upgrades(view)}
+    if unknown := [name for names in left.values() for name in names if name not in recorded]:
+        yield f"This machine has no record of saving {', '.join(unknown)}."
+    commands = []
+    for directory, names in left.items():
+        backups = {f"{name.removesuffix('.db')}.backup" for name in names if name in scheduled}
+        if own := sorted(recorded.intersection(names) | backups.intersection(view.listdir(directory))):
+            commands.append(f"cd {shlex.quote(directory)} && rm {shlex.join(own)}")
+    if commands:
+        yield f"When you no longer need this machine's snapshots, run: {'; '.join(commands)}"
 
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
@@ -151,6 +162,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         container=f"{CONTAINER_PREFIX}etcd-snapshot",
         etcd_tool=ETCD_TOOL if node.cri_socket else "",
         machine=node.name,
+        record=own_snapshots.SCHEDULED,
         unfinished=_unfinished(node.name),
         s3=_server(snapshots.s3, node) if snapshots.s3 is not None else None,
         command=shlex.quote(snapshots.command) if snapshots.command else "",
@@ -210,7 +222,15 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
         on=node.name,
         path=snapshots.directory,
     )
-    service = _SNAPSHOTS.triggered_steps(
+    record = StartRecord(
+        id="snapshots/record",
+        title="Start the record of this machine's etcd snapshots",
+        on=node.name,
+        path=own_snapshots.SCHEDULED,
+        data=b"",
+        mode=_MODE,
+    )
+    write_script, *service = _SNAPSHOTS.triggered_steps(
         node.name,
         script(spec, node),
         {"variables": node.proxy_variables, "times": calendar(snapshots, node)},
@@ -218,7 +238,8 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
         after=after,
         kind=EnsureTimer,
     )
-    return (*_credentials(snapshots.s3, node), directory, *service)
+    write_script = dataclasses.replace(write_script, requires=write_script.requires | {record.id})
+    return (*_credentials(snapshots.s3, node), directory, record, write_script, *service)
 
 
 def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, ...]:
@@ -264,6 +285,22 @@ class EnsureSnapshotDir(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.mkdir(files.resolve_links(target.view, self.path))
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class StartRecord(files.EnsureFile):
+    """A new machine starts with an empty record, so that it claims no snapshot that is already there.
+
+    Where a script without a record has run, the new script takes over its snapshots. That does not apply
+    to a restored machine, whose snapshots have the same names as those of the original cluster.
+    """
+
+    def exact_file(self) -> str | None:
+        return None
+
+    def check(self, view: View, values: Values) -> Check:
+        takes_over = view.host.stat(SCRIPT) and not view.host.stat(restore_steps.STARTED)
+        return Ok() if takes_over or view.host.stat(self.path) else Drift(f"create {self.path}")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import ClassVar
 
 from kubeboot import errors
+from kubeboot.components.etcd import own_snapshots
 from kubeboot.components.etcd.local_member import LocalMember
-from kubeboot.components.etcd.snapshots import BEFORE_UPGRADE
 from kubeboot.components.etcd.stacked_etcd import CERTIFICATES
 from kubeboot.engine.step import Blocked, Check, Drift, Step, Target, View
 from kubeboot.engine.undo import RemovePath, Undo
@@ -27,11 +27,6 @@ _CREDENTIALS = ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key")
 _TIMEOUT = "30m"
 """For a large database on a slow disk."""
 _INTERVAL = 0.5
-
-
-def path(directory: str, version: str) -> str:
-    """Return the path of the snapshot taken before the upgrade to a Kubernetes version."""
-    return f"{directory}/{BEFORE_UPGRADE}{version}.db"
 
 
 def needed_bytes(host: HostView, member: LocalMember) -> int:
@@ -56,12 +51,14 @@ def _on_host(argument: str, mounts: Sequence[tuple[str, str, str]]) -> str:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class SaveData(Step):
-    """Saves a snapshot of this machine's member, replacing the snapshot from the previous upgrade."""
+    """Saves a snapshot of this machine's member, and deletes those that earlier upgrades have recorded."""
 
     member: LocalMember
     directory: str
     version: str
     """The target Kubernetes version of the upgrade."""
+    goal: str = ""
+    """The last version of a multi-minor upgrade."""
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     converges: ClassVar[bool] = False
 
@@ -73,11 +70,12 @@ class SaveData(Step):
                 hint="free up disk space there, then run the same command again",
                 reason="KB_DISK",
             )
-        return Drift(f"save etcd's data in {path(self.directory, self.version)}")
+        existing = own_snapshots.read(view.host, self.directory)
+        return Drift(f"save etcd's data in {existing.describe(self.version)}")
 
     def undo(self, view: View) -> Sequence[Undo]:
-        """Remove the files that an interrupted run may leave. The finished snapshot is kept."""
-        return tuple(map(RemovePath, self._unfinished))
+        """Remove the record, and the files that an interrupted run may leave. The finished snapshot is kept."""
+        return tuple(map(RemovePath, (*self._unfinished, own_snapshots.UPGRADES)))
 
     @property
     def _unfinished(self) -> tuple[str, str]:
@@ -96,12 +94,7 @@ class SaveData(Step):
         if '"revision":' not in log:
             host.remove(unfinished)
             raise self._error("the etcd snapshot is damaged", log)
-        saved = path(self.directory, self.version)
-        host.remove(saved)
-        host.rename(unfinished, saved)
-        for name in host.listdir(self.directory):
-            if name.startswith(BEFORE_UPGRADE) and not saved.endswith(f"/{name}"):
-                host.remove(f"{self.directory}/{name}")
+        own_snapshots.keep(host, unfinished, self.directory, self.version, self.goal or self.version)
 
     def _access(self) -> tuple[str, ...]:
         server = addresses.url(loopback(self.member.address), CLIENT_PORT)

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from kubeboot.actions.setup import kubelet_verification
 from kubeboot.components.adoption import adopted_machine
-from kubeboot.components.etcd import local_member, upgrade_snapshot
+from kubeboot.components.etcd import local_member, own_snapshots
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Notice
@@ -112,7 +112,7 @@ class ClusterAdoption(KubeletRestarts):
         self._run_when_healthy(
             lead, plan_snapshot(lead.on, member, directory, plans.PHASE), "saving an etcd snapshot"
         )
-        path = upgrade_snapshot.path(directory, plans.PHASE)
+        path = own_snapshots.read(lead.machine.host, directory).path(plans.PHASE)
         self._run.runner.emit(Notice("info", f"saved an etcd snapshot to {path}", lead.name))
 
     def grant_rights(self) -> None:

@@ -5,7 +5,14 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot.components.etcd import etcd_version, local_member, snapshots, stacked_etcd, upgrade_snapshot
+from kubeboot.components.etcd import (
+    etcd_version,
+    local_member,
+    own_snapshots,
+    snapshots,
+    stacked_etcd,
+    upgrade_snapshot,
+)
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.config.spec import Snapshots
 from kubeboot.engine.plan import Plan
@@ -25,14 +32,24 @@ class SnapshotPlace:
     task: Task
     member: LocalMember
     directory: str
+    existing: own_snapshots.UpgradeSnapshots
 
     def path(self, version: str) -> str:
         """Return the path of the snapshot taken before the upgrade to a Kubernetes version."""
-        return upgrade_snapshot.path(self.directory, version)
+        return self.existing.path(version)
 
-    def plan(self, version: str) -> Plan:
-        """Return the plan that saves the snapshot."""
-        return plans.plan_snapshot(self.task.on, self.member, self.directory, version)
+    def describe(self, version: str) -> str:
+        """Return that path, and the snapshots of earlier upgrades that are deleted."""
+        return self.existing.describe(version)
+
+    def plan(self, version: str, goal: str = "") -> Plan:
+        """Return the plan that saves the snapshot. `goal` is the last version of a multi-minor upgrade."""
+        plan = plans.plan_snapshot(self.task.on, self.member, self.directory, version)
+        steps = (
+            dataclasses.replace(step, goal=goal) if isinstance(step, upgrade_snapshot.SaveData) else step
+            for step in plan.steps
+        )
+        return dataclasses.replace(plan, steps=tuple(steps))
 
     def find_lack(self, view: HostView, others: int) -> Finding | None:
         """Return a finding if space is short. `others` is what else the upgrade needs in /var/lib."""
@@ -61,7 +78,7 @@ def find_place(
 
     def read() -> SnapshotPlace | None:
         member, spec = local_member.find_member(view), snapshots.find_spec(view)
-        settings = spec.etcd.snapshots if spec else Snapshots()
-        return SnapshotPlace(task, member, settings.directory) if member else None
+        directory = (spec.etcd.snapshots if spec else Snapshots()).directory
+        return SnapshotPlace(task, member, directory, own_snapshots.read(view, directory)) if member else None
 
     return batch_reads.fetch_and_read(view, read)

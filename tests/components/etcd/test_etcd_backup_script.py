@@ -47,6 +47,22 @@ def test_the_copy_is_a_backup_with_the_current_keys(tmp_path: Path) -> None:
     assert (tmp_path / "arguments").read_text().splitlines() == ["-r", "age1a", "-r", "ssh-ed25519 b it's me"]
 
 
+def test_a_backup_has_static_pods_and_private_modes_and_needs_no_ca_key(tmp_path: Path) -> None:
+    machine = ControlPlane(tmp_path)
+    (machine.pki / "ca.key").unlink()
+    machine.pki.chmod(0o700)
+    (machine.pki / "sa.key").chmod(0o644)
+    (tmp_path / "manifests/kube-vip.yaml").write_text("metadata: {name: kube-vip}")
+    (tmp_path / "manifests/haproxy.yaml").write_text("kubeboot.io/inputs: a")
+    machine.back_up()
+    with (tmp_path / "copy").open("rb") as file:
+        files = archive.read(file).files
+    assert files[f"{machine.pki}/sa.key"].mode == 0o600 and f"{machine.pki}/etcd/ca.key" in files
+    assert (
+        f"{tmp_path}/manifests/kube-vip.yaml" in files and f"{tmp_path}/manifests/haproxy.yaml" not in files
+    )
+
+
 @pytest.mark.parametrize("broken", ["age", "tar", "sa.key"])
 def test_after_a_failure_the_snapshot_remains_and_nothing_is_copied(tmp_path: Path, broken: str) -> None:
     machine = ControlPlane(tmp_path)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import os
+import random
 import signal
 import stat
 import subprocess
@@ -64,7 +65,7 @@ class Machine:
 
     def __init__(self, place: Path) -> None:
         self.place, self.now, self.node, self.shell = place, NOON, NODE, "/bin/sh"
-        self.directory = place / "snapshots"
+        self.directory, self.record = place / "snapshots", place / "record"
         for name in ("snapshots", "bin", "state", "net", "manifests", "etcd/member/snap"):
             (place / name).mkdir(parents=True)
         (place / "manifests/etcd.yaml").write_text('spec:\n  containers:\n  - image: "r.example/etcd:3"\n')
@@ -95,7 +96,9 @@ class Machine:
 
     def script(self, settings: Snapshots) -> str:
         spec = ClusterSpec(etcd=Etcd(data_dir=f"{self.place}/etcd", snapshots=settings))
-        text = snapshots.script(spec, self.node)
+        text = snapshots.script(spec, self.node).replace(
+            "/var/lib/kubeboot/scheduled-snapshots", str(self.record)
+        )
         return text.replace("/etc/kubernetes/manifests", f"{self.place}/manifests").replace(
             "/proc/net/", f"{self.place}/net/"
         )
@@ -343,6 +346,48 @@ def test_machines_that_share_a_directory_leave_each_other_alone(machine: Machine
     assert unfinished.exists()
     unfinished.unlink()
     assert machine.numbers == [1, 2, 4, 5]
+
+
+RESTORED = 2_000_000_000
+"""A revision that only a restore leads to."""
+
+
+def restored_copy(place: Path) -> Machine:
+    """Return a machine with the same name and the same cluster, as a restore sets it up."""
+    copy = Machine(place)
+    copy.holds(SHOP)
+    copy.record.touch()
+    copy.ctr(revision=RESTORED)
+    return copy
+
+
+def test_a_cluster_and_its_restored_copy_remove_only_their_own_snapshots(machine: Machine) -> None:
+    machine.holds(SHOP)
+    copy = restored_copy(machine.place / "copy")
+    copy.directory, foreign = machine.directory, {"etcd-20261220-manual.db", "etcd-000001-mine.db"}
+    for name in foreign:
+        (machine.directory / name).touch()
+    saved: dict[Machine, list[str]] = {machine: [], copy: []}
+    for each in (machine, machine, *random.Random(11).choices((machine, copy), k=8)):  # noqa: S311
+        saved[each].append(each.run(keep=2).split()[1].rstrip(":"))
+        assert set(machine.names) == {*saved[machine][-2:], *saved[copy][-2:], *foreign}
+
+
+def test_after_each_restore_the_numbers_exceed_those_of_the_lost_machine(machine: Machine) -> None:
+    lost = machine
+    for name in ("first", "second"):
+        for _ in range(2):
+            lost.run(after=60)
+        new = restored_copy(machine.place / name)
+        new.now = lost.now
+        new.run(after=60)
+        assert new.numbers[0] > lost.numbers[-1] and new.names[0] > lost.names[-1]
+        lost = new
+
+
+def test_a_record_that_cannot_be_written_does_not_prevent_the_copy(machine: Machine) -> None:
+    machine.record = machine.place / "missing/record"
+    assert "copied" in machine.run(command=': "$1"; echo copied')
 
 
 # The copy on an S3-compatible server.

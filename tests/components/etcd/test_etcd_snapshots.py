@@ -6,7 +6,8 @@ import dataclasses
 
 import pytest
 
-from kubeboot.components.etcd import snapshots
+from kubeboot.components.backup import restore_steps
+from kubeboot.components.etcd import own_snapshots, snapshots
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, ObjectStore, Snapshots
 from kubeboot.engine import journal
@@ -36,7 +37,7 @@ def see(host: FakeHost) -> View:
 
 def test_each_step_is_done_and_undone() -> None:
     made = steps()
-    assert list(made) == ["directory", "script", "service", "timer-file", "timer"]
+    assert list(made) == ["directory", "record", "script", "service", "timer-file", "timer"]
     for name in ("directory", "script", "service", "timer-file"):
         converges(made[name], FakeHost("cp-1"))
 
@@ -104,6 +105,20 @@ def test_the_credentials_file_is_readable_only_by_root() -> None:
     assert step.check(see(host), Values()) == Ok()
 
 
+@pytest.mark.parametrize(
+    ("existing", "starts_empty"),
+    [((), True), ((snapshots.SCRIPT,), False), ((snapshots.SCRIPT, restore_steps.STARTED), True)],
+)
+def test_only_the_original_machine_takes_over_unrecorded_snapshots(
+    existing: tuple[str, ...], starts_empty: bool
+) -> None:
+    host = FakeHost()
+    for path in existing:
+        host.write(path, b"a")
+    step = snapshots.StartRecord(id="a/b", title="", on="cp-1", path=own_snapshots.SCHEDULED, data=b"")
+    assert (step.check(see(host), Values()) != Ok()) is starts_empty
+
+
 def test_a_reset_keeps_the_snapshots_and_reports_them() -> None:
     world = commands.a_machine()
     assert commands.go(commands.INIT.steps, world).failures == ()
@@ -114,13 +129,24 @@ def test_a_reset_keeps_the_snapshots_and_reports_them() -> None:
     world.host.write(f"{DIRECTORY}/.cp-1{snapshots.UNFINISHED}.part", b"a")
     upgrade = f"{DIRECTORY}/before-v1.37.3.db"
     world.host.write(upgrade, b"all")
+    own = name.rpartition("/")[2]
+    world.host.write(own_snapshots.SCHEDULED, f"{own}\n".encode())
     said = snapshots.describe_remaining(world.host, undo_list) or ""
-    assert f"remain in {DIRECTORY} (2)" in said and said.endswith(f": rm -r {DIRECTORY}")
-    other = f"{DIRECTORY}/etcd-000002-20261220T120000Z-cp-2-5f0c1e9a.db"
-    world.host.write(other, b"all")
-    said = snapshots.describe_remaining(world.host, undo_list) or ""
-    assert said.endswith(f": cd {DIRECTORY} && rm {name.rpartition('/')[2]}"), "cp-2 uses the directory too"
-    world.host.remove(other)
+    assert f"remain in {DIRECTORY} (2)" in said and said.endswith(f": cd {DIRECTORY} && rm {own}")
+    assert (
+        "no record of saving before-v1.37.3.db" in said
+        and "only with the keys in /etc/kubernetes/pki" in said
+    )
+    for foreign in (
+        "before-migration.sql",
+        *(f"etcd-000002-20261220T120000Z-cp-{n}-5f0c1e9a.db" for n in "12"),
+    ):
+        other = f"{DIRECTORY}/{foreign}"
+        world.host.write(other, b"all")
+        said = snapshots.describe_remaining(world.host, undo_list) or ""
+        assert said.endswith(f": cd {DIRECTORY} && rm {own}"), "others use the directory too"
+        assert snapshots.list_snapshots(world.host, DIRECTORY)[0].name == own
+        world.host.remove(other)
     assert commands.go(commands.reset_plan(world), world).failures == ()
     assert [path for path in world.host.files if "snapshot" in path] == [name, upgrade]
     assert world.host.unit(snapshots.TIMER).active == "inactive"

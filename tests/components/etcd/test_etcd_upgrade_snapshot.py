@@ -1,6 +1,9 @@
-"""The snapshot before an upgrade is complete and verified, or the step fails. Only one is kept."""
+"""The snapshot before an upgrade is complete and verified, or the step fails."""
 
 from __future__ import annotations
+
+import dataclasses
+import random
 
 import pytest
 
@@ -43,10 +46,18 @@ class Tools(FakeHost):
         self.files[container.log] = File(output.encode())
 
 
+def save(host: Tools, version: str, goal: str = "") -> str:
+    """Run the step, and return what its dry run has said."""
+    step, target = dataclasses.replace(STEP, version=version, goal=goal), Target(host, NoApi())
+    said = step.check(target.view, Values())
+    step.apply(target, Values())
+    return str(said)
+
+
 def machine(kind: type[Tools] = Tools) -> Tools:
     host = kind()
     host.mkdir(DIRECTORY)
-    host.files[f"{DIRECTORY}/before-v1.36.8.db"] = File(b"older")
+    save(host, "v1.36.8")
     host.files[f"{DIRECTORY}/etcd-000001-20261220T120000Z.db"] = File(b"by schedule")
     return host
 
@@ -54,11 +65,36 @@ def machine(kind: type[Tools] = Tools) -> Tools:
 def test_a_snapshot_is_saved_and_that_of_the_previous_upgrade_is_removed() -> None:
     host = machine()
     target = Target(host, NoApi())
-    assert STEP.check(target.view, Values()) == Drift(f"save etcd's data in {DIRECTORY}/before-v1.37.3.db")
+    assert STEP.check(target.view, Values()) == Drift(
+        f"save etcd's data in {DIRECTORY}/before-v1.37.3.db, then delete {DIRECTORY}/before-v1.36.8.db"
+    )
     STEP.apply(target, Values())
     STEP.apply(target, Values())
     assert host.listdir(DIRECTORY) == ("before-v1.37.3.db", "etcd-000001-20261220T120000Z.db")
     assert host.container_table == {} and not [path for path in host.files if path.endswith(".log")]
+
+
+def test_a_multi_minor_upgrade_and_its_rollback_keep_their_first_snapshot() -> None:
+    host = Tools()
+    host.mkdir(DIRECTORY)
+    for version, goal in (("adopt", ""), ("v1.34.1", "v1.37.3"), ("v1.37.3", ""), ("v1.36.8", "")):
+        save(host, version, goal)
+    assert host.listdir(DIRECTORY) == ("before-v1.34.1.db", "before-v1.36.8.db", "before-v1.37.3.db")
+    save(host, "v1.38.0")
+    assert host.listdir(DIRECTORY) == ("before-v1.38.0.db",)
+
+
+def test_only_recorded_files_are_deleted_and_the_dry_run_names_them() -> None:
+    draw, versions = random.Random(11), [f"v1.{minor}.0" for minor in range(33, 38)]  # noqa: S311
+    names = ("upgrade.backup", "migration.sql", "v1.36.8.db", *(f"{each}.db" for each in versions))
+    for _ in range(20):
+        host, foreign = machine(), {}
+        for version in draw.choices(versions, k=5):
+            foreign[f"{DIRECTORY}/before-{draw.choice(names)}"] = File(b"the user's, or another cluster's")
+            host.files.update(foreign)
+            before, said = set(host.files), save(host, version)
+            assert {path: host.files.get(path) for path in foreign} == foreign
+            assert all(path in said for path in before ^ set(host.files))
 
 
 @pytest.mark.parametrize(

@@ -63,6 +63,7 @@ def test_the_etcd_snapshot_is_saved_before_the_stage_that_changes_etcd(
     }
     cluster = SimpleNamespace(lead=tasks["control_plane"], facts=SimpleNamespace(spec=ClusterSpec()))
     place: Any = SimpleNamespace(task=tasks[roles[-1]], path=lambda version: f"/s/before-{version}.db")
+    place.describe = place.path
     run: Any = SimpleNamespace(cluster=cluster)
     upgrade = ClusterUpgrade(run, tasks, NextUpgrade(Upgrade(source, "v1.37.3")), UpgradeOptions(run))
     stages = [stage for stage in upgrade.stages(place) if stage.machines]
