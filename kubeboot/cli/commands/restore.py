@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kubeboot import errors
-from kubeboot.cli import backup_options, fleet_options, options
+from kubeboot.cli import backup_options, drill, fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
@@ -26,11 +26,13 @@ if TYPE_CHECKING:
         "sudo kubeboot restore prod.backup               # this machine becomes the control plane",
         "kubeboot restore prod.backup -i hosts.ini       # all control planes; workers are reconnected",
         "kubeboot restore prod.backup -i hosts.ini --identity key.txt --dry-run",
+        "sudo kubeboot restore prod.backup --drill       # tests the backup on a spare machine",
     ),
 )
 @click.argument("file", metavar="FILE")
 @backup_options.decryption_options
 @fleet_options.inventory_option
+@drill.option
 @options.config_option
 @options.bundle_option
 @options.advertise_address_option
@@ -57,6 +59,8 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
             "--node-name and --apiserver-advertise-address apply only to a restore on this machine",
             hint="set each machine's name and address in the inventory",
         )
+    if params["drill"]:
+        return drill.run(ctx, fleet, prompter, credentials)
     from kubeboot.actions.backup import backup_file
     from kubeboot.fleet.backup import restore as fleet_restore
 
