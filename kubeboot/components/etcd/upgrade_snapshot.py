@@ -74,7 +74,7 @@ class SaveData(Step):
         return Drift(f"save etcd's data in {existing.describe(self.version)}")
 
     def undo(self, view: View) -> Sequence[Undo]:
-        """Remove the record, and the files that an interrupted run may leave. The finished snapshot is kept."""
+        """Remove the record, and the files that an interrupted run may leave. The snapshot is kept."""
         return tuple(map(RemovePath, (*self._unfinished, own_snapshots.UPGRADES)))
 
     @property
