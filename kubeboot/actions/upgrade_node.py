@@ -7,7 +7,7 @@ import functools
 
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
-from kubeboot.actions.machine.run_plan import dry_run, run_plan
+from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.kubelet.kubeconfig import PATH
@@ -68,7 +68,8 @@ def upgrade_worker(
     version = _require_version(host, cluster)
     node, plan = _plan(spec, host, cluster, version, emit, timeout_scale, dry=dry)
     drain, uncordon = None, plans.plan_uncordon(node.name, node.name, version)
-    if drain_seconds is not None and versions.is_other_minor(_running_version(api, node.name), version):
+    running = host.kubelet_version() or _running_version(api, node.name)
+    if drain_seconds is not None and versions.is_other_minor(running, version):
         drain = plans.plan_drain(node.name, node.name, drain_seconds)
     if dry:
         steps = (*drain.steps, *plan.steps) if drain else (*plan.steps, *uncordon.steps)
@@ -79,6 +80,8 @@ def upgrade_worker(
     target = LocalHost(node.name, timeout_scale)
     run = functools.partial(run_plan, host=target, api=api, emit=emit, timeout_scale=timeout_scale)
     if drain:
+        if host.kubelet_version():
+            run(plans.plan_reconnection(plan, node.name, running), emit=without_frame(emit))
         try:
             run(drain)
         except errors.KubebootError:

@@ -11,7 +11,18 @@ from kubeboot.engine import journal
 from kubeboot.engine.edits import detect
 from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFinished
 from kubeboot.engine.plan import Plan, StepKey, predecessors, step_key, topological_order
-from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Later, Ok, Step, View, effective_impact
+from kubeboot.engine.step import (
+    CLUSTER,
+    Blocked,
+    Check,
+    Drift,
+    Later,
+    Ok,
+    Step,
+    View,
+    disrupts,
+    effective_impact,
+)
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
@@ -68,7 +79,7 @@ class _Checks:
         try:
             result = _check(step, self._views[key[0]], self._values)
             if isinstance(result, Drift):
-                result = self._with_edits(step, result)
+                result = _assess(step, self._views[key[0]], self._with_edits(step, result))
         except NotFetchedYet:
             return False
         self._results[key] = _event(step, result, start, self._began)
@@ -102,9 +113,17 @@ class _Checks:
         triggers = sorted(ref for ref in step.triggered_by if (key[0], ref) in self._triggers)
         if event.state != "ok" or not triggers:
             return event
-        return dataclasses.replace(
-            event, state="drift", change="change", summary=f"restart, because of {', '.join(triggers)}"
-        )
+        view, restart = self._views[key[0]], Drift(f"restart, because of {', '.join(triggers)}", "change")
+        return _event(step, _assess(step, view, restart), time.monotonic(), self._began)
+
+
+def _assess(step: Step, view: View, drift: Drift) -> Check:
+    if step.operation is None or not disrupts(drift):
+        return drift
+    try:
+        return step.operation.assess(view, drift, dry_run=True)
+    except errors.KubebootError as error:
+        return dataclasses.replace(drift, outage=f"it could not be determined: {error.message}")
 
 
 def _event(step: Step, result: Check, start: float, began: float) -> StepFinished:
@@ -122,6 +141,7 @@ def _event(step: Step, result: Check, start: float, began: float) -> StepFinishe
         diff=result.diff if isinstance(result, Drift) else None,
         reason=result.reason if isinstance(result, Blocked) else None,
         hint=result.hint if isinstance(result, Blocked) else None,
+        outage=result.outage if isinstance(result, Drift) else "",
     )
 
 

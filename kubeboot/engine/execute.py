@@ -15,7 +15,21 @@ from kubeboot.engine.events import Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.last_working import LastWorkingConfig
-from kubeboot.engine.step import CLUSTER, Blocked, Condition, Drift, GivesUp, Later, Ok, Step, Target
+from kubeboot.engine.step import (
+    CLUSTER,
+    Blocked,
+    Check,
+    Condition,
+    Drift,
+    GivesUp,
+    Later,
+    Ok,
+    Operation,
+    Step,
+    Target,
+    View,
+    disrupts,
+)
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HOST_WRITES, ConnectionLost, HostTarget, HostView
@@ -54,6 +68,23 @@ class RunContext:
     failed: threading.Event = dataclasses.field(default_factory=threading.Event)
     """Set when a step has failed, so that the run cannot succeed any more."""
     last_working: LastWorkingConfig = dataclasses.field(default_factory=LastWorkingConfig)
+    allowed: set[Operation] = dataclasses.field(default_factory=set)
+    """The operations that have passed their checks. One that has begun is not refused halfway."""
+
+
+def require_allowed(step: Step, view: View, run: RunContext, result: Check | None = None) -> None:
+    """Raise if the step's operation refuses its change. `result` is that of its check, if it is known."""
+    operation = step.operation
+    if operation is None or not operation.can_refuse or operation in run.allowed:
+        return
+    result = result or step.check(view, run.values)
+    if disrupts(result):
+        assessed = operation.assess(view, result, dry_run=False)
+        if isinstance(assessed, Blocked):
+            raise _cannot_apply(step, assessed)
+        if assessed.warning != result.warning:
+            _warn(step, run, assessed.warning)
+        run.allowed.add(operation)
 
 
 def execute_step(step: Step, target: Target, journal: StepJournal, run: RunContext) -> Drift | None:
@@ -61,6 +92,7 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     cache = ReadCache(target.host)
     view = dataclasses.replace(target.view, host=cache.view())
     result = step.check(view, run.values)
+    require_allowed(step, view, run, result)
     guard = edit_guard(step, target, journal, run)
     if guard and isinstance(result, Ok) and (path := step.exact_file()):
         guard.record_unchanged(view.host, path)

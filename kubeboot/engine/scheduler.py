@@ -15,7 +15,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit, Notice, RunFinished, RunStarted, State, StepFinished, StepStarted
-from kubeboot.engine.execute import RunContext, StepJournal, edit_guard, execute_step, wait_for
+from kubeboot.engine.execute import (
+    RunContext,
+    StepJournal,
+    edit_guard,
+    execute_step,
+    require_allowed,
+    wait_for,
+)
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.plan import Plan, StepKey, predecessors, remaining_seconds, required_steps, step_key
@@ -75,6 +82,8 @@ class _Run:
         self._rollback_cause: tuple[Step, errors.KubebootError] | None = None
 
     def run(self) -> Outcome:
+        if self._is_refused():
+            return self._stats.outcome()
         self._sorter.prepare()
         with ThreadPoolExecutor(MAX_RUNNING, thread_name_prefix="step") as pool:
             while self._sorter.is_active():
@@ -88,6 +97,20 @@ class _Run:
             self._roll_back(*self._rollback_cause)
         self._flush_journals()
         return self._stats.outcome()
+
+    def _is_refused(self) -> bool:
+        """Check the plan's operations before any step runs. After a refusal, all other steps are skipped."""
+        for key, step in self._steps.items():
+            try:
+                if step.operation is not None:
+                    require_allowed(step, self._hosts[step.on].target.view, self._context)
+            except errors.KubebootError as error:
+                self._stats.add_error(step, error)
+                self._stats.add(step, StepResult(key, "failed", error=error))
+                for other in (each for each in self._steps if each != key):
+                    self._stats.add(self._steps[other], StepResult(other, "skipped"))
+                return True
+        return False
 
     def _flush_journals(self) -> None:
         """Flush the journals. A failure loses only records of written files, which the next run recreates."""

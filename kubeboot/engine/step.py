@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Sequence
-from typing import Any, ClassVar, Literal, Protocol, runtime_checkable
+from typing import Any, ClassVar, Literal, Protocol, TypeGuard, runtime_checkable
 
 from kubeboot import errors
 from kubeboot.engine.undo import Undo
@@ -76,6 +76,10 @@ class Drift:
     """The error to raise if this difference remains after `apply`, if the step knows what that means."""
     warning: str = ""
     """A consequence of the change, which the run prints as a warning before it makes the change."""
+    outage: str = ""
+    """What is unavailable because of the change. A dry run shows it."""
+    impact: Impact | None = None
+    """Set if this change disrupts more than the step usually does."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -168,6 +172,19 @@ class RollbackGuard(Protocol):
         ...
 
 
+class Operation(Protocol):
+    """A disruption of a running component. Its rule applies to every plan that has a step with it."""
+
+    @property
+    def can_refuse(self) -> bool:
+        """Whether a run assesses it before its first change. Otherwise only a dry run does."""
+        ...
+
+    def assess(self, view: View, drift: Drift, *, dry_run: bool) -> Drift | Blocked:
+        """Return the step's drift with its outage, or a refusal. What cannot be checked is a warning."""
+        ...
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Step:
     """One desired state on one machine. A step is safe to print: it holds no secrets or run-time values.
@@ -192,6 +209,8 @@ class Step:
     part: Part | None = None
     """Set if it differs from the part of the step's group (`plans.parts`)."""
     impact: Impact = Impact.NONE
+    operation: Operation | None = None
+    """Set if the step's changes, other than a first installation, are subject to a safety rule."""
     configures: ConfiguredUnit | None = None
     """Set if the step's file is part of a unit's configuration."""
     rollback_on_failure: bool = False
@@ -244,4 +263,11 @@ class Step:
 
 def effective_impact(step: Step, drift: Drift | None) -> str:
     """Return how running a step disrupts its machine. A change that no process notices has no impact."""
-    return Impact.NONE.value if drift is not None and drift.no_impact else step.impact.value
+    if drift is None:
+        return step.impact.value
+    return (Impact.NONE if drift.no_impact else drift.impact or step.impact).value
+
+
+def disrupts(result: Check) -> TypeGuard[Drift]:
+    """Return whether a check has found a change to something that may be running."""
+    return isinstance(result, Drift) and result.change != "create" and not result.no_impact

@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.control_plane import api_server_pause, availability
 from kubeboot.components.control_plane.api_server_pause import Replaced
 from kubeboot.components.control_plane.static_pod import RUNS, EnsureStaticPod
 from kubeboot.components.etcd import etcd_version, stacked_etcd
@@ -71,6 +71,7 @@ class Pause:
             requires=frozenset(step.id for step in requires),
             replaced=replaced,
             names=names,
+            operation=availability.StopMember(self.node.name),
         )
 
     def start_kubelet(self, *after: StepRef) -> Step:

@@ -15,6 +15,8 @@ from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_version, snapshots, stacked_etcd, upgrade_snapshot
 from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.kubelet import version_change
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
 from kubeboot.config.node import NodeSettings
@@ -121,7 +123,7 @@ def plan_machine(
     `restarts_pods`: a kubelet of another minor version restarts all static pods. So they are stopped first,
     all but the API server are replaced too, and the API server (at `port`) restarts once etcd responds.
     """
-    kept = plan.only(
+    kept = version_change.permit(plan).only(
         lambda step: (
             _is_machine_step(step)
             or (restarts_pods and (_is_controller_pod(step) or part_of(step) is Part.ETCD))
@@ -219,19 +221,22 @@ def plan_etcd_machine(plan: Plan, node: NodeSettings, *, restarts_pods: bool = T
 
 def plan_drain(host: str, node: str, seconds: float) -> Plan:
     """Cordon the Node, and move its pods."""
-    mark = CORDONED
-    cordon = drain.Cordon(id="upgrade/cordon", title=f"Cordon {node}", on=CLUSTER, node=node, mark=mark)
-    move = drain.Drain(
-        id="upgrade/drain",
-        title=f"Drain {node}",
-        on=CLUSTER,
-        requires=frozenset({cordon.id}),
-        node=node,
-        within=seconds,
-        mark=mark,
-        bypass="use --no-drain to replace kubelets without evicting their pods",
+    bypass = "use --no-drain with `kubeboot upgrade` to replace kubelets without evicting their pods"
+    steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass)
+    return Plan("upgrade", f"{node}: drain it", steps, {host: "control_plane"})
+
+
+def plan_reconnection(plan: Plan, node: str, running: str) -> Plan:
+    """Point a worker at the current API servers, and wait for its kubelet, which a drain needs."""
+    kept = plan.only(lambda step: step.id == haproxy.SERVERS)
+    reports = waits.Await(
+        id="upgrade/reconnected",
+        title=f"Wait for the kubelet of {node} to reach the API",
+        on=node,
+        requires=frozenset({"load-balancer/"}),
+        condition=version_change.KubeletReports(node, version=running),
     )
-    return Plan("upgrade", f"{node}: drain it", (cordon, move), {host: "control_plane"})
+    return _upgrade(kept, (*kept.steps, reports))
 
 
 def plan_hold(host: str, nodes: Iterable[str], version: str) -> Plan:
@@ -251,6 +256,12 @@ def plan_uncordon(host: str, node: str, version: str) -> Plan:
         id="upgrade/uncordon", title=f"Uncordon {node}", on=CLUSTER, node=node, version=version
     )
     return Plan("upgrade", f"{node}: uncordon it", (step,), {host: "control_plane"})
+
+
+def leftover_cordon_step(node: str, version: str) -> Step:
+    """Return the step with which `up` notices the cordon of an interrupted kubelet replacement."""
+    (step,) = plan_uncordon(node, node, version).steps
+    return dataclasses.replace(step, id="node/uncordon", requires=frozenset({"node/ready"}))
 
 
 def plan_record(host: str, record: Upgrade, catalogs: Iterable[Catalog] = ()) -> Plan:

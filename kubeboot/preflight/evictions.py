@@ -1,12 +1,13 @@
-"""Checks the pods that an upgrade evicts: what would block their eviction, and what data they would lose."""
+"""Checks the pods that a drain evicts: what would block their eviction, and what data they would lose."""
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
+from kubeboot.components.node.local_volumes import local_claims
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects_labels
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
@@ -32,6 +33,8 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
             meta = budget["metadata"]
             blocked.setdefault(f"{meta['namespace']}/{meta['name']}", (budget, []))[1].append(pod)
     yield from (_blocked(budget, pods) for budget, pods in blocked.values())
+    if not blocked:
+        yield from _exhausted(protected)
     if doubled := {name: several for name, several in names.items() if len(several) > 1}:
         found = (f"{name} ({' and '.join(several)})" for name, several in doubled.items())
         yield Finding(
@@ -40,6 +43,22 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
             f" {shortened(found)}",
             "delete all but one of these budgets, or change their selectors",
         )
+
+
+def _exhausted(protected: Sequence[tuple[Object, PodState]]) -> Iterator[Finding]:
+    """Find the budgets that a drain uses up halfway, because the evicted pods cannot start elsewhere."""
+    evicted: Counter[tuple[str, str]] = Counter()
+    for budget, pod in protected:
+        if pod.stranded_on and pod.is_ready:
+            key = (full_name(budget), pod.stranded_on)
+            if evicted[key] == (budget.get("status") or {}).get("disruptionsAllowed"):
+                yield Finding(
+                    "BlockedBudget",
+                    f"PodDisruptionBudget {full_name(budget)} would block the drain of {pod.stranded_on},"
+                    " because no other Node can take its pods",
+                    "add a Node that can run these pods, or pass --no-drain",
+                )
+            evicted[key] += 1
 
 
 def _allows_eviction(budget: Object, pod: PodState) -> bool:
@@ -72,7 +91,7 @@ def _blocked(budget: Object, pods: Sequence[PodState]) -> Finding:
     return Finding(
         "BlockedBudget",
         f"PodDisruptionBudget {meta['namespace']}/{meta['name']} allows no evictions ({why}):"
-        f" {_names(pods)} would block the upgrade",
+        f" {_names(pods)} would block the drain",
         fix,
     )
 
@@ -92,6 +111,29 @@ def staying_pods(context: UpgradeContext) -> Iterator[Finding]:
         )  # fmt: skip
 
 
+def stranded_pods(context: UpgradeContext) -> Iterator[Finding]:
+    """Check for evicted pods that cannot start again until their Node is uncordoned."""
+    if pods := [pod for pod in context.moving if pod.stranded_on]:
+        yield Finding(
+            "PodOutage",
+            "no other Node can take these pods, so they are unavailable during the work on"
+            f" {shortened(sorted({pod.stranded_on for pod in pods}))}: {_names(pods)}",
+            "add a Node that can run these pods, or plan for the outage", "warning",
+        )  # fmt: skip
+
+
+def local_volumes(context: UpgradeContext) -> Iterator[Finding]:
+    """Check for evicted pods with a volume that no other Node can mount."""
+    users = [pod for pod in context.moving if pod.claims]
+    local = local_claims(context.api) if users else {}
+    if pods := [pod for pod in users if any(f"{pod.namespace}/{claim}" in local for claim in pod.claims)]:
+        yield Finding(
+            "LocalVolumes",
+            f"these pods have local volumes, and are unavailable while their Node is drained: {_names(pods)}",
+            "plan for the outage; the volumes keep their data", "warning",
+        )  # fmt: skip
+
+
 def unmanaged_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check for pods that no controller would recreate."""
     if pods := [pod for pod in context.moving if not pod.is_owned]:
@@ -106,7 +148,7 @@ def slow_pods(context: UpgradeContext) -> Iterator[Finding]:
     if pods := [pod for pod in context.moving if pod.grace > context.drain_seconds]:
         yield Finding(
             "SlowPods",
-            f"the upgrade may wait {max(pod.grace for pod in pods)} s for these pods to terminate: "
+            f"the drain may wait {max(pod.grace for pod in pods)} s for these pods to terminate: "
             f"{_names(pods)}",
             "plan for that time, or shorten their terminationGracePeriodSeconds", "warning",
         )  # fmt: skip
@@ -135,4 +177,13 @@ def single_backends(context: UpgradeContext) -> Iterator[Finding]:
         )  # fmt: skip
 
 
-CHECKS = (budgets, staying_pods, unmanaged_pods, slow_pods, local_data, single_backends)
+CHECKS = (
+    budgets,
+    staying_pods,
+    stranded_pods,
+    local_volumes,
+    unmanaged_pods,
+    slow_pods,
+    local_data,
+    single_backends,
+)

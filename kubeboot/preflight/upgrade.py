@@ -32,6 +32,12 @@ def find_version_problems(context: UpgradeContext) -> Iterator[Finding]:
         yield from _run(check, context)
 
 
+def find_drain_problems(context: UpgradeContext) -> Iterator[Finding]:
+    """Yield the findings about evicted pods and their replacements, for a drain outside an upgrade."""
+    for check in (*evictions.CHECKS, *(admission.CHECKS if context.drained else ())):
+        yield from _run(check, context)
+
+
 def _run(check: Check, context: UpgradeContext) -> Iterator[Finding]:
     try:
         yield from check(context)

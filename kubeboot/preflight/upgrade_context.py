@@ -11,16 +11,14 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from kubeboot.components.node import drain
+from kubeboot.components.node import drain, placement
+from kubeboot.components.node.placement import NodeState
 from kubeboot.config import versions
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.etcd_api import EtcdView
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 from kubeboot.steps import waits
-
-_SOFT = "PreferNoSchedule"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -37,24 +35,6 @@ class Correction:
         if self.is_under_way:
             return f"roll back with `kubeboot upgrade abort`; then {run}, and upgrade again"
         return f"{run}, then run this command again"
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class NodeState:
-    """The state of a Node. `problem` is the reason why it is not Ready, or None."""
-
-    name: str
-    is_control_plane: bool
-    problem: str | None
-    version: str
-    is_schedulable: bool = True
-    taints: frozenset[str] = frozenset()
-    """The keys of the taints that prevent pods from being scheduled."""
-
-    def can_take_pods_of(self, other: NodeState) -> bool:
-        """Return whether the other Node's pods can run here, which requires no additional taints here."""
-        is_free = self.problem is None and self.is_schedulable
-        return is_free and self.name != other.name and self.taints <= other.taints
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -76,6 +56,8 @@ class PodState:
     claims: tuple[str, ...] = ()
     selinux: str = ""
     """The SELinux label, as far as the pod specifies it."""
+    stranded_on: str = ""
+    """The pod's Node, if the pod is evicted and no other Node can take it."""
 
     @property
     def full_name(self) -> str:
@@ -106,12 +88,12 @@ class UpgradeContext:
     @functools.cached_property
     def nodes(self) -> tuple[NodeState, ...]:
         """All Nodes."""
-        return tuple(self.api.list("v1", "Node", keep=_read_node))
+        return placement.read_nodes(self.api)
 
     @functools.cached_property
     def drained(self) -> frozenset[str]:
         """The Nodes to drain: their kubelet changes its minor version, and their pods can run elsewhere."""
-        return frozenset(node.name for node in self._changing if self._can_be_drained(node))
+        return frozenset(node.name for node in self._changing if placement.can_move_pods(node, self.nodes))
 
     @property
     def staying(self) -> frozenset[str]:
@@ -126,13 +108,12 @@ class UpgradeContext:
             if node.name in self.machines and versions.is_other_minor(node.version, self.target)
         )
 
-    def _can_be_drained(self, node: NodeState) -> bool:
-        return any(other.can_take_pods_of(node) for other in self.nodes)
-
     @functools.cached_property
     def pods(self) -> tuple[PodState, ...]:
         """The pods that will be replaced."""
-        found = self.api.list("v1", "Pod", keep=functools.partial(_read_pod, drained=self.drained))
+        found = self.api.list(
+            "v1", "Pod", keep=functools.partial(_read_pod, drained=self.drained, nodes=self.nodes)
+        )
         return tuple(pod for pod in found if pod is not None)
 
     @property
@@ -150,21 +131,7 @@ class UpgradeContext:
         return count
 
 
-def _read_node(node: Object) -> NodeState:
-    is_ready, spec = waits.is_ready(node), node.get("spec") or {}
-    return NodeState(
-        node["metadata"]["name"],
-        CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
-        None
-        if is_ready
-        else waits.condition_message(node, "Ready") or "the kubelet has not reported its status",
-        kubelet_version(node),
-        not spec.get("unschedulable"),
-        frozenset(taint["key"] for taint in spec.get("taints") or () if taint["effect"] != _SOFT),
-    )
-
-
-def _read_pod(pod: Object, drained: frozenset[str]) -> PodState | None:
+def _read_pod(pod: Object, drained: frozenset[str], nodes: tuple[NodeState, ...]) -> PodState | None:
     """Return the pod's state, or None if an upgrade does not affect the pod."""
     meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     moves = spec.get("nodeName") in drained and not drain.stays(pod)
@@ -187,6 +154,7 @@ def _read_pod(pod: Object, drained: frozenset[str]) -> PodState | None:
             str(v["persistentVolumeClaim"]["claimName"]) for v in volumes if "persistentVolumeClaim" in v
         ),
         selinux=_selinux_label(spec),
+        stranded_on=spec["nodeName"] if moves and placement.is_stranded(pod, nodes) else "",
     )
 
 

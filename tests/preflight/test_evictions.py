@@ -109,3 +109,23 @@ def test_a_warning_names_the_node_whose_pods_no_other_node_can_take() -> None:
     assert "the pods of w-1" in finding.message and "which Kubernetes does not support" in finding.message
     assert findings(tainted, pod("a"), node("w-2")) == []
     assert findings(tainted, pod("a"), target="v1.36.9") == []
+
+
+def test_pods_that_cannot_leave_a_drained_node_are_reported() -> None:
+    pinned = [pod(name, nodeSelector={"gpu": "yes"}) for name in "ab"]
+    assert [each.name for each in findings(*pinned, budget(2))] == ["PodOutage"]
+    assert [each.name for each in findings(*pinned, budget(1))] == ["BlockedBudget", "PodOutage"]
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["w-1"]}]}
+    spec = {
+        "claimRef": {"namespace": "default", "name": "db"},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+    }
+    volume = {
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": {"name": "v"},
+        "spec": spec,
+        "status": {"phase": "Bound"},
+    }
+    user = pod("a", volumes=[{"persistentVolumeClaim": {"claimName": "db"}}])
+    assert [each.name for each in findings(volume, user)] == ["LocalVolumes"]

@@ -255,6 +255,7 @@ def _plan_data(found: UpgradePlan) -> dict[str, Any]:
         ],
         "versions": [dataclasses.asdict(change) for change in found.versions],
         "stages": _stages_data(found.stages),
+        "drained": found.drained,
         "findings": [results.finding_data(finding) for finding in found.findings],
     }
 
@@ -273,6 +274,8 @@ def _describe_stages(found: UpgradePlan) -> Iterator[str]:
     for lines, versions in itertools.groupby((*found.between, found.target), numbered):
         title = f"stages, for {' and then for '.join(versions)}:" if found.between else "stages:"
         yield "\n".join((title, *lines))
+    if found.drained:
+        yield f"Nodes to drain: {', '.join(found.drained)}"
     if found.skipped_by_kubelets:
         yield f"kubelets and kube-proxy skip {' and '.join(found.skipped_by_kubelets)}, without a drain"
     if found.between:

@@ -73,6 +73,7 @@ class JsonReporter:
             "message": event.summary,
             "change": event.change,
             "impact": event.impact,
+            "outage": event.outage,
             "reason": event.reason,
             "hint": event.hint,
             "diff": event.diff,

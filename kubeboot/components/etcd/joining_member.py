@@ -11,7 +11,7 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane import availability, static_pod
 from kubeboot.components.control_plane.static_pod import FIRST_START, StaticPod
 from kubeboot.components.etcd import data, stacked_etcd
 from kubeboot.components.etcd.learner import (
@@ -163,6 +163,7 @@ def _manifest(spec: ClusterSpec, node: NodeSettings, pod: StaticPod) -> Step:
         requires=frozenset({LEARNER, data.MARKED}),
         consumes=frozenset({MEMBERS}),
         impact=Impact.API_GAP,
+        operation=availability.StopMember(node.name),
         pod=pod,
         timeout_scale=node.timeout_scale,
         keeps_timeouts=node.keeps_timeouts,

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane import availability, static_pod
 from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import data, local_member
 from kubeboot.config import derived, etcd_flags, memory
@@ -163,6 +163,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
             on=node.name,
             requires=frozenset({"pki/", data.MARKED}),
             impact=Impact.API_GAP,
+            operation=availability.StopMember(node.name),
             pod=etcd_pod,
             timeout_scale=node.timeout_scale,
             keeps_timeouts=node.keeps_timeouts,
@@ -205,7 +206,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         probe_scheme="HTTP",
         annotations=((ADVERTISED, addresses.url(node.address, CLIENT_PORT)),),
     )
-    return static_pod.with_patches(static_pod.with_user_settings(etcd, component), spec)
+    return static_pod.with_patches(static_pod.with_user_settings(etcd, component), spec, node.address)
 
 
 def peer_url(pod: StaticPod) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components.kubelet import graceful_shutdown, pull_records
+from kubeboot.components.kubelet import graceful_shutdown, pull_records, version_change
 from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config
 from kubeboot.config import command_line, containerd, cri, derived, security
 from kubeboot.config.node import NodeSettings
@@ -207,7 +207,11 @@ def steps(
     needed |= {"pki/"} if node.role == "control_plane" else set()
     return (
         dataclasses.replace(
-            artifacts.binary_step("kubelet/binary", node, catalog, source, "kubelet", reader), configures=RUNS
+            artifacts.binary_step("kubelet/binary", node, catalog, source, "kubelet", reader),
+            configures=RUNS,
+            operation=version_change.ReplaceKubelet(
+                node.name, spec.kubernetes_version, node.role == "worker"
+            ),
         ),
         artifacts.binary_step("kubelet/kubectl", node, catalog, source, "kubectl"),
         *files,

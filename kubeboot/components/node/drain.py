@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import ClassVar
 
 from kubeboot import errors
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.components.node import placement
+from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
 from kubeboot.kube.objects import selectors
@@ -27,6 +28,32 @@ _KILLED_WITHIN = 30.0
 BY_REMOVAL = "kubeboot.io/cordoned-by-removal"
 MARKED = "true"
 """The value of the annotation that marks a cordon."""
+_FORCE = "use --force to continue without draining"
+
+
+def steps(
+    phase: str,
+    node: str,
+    seconds: float,
+    *,
+    mark: str = BY_REMOVAL,
+    bypass: str = _FORCE,
+    requires: frozenset[StepRef] = frozenset(),
+) -> tuple[Step, Step]:
+    """Return the steps that cordon and drain a Node. `Drain` describes the arguments."""
+    first = Cordon(
+        id=f"{phase}/cordon", title=f"Cordon {node}", on=CLUSTER, requires=requires, node=node, mark=mark
+    )
+    return first, Drain(
+        id=f"{phase}/drain",
+        title=f"Drain {node}",
+        on=CLUSTER,
+        requires=frozenset({first.id}),
+        node=node,
+        within=seconds,
+        mark=mark,
+        bypass=bypass,
+    )
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -73,8 +100,9 @@ class Drain(Step):
     """Seconds within which every eviction must be allowed. Each pod then gets its own grace period."""
     mark: str = BY_REMOVAL
     """The annotation of the cordon."""
-    bypass: str = "use --force to continue without draining"
+    bypass: str = _FORCE
     """How the user can continue without draining."""
+    impact: Impact = Impact.DRAIN
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     converges: ClassVar[bool] = False
@@ -94,9 +122,17 @@ class Drain(Step):
             else ""
         )
         slow = describe_slow_pods(pods, self.within)
-        return Drift(
-            f"evict {list_names(pods)}{unmanaged_note}{data_note}{f'; {slow}' if slow else ''}", "remove"
-        )
+        summary = f"evict {list_names(pods)}{unmanaged_note}{data_note}{f'; {slow}' if slow else ''}"
+        outage = self._outage(view.api, pods)
+        return Drift(summary, "remove", warning=outage, outage=outage)
+
+    def _outage(self, api: ApiView, pods: Iterable[Object]) -> str:
+        try:
+            nodes = placement.read_nodes(api)
+        except errors.KubebootError:  # a kubelet may read only its own Node
+            return f"the other Nodes cannot be listed, so the pods of {self.node} may have nowhere to run"
+        stranded = [full_name(pod) for pod in pods if placement.is_stranded(pod, nodes)]
+        return f"no other Node can take these pods of {self.node}: {shortened(stranded)}" if stranded else ""
 
     def apply(self, target: Target, values: Values) -> None:
         try:
@@ -255,7 +291,7 @@ class DeletePods(Step):
 def kubelet_reports(api: ApiView, node: str) -> bool:
     """Return whether the Node's kubelet is reporting (even as NotReady), so it can terminate pods."""
     node_object = api.get("v1", "Node", node)
-    return node_object is not None and waits.condition_status(node_object, "Ready") in ("True", "False")
+    return node_object is not None and placement.reports(node_object)
 
 
 def pods_on_node(api: ApiView, node: str) -> list[Object]:

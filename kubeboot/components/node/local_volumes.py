@@ -41,16 +41,21 @@ class RequireNoLocalVolumes(Step):
 
 def claims_on(api: ApiView, node: str) -> Sequence[str]:
     """Return the claims (namespace/name) whose volumes no other Node can mount."""
+    return [claim for claim, holder in local_claims(api).items() if holder == node]
+
+
+def local_claims(api: ApiView) -> Mapping[str, str]:
+    """Map each claim (namespace/name) whose volume only one Node can mount to that Node."""
     volumes = [volume for volume in api.list("v1", "PersistentVolume") if _is_bound(volume)]
     if not volumes:
-        return ()
+        return {}
     nodes = {str(each["metadata"]["name"]): each for each in api.list("v1", "Node", keep=without_images)}
-    return [
-        f"{volume['spec']['claimRef']['namespace']}/{volume['spec']['claimRef']['name']}"
+    return {
+        f"{volume['spec']['claimRef']['namespace']}/{volume['spec']['claimRef']['name']}": holders[0]
         for volume in volumes
         if (terms := _terms(volume))
-        and [name for name in nodes if selects_node(terms, nodes[name])] == [node]
-    ]
+        and len(holders := [name for name in nodes if selects_node(terms, nodes[name])]) == 1
+    }
 
 
 def _is_bound(volume: Object) -> bool:

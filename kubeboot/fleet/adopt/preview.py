@@ -14,7 +14,7 @@ from kubeboot.fleet.adopt import begin, checks
 from kubeboot.fleet.adopt.comparison import report
 from kubeboot.fleet.adopt.stages import ClusterAdoption
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs import outages, staged_run
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.preflight.model import Finding
 
@@ -45,7 +45,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         is_done = record.finished and not found.foreign
         stages = () if is_done else tuple(s for s in ClusterAdoption(run, found, record).stages() if s.title)
         failed = tuple(_as_finding(result) for result in run.final_results() if result.state == "failed")
-        findings = (*failed, *findings)
+        findings = (*failed, *findings, *outages.find(run, found.foreign, "is adopted"))
         return AdoptionPlan(record, _document(run.factory.spec), stages, findings, comparison.changes)
 
 

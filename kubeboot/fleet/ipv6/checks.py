@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from kubeboot.actions.setup import preflight
+from kubeboot.components.kubelet import version_change
 from kubeboot.components.network import node_ranges
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.runs import staged_run
@@ -80,7 +81,16 @@ def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
     context = PreflightContext(
         run.factory.spec, node, machine.facts, machine.view(), is_managed=True, cluster=cluster.surroundings
     )
-    return checks.run_checks(context, CHECKS, run.factory.ignored)
+    found = checks.run_checks(context, CHECKS, run.factory.ignored)
+    if running := version_change.other_minor(task.plan, machine.host):
+        version = run.factory.spec.kubernetes_version
+        message = f"the kubelet runs {running}, and needs a drain to change to {version}"
+        found += (
+            Finding(
+                "KubeletVersion", message, f"run `kubeboot upgrade apply {version}` first", host=task.name
+            ),
+        )
+    return found
 
 
 def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]:

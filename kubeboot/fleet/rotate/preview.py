@@ -10,7 +10,7 @@ from kubeboot.fleet.access import login
 from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.stages import stages_left
-from kubeboot.fleet.runs import purpose, staged_run
+from kubeboot.fleet.runs import outages, purpose, staged_run
 from kubeboot.kube.records.rotation_record import STAGES, Rotation
 
 _RESTART = 45.0
@@ -34,7 +34,7 @@ class StagePlan:
 
 @dataclasses.dataclass(frozen=True)
 class RotationPlan:
-    """The plan of `certs rotate-ca`. `notes` lists the tasks that are left to the user."""
+    """The plan of `certs rotate-ca`. `notes` lists its outages and the tasks that are left to the user."""
 
     subject: str
     description: str
@@ -53,12 +53,18 @@ def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open
         planes = [name for name, machine in run.selected.items() if machine.role == "control_plane"]
         is_front_proxy = options.subject == rotation_steps.FRONT_PROXY
         has_aggregated = is_front_proxy and bool(checks.aggregated_services(api))
+        stops_etcd = options.subject == rotation_steps.ETCD
+        gaps = [
+            each.message
+            for each in outages.find(run, planes, "restarts its components", stops_etcd=stops_etcd)
+        ]
     roles = ("worker", "load_balancer") if options.subject in (rotation_steps.SA, rotation_steps.CA) else ()
     others = [name for name, machine in run.selected.items() if machine.role in roles]
     whole = describe(record, tuple(planes), len(others), has_aggregated=has_aggregated)
     reached = STAGES if record.undone else STAGES[: STAGES.index(options.until) + 1]
     stages = tuple(each for each in whole.stages if each.stage in reached)
-    return dataclasses.replace(whole, machines=(*planes, *others), stages=stages)
+    notes = (*(gaps if any(each.restarts for each in stages) else ()), *whole.notes)
+    return dataclasses.replace(whole, machines=(*planes, *others), stages=stages, notes=notes)
 
 
 def describe(

@@ -10,13 +10,14 @@ from kubeboot.config import versions
 from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.runs import purpose, staged_run
+from kubeboot.fleet.runs import outages, purpose, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade import begin, checks, kubelet_stops, later_minors
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
 from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
@@ -51,6 +52,8 @@ class UpgradePlan:
     is_rollback: bool = False
     has_begun: bool = False
     """Whether an upgrade or rollback is unfinished. Findings then no longer stop the run."""
+    drained: tuple[str, ...] = ()
+    """The Nodes that are drained."""
 
     @property
     def rollbacks(self) -> Mapping[str, str]:
@@ -97,12 +100,16 @@ def _examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions)
     sources = later_minors.open_sources(run, target, dry_run=True) if between else run.factory.sources
     catalog = sources.source_for(cluster.lead).catalog()
     findings = checks.find_problems(run, cluster, tuple(tasks.values()), upgrade, options)
+    changes = tuple(_versions(cluster.api, catalog))
+    replaced = {each.component for each in changes if set(each.running) != {each.target}}
+    if replaced & {"kube-apiserver", "etcd"} or _has_other_minor(cluster.api, target):
+        findings += tuple(outages.find(run, tasks, f"changes to {target}"))
     records = kubelet_stops.list_upgrades(record, upgrade.later)
     stages = _list_stages(run, tasks, records, options)
     return UpgradePlan(
         record.target if record.aborted else record.source,
         target,
-        tuple(_versions(cluster.api, catalog)),
+        changes,
         stages[record.target],
         findings,
         tuple(between),
@@ -110,7 +117,14 @@ def _examine(run: FleetRun, upgrade: begin.NextUpgrade, options: UpgradeOptions)
         tuple(each.target for each in records if each.defers_kubelets),
         is_rollback=record.aborted,
         has_begun=cluster.facts.upgrade is not None and not cluster.facts.upgrade.finished,
+        drained=ClusterUpgrade(run, tasks, upgrade, options).list_drained(target),
     )
+
+
+def _has_other_minor(api: ApiView, version: str) -> bool:
+    """Return whether a control plane's kubelet changes its minor version, which restarts its static pods."""
+    kubelets = api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=kubelet_version)
+    return any(versions.is_other_minor(each, version) for each in kubelets)
 
 
 def _list_stages(

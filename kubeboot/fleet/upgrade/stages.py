@@ -13,7 +13,8 @@ from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import v2_store
-from kubeboot.components.node import drain
+from kubeboot.components.kubelet import version_change
+from kubeboot.components.node import drain, placement
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import endpoint, etcd_flags, versions
 from kubeboot.engine.events import Notice
@@ -64,7 +65,7 @@ class ClusterUpgrade(StagedRun):
         etcd, others = self._names("etcd"), self._names("load_balancer", "worker")
         planes = tuple(task.name for task in self._control_planes())
         holders = etcd or (planes if self._cluster.facts.spec.etcd.external is None else ())
-        path, keeper = (place.path(self._record.destination), (place.task.name,)) if place else ("", ())
+        path, keeper = (place.describe(self._record.destination), (place.task.name,)) if place else ("", ())
         clients, moved = "controller manager, scheduler", "kubelet and containerd, after draining the Node"
         prepare = Stage(
             self.prepare_machines, "copy images and executables to all machines", (*etcd, *planes, *others)
@@ -147,6 +148,8 @@ class ClusterUpgrade(StagedRun):
 
     def replace_api_servers(self) -> None:
         """Replace the API servers one at a time, with the components that need not wait for a kubelet."""
+        if self._record.aborted:
+            self._require_no_newer_workers()
         clients = "" if self._restarts_pods else ", controller managers and schedulers"
         self._announce(f"replacing API servers{clients}, one machine at a time")
         for task in self._control_planes():
@@ -186,12 +189,28 @@ class ClusterUpgrade(StagedRun):
         Control planes follow one by one, unless they are replaced as a whole.
         """
         self._announce("replacing kubelets and containerd, draining Nodes first where needed")
+        self.reconnect_workers()
         workers = self._with_role("worker")
         balancers = ([task] for task in self._with_role("load_balancer"))
         for batch in (*balancers, *worker_batches(workers, self._options.batch_size(len(workers)))):
             self._replace_together(batch)
         if not self._restarts_pods:
             self.replace_control_planes()
+
+    def reconnect_workers(self) -> None:
+        """Reconnect the kubelets that need a drain, but whose Nodes do not show their current state."""
+        if not self._options.drains:
+            return
+        nodes = {node.name: node for node in placement.read_nodes(self._cluster.api)}
+
+        def reconnect(task: Task) -> None:
+            running, node = version_change.other_minor(task.plan, task.machine.host), nodes.get(task.on)
+            if running and node and not (node.reports and node.version == running):
+                self._run_plan(task, plans.plan_reconnection(task.plan, task.on, running), "reconnecting")
+
+        _, failed = connect.map_parallel({task.name: task for task in self._with_role("worker")}, reconnect)
+        self._run.results.fail(failed)
+        self._stop_at_failure()
 
     def replace_control_planes(self) -> None:
         """Replace the remaining components on one control plane at a time, the etcd leader last."""
@@ -232,16 +251,20 @@ class ClusterUpgrade(StagedRun):
         self._run_on_lead(plans.plan_record(self._lead, following, catalogs), "recording")
         self.report_finished()
 
-    def finish(self) -> None:
-        """Unpin the old images, store the inventory, and record that the upgrade has finished."""
-        record = self._record
-        kept = () if record.aborted else tuple(upgrade_steps.read_catalogs(self._cluster.api).values())
+    def clean_up(self, *, last: bool = True) -> None:
+        """Unpin the old images, and remove the copies of executables that no rollback needs."""
+        kept = () if self._record.aborted else tuple(upgrade_steps.read_catalogs(self._cluster.api).values())
         self._run_all(
             self._tasks.values(),
             "finishing",
             lambda task: plans.plan_end(task.on, node_of(task).role, self._catalog(task.machine), kept),
-            last=True,
+            last=last,
         )
+
+    def finish(self) -> None:
+        """Clean up, store the inventory, and record that the upgrade has finished."""
+        record = self._record
+        self.clean_up()
         if not self._options.is_local:
             self._run.save_inventory(self._cluster)
         if record.source != record.target:
@@ -255,9 +278,11 @@ class ClusterUpgrade(StagedRun):
         if place is None:
             return
         version = self._record.destination
-        self._run_when_healthy(place.task, place.plan(version), "saving an etcd snapshot")
+        self._run_when_healthy(
+            place.task, place.plan(version, *self._upgrade.later[-1:]), "saving an etcd snapshot"
+        )
         message = (
-            f"saved an etcd snapshot to {place.path(version)}; it is kept until an upgrade saves another"
+            f"saved an etcd snapshot to {place.path(version)}; it is kept until a later upgrade saves another"
         )
         self._run.runner.emit(Notice("info", message, place.task.name))
 
@@ -315,6 +340,12 @@ class ClusterUpgrade(StagedRun):
         context = UpgradeContext(self._cluster.api, record.source, target, None, machines=frozenset(names))
         return frozenset(names[node] for node in context.drained)
 
+    def list_drained(self, version: str) -> tuple[str, ...]:
+        """Return the Nodes that are drained on the way to this version."""
+        nodes = frozenset(task.on for task in self._tasks.values() if self._options.drains)
+        context = UpgradeContext(self._cluster.api, self._record.source, version, None, machines=nodes)
+        return tuple(sorted(context.drained))
+
     def _report_slow_pods(self, task: Task) -> None:
         pods = drain.evictable(self._cluster.api, node_of(task).name)
         if text := drain.describe_slow_pods(pods, self._options.drain_seconds):
@@ -359,6 +390,22 @@ class ClusterUpgrade(StagedRun):
         if behind and not self._record.aborted:
             raise RunStopped(
                 f"the API servers on {', '.join(sorted(behind))} are older than {target}; run"
+                " `sudo kubeboot upgrade node` on those machines, then run this command again"
+            )
+
+    def _require_no_newer_workers(self) -> None:
+        """Stop a rollback before an API server becomes older than a running worker outside this run."""
+        minor = begin.parse_version(self._record.destination).minor
+        reached = {task.on for task in self._tasks.values()}
+        newer = [
+            node.name
+            for node in placement.read_nodes(self._cluster.api)
+            if node.reports and not node.is_control_plane and node.name not in reached
+            if (version := versions.parse(node.version)) and version.minor > minor
+        ]
+        if newer:
+            raise RunStopped(
+                f"the kubelets on {shortened(newer)} would be newer than the API servers; run"
                 " `sudo kubeboot upgrade node` on those machines, then run this command again"
             )
 

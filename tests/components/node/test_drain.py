@@ -31,6 +31,7 @@ from tests.fakes.host import FakeHost
 pytestmark = pytest.mark.sim
 
 BUDGET = "Cannot evict pod as it would violate the pod's disruption budget. The budget web needs 2 pods"
+STRANDED = "no other Node can take these pods of cp-1: here/web"
 OF_SET = {"ownerReferences": [{"kind": "ReplicaSet", "name": "web", "controller": True}]}
 OF_DAEMON = {"ownerReferences": [{"kind": "DaemonSet", "name": "proxy", "controller": True}]}
 MIRROR = {"annotations": {"kubernetes.io/config.mirror": "x"}}
@@ -70,7 +71,9 @@ def test_only_pods_that_can_run_elsewhere_are_evicted() -> None:
         pod("elsewhere", node="cp-2", **OF_SET),
     )
     step, do = draining(), clusters.on(api)
-    assert step.check(do.view, Values()) == Drift("evict here/web", "remove")
+    assert step.check(do.view, Values()) == Drift(
+        "evict here/web", "remove", warning=STRANDED, outage=STRANDED
+    )
     step.apply(do, Values())
     assert evicted(api) == ["Pod here/web"]
     assert step.check(do.view, Values()) == Ok()
@@ -198,7 +201,12 @@ def test_the_check_warns_about_the_loss_of_empty_dir_data() -> None:
     web = pod("web", **OF_SET)
     web["spec"]["volumes"] = [{"name": "cache", "emptyDir": {}}]
     found = draining().check(clusters.on(FakeApi(clusters.a_node(), web)).view, Values())
-    assert found == Drift("evict here/web; these lose the data in their emptyDir volumes: here/web", "remove")
+    assert found == Drift(
+        "evict here/web; these lose the data in their emptyDir volumes: here/web",
+        "remove",
+        warning=STRANDED,
+        outage=STRANDED,
+    )
 
 
 def budget(name: str) -> dict[str, Any]:

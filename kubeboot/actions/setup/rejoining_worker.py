@@ -1,0 +1,40 @@
+"""The drain of a worker that joins again while its kubelet has another minor version than the cluster."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from kubeboot.actions.machine.run_plan import run_plan
+from kubeboot.components.kubelet import kubeconfig, version_change
+from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.engine.events import Emit
+from kubeboot.engine.plan import Plan
+from kubeboot.host.api import HostTarget
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import Api
+from kubeboot.plans import upgrade as plans
+
+_DRAIN_SECONDS = 300.0
+
+
+@contextlib.contextmanager
+def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit, scale: float) -> Iterator[Plan]:
+    """Yield the join plan, after a drain if it needs one. The Node is uncordoned if the block succeeds.
+
+    The drain uses the kubelet's credentials, because `api` has only the permissions of a bootstrap token.
+    """
+    name = host.name
+    node = api.get("v1", "Node", name) if plan.roles[name] == "worker" else None
+    running = version_change.other_minor(plan, host) if node else ""
+
+    def run_as_kubelet(part: Plan) -> None:
+        own = client.from_kubeconfig(host.read(kubeconfig.PATH) or b"", read=host.read, retry_connection=True)
+        run_plan(part, host, own, emit, timeout_scale=scale)
+
+    if running:
+        run_plan(plans.plan_reconnection(plan, name, running), host, api, emit, timeout_scale=scale)
+        run_as_kubelet(plans.plan_drain(name, name, _DRAIN_SECONDS * scale))
+    yield version_change.permit(plan) if running else plan
+    if running or (node and upgrade_steps.may_uncordon(node, version)):
+        run_as_kubelet(plans.plan_uncordon(name, name, version))

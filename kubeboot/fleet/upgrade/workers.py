@@ -1,0 +1,76 @@
+"""Brings workers to their cluster's version outside an upgrade, with an upgrade's checks and drains.
+
+A worker has another version if it was down during an upgrade, or if the cluster was restored from a backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kubeboot import errors
+from kubeboot.actions.setup import preflight
+from kubeboot.components.kubelet import version_change
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.access.locks import Locks
+from kubeboot.fleet.options import UpgradeOptions
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.staged_run import Stage, require_cluster
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.upgrade.begin import NextUpgrade
+from kubeboot.fleet.upgrade.stages import ClusterUpgrade
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.upgrade_record import CORDONED, Upgrade
+from kubeboot.preflight import upgrade as checks
+from kubeboot.preflight.checks import with_level
+from kubeboot.preflight.upgrade_context import UpgradeContext
+
+
+def find_changing(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, Task]:
+    """Return the workers that run another minor version, or that an interrupted run has left cordoned."""
+    workers = {name: task for name, task in tasks.items() if task.machine.role == "worker"}
+    if not workers:
+        return {}
+    running, failed = connect.map_parallel(
+        workers, lambda task: version_change.other_minor(task.plan, task.machine.host)
+    )
+    run.results.fail(failed)
+    cordoned = set(require_cluster(run).api.list("v1", "Node", keep=_name_if_cordoned))
+    return {name: workers[name] for name in running if running[name] or workers[name].on in cordoned}
+
+
+def _name_if_cordoned(node: Object) -> str:
+    return str(node["metadata"]["name"]) if CORDONED in (node["metadata"].get("annotations") or {}) else ""
+
+
+def replace(
+    run: FleetRun,
+    tasks: Mapping[str, Task],
+    locks: Locks,
+    options: UpgradeOptions | None = None,
+    *,
+    last: bool = True,
+) -> None:
+    """Apply these machines' plans in batches, after their drains. `last`: they are finished afterwards."""
+    if not tasks:
+        return
+    version = run.factory.spec.kubernetes_version
+    upgrade = NextUpgrade(Upgrade(version, version))
+    change = _WorkerUpgrade(run, tasks, upgrade, options or UpgradeOptions(run.options))
+    stages = (change.reconnect_workers, change.check, change.prepare_machines, change.replace_kubelets)
+    change.run((*map(Stage, stages), Stage(lambda: change.clean_up(last=last))), locks)
+
+
+class _WorkerUpgrade(ClusterUpgrade):
+    def check(self) -> None:
+        """Check the drains. A budget only warns, as it may not count the pods of reconnected Nodes yet."""
+        version = self._record.target
+        nodes = frozenset(task.on for task in self._tasks.values() if self._options.drains)
+        context = UpgradeContext(self._cluster.api, version, version, None, machines=nodes)
+        ignored = self._run.factory.ignored | {"BlockedBudget"}
+        found = (with_level(finding, ignored) for finding in checks.find_drain_problems(context))
+        try:
+            preflight.raise_for_findings(found, self._run.runner.emit, emit_errors=True)
+        except errors.PreflightFailed as error:
+            error.message = f"the kubelet was not changed to {version}, because the drain failed its checks"
+            self._run.results.fail(dict.fromkeys(self._tasks, error))
+        self._stop_at_failure()
