@@ -232,6 +232,8 @@ class PackageUpdates:
 
     names: tuple[str, ...] = ()
     problem: str = ""
+    withheld: tuple[str, ...] = ()
+    """The packages of a container runtime or of etcd that have an update, which is not installed."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -12,8 +12,16 @@ from kubeboot.host.commands import sh
 from kubeboot.host.distributions import Family, PackageManager
 from kubeboot.host.model import PackageUpdates
 
-PROTECTED = ("kubelet", "kubeadm", "kubectl", "kubernetes-cni", "cri-tools")
-"""Packages of an adopted cluster. They are never updated, even if nobody has put them on hold."""
+_USER_MANAGED = (
+    "containerd", "containerd.io", "cri-dockerd", "cri-o", "cri-o-runc", "docker", "docker-ce",
+    "docker-ce-cli", "docker-ce-rootless-extras", "docker.io", "etcd", "etcd-server", "moby-containerd",
+    "moby-engine", "moby-runc", "runc",
+)  # fmt: skip
+"""Container runtimes and etcd. Their repositories also offer major versions, which need a migration."""
+PROTECTED = (*_USER_MANAGED, "kubelet", "kubeadm", "kubectl", "kubernetes-cni", "cri-tools")
+"""Packages that are never updated, even if nobody has put them on hold."""
+_UNPROTECTED = "--- without protection ---"
+"""Separates the list of updates from a second one that includes the protected packages."""
 REBOOT_REQUEST = "/run/kubeboot-reboot-required"
 """kubeboot's own reason for a reboot. Its absence afterwards proves that the machine has booted."""
 _LOCK = "/run/kubeboot-packages.lock"
@@ -85,17 +93,26 @@ done
 
 @dataclasses.dataclass(frozen=True)
 class _Scripts:
-    """`name` finds the packages in the output of `list`."""
+    """`name` finds the packages in the output of `list`, and of `list_all`, which protects none."""
 
     list: str
     name: str
     upgrade: str
+    list_all: str = ""
 
 
 _SCRIPTS: Mapping[Family, _Scripts] = {
-    "debian": _Scripts(_APT + _APT_LIST, r"^(?:Inst|Conf) (\S+)", _APT + _APT_UPGRADE),
+    "debian": _Scripts(
+        _APT + _APT_LIST,
+        r"^(?:Inst|Conf) (\S+)",
+        _APT + _APT_UPGRADE,
+        'unlocked "$@" -o "Dir::Etc::Preferences=$preferences" --simulate --with-new-pkgs upgrade',
+    ),
     "rhel": _Scripts(
-        _DNF + _DNF_LIST, r"^(\S+)\.\w+\s+\S+-\S+\s+\S+ *$", f'{_DNF}unlocked "$@" upgrade || fail\n'
+        _DNF + _DNF_LIST,
+        r"^(\S+)\.\w+\s+\S+-\S+\s+\S+ *$",
+        f'{_DNF}unlocked "$@" upgrade || fail\n',
+        'unlocked "$program" --assumeyes --quiet check-update',
     ),
     "suse": _Scripts(_ZYPPER_LIST, r'<solvable type="package" name="([^"]+)"', _ZYPPER_UPGRADE),
 }
@@ -110,12 +127,15 @@ def list_updates(manager: PackageManager, proxy: Mapping[str, str]) -> Query[Pac
     scripts = _SCRIPTS[manager.family]
 
     def parse(out: bytes) -> PackageUpdates:
-        text = out.decode(errors="replace")
+        text, _, unprotected = out.decode(errors="replace").partition(_UNPROTECTED)
+        withheld = set(re.findall(scripts.name, unprotected, re.MULTILINE)).intersection(_USER_MANAGED)
         names = set(re.findall(scripts.name, text, re.MULTILINE)).difference(PROTECTED)
         problem = re.search(r"^(?:E: |W: (?=Failed to fetch))(.*)", text, re.MULTILINE)
-        return PackageUpdates(tuple(sorted(names)), problem[1] if problem else "")
+        return PackageUpdates(tuple(sorted(names)), problem[1] if problem else "", tuple(sorted(withheld)))
 
-    argv = _argv("list updates", f"{scripts.list}printf '%s\\n' \"$output\"", manager)
+    show = "printf '%s\\n' \"$output\""
+    script = f"{scripts.list}{show} '{_UNPROTECTED}'\n{scripts.list_all}\n{show}"
+    argv = _argv("list updates", script, manager)
     return Query(argv, parse, stdin=packages.proxy_input(proxy), deadline=packages.LOCK_SECONDS + 600.0)
 
 

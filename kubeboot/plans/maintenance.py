@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.control_plane import availability, control_plane_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.node import drain, os_update_steps
+from kubeboot.components.node import container_check, drain, os_update_steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -38,18 +38,8 @@ def plan_request(node: NodeSettings) -> Plan:
 
 def plan_drain(node: NodeSettings, seconds: float) -> Plan:
     """Cordon the Node, and move its pods."""
-    name, bypass = node.name, "use --no-drain to update and reboot machines without evicting their pods"
-    cordon = drain.Cordon(id="os/cordon", title=f"Cordon {name}", on=CLUSTER, node=name, mark=CORDONED)
-    move = drain.Drain(
-        id="os/drain",
-        title=f"Drain {name}",
-        on=CLUSTER,
-        node=name,
-        within=seconds,
-        mark=CORDONED,
-        bypass=bypass,
-    )
-    return _in_order(node, "drain it", cordon, move)
+    bypass = "use --no-drain to update and reboot machines without evicting their pods"
+    return _in_order(node, "drain it", *drain.steps(PHASE, node.name, seconds, mark=CORDONED, bypass=bypass))
 
 
 def plan_packages(
@@ -63,13 +53,19 @@ def plan_packages(
 
 
 def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: bool) -> Plan:
-    """Hand over the machine's virtual IP and etcd leadership, and begin its reboot.
+    """Hand over the machine's virtual IP and etcd leadership, and begin the requested reboot.
 
     The API server stops before its etcd member does. Its manifest is restored at the last moment, so that it
     starts with the machine even if this run is killed.
     """
-    reboot = os_update_steps.Reboot(id="os/reboot", title=f"Reboot {node.name}", on=node.name)
-    pause, steps = Pause(PHASE, node, spec.api_server.bind_port), list(plan_request(node).steps)
+    reboot = os_update_steps.Reboot(
+        id="os/reboot",
+        title=f"Reboot {node.name}",
+        on=node.name,
+        operation=availability.StopMember(node.name) if runs_etcd(spec, node) else None,
+    )
+    pause = Pause(PHASE, node, spec.api_server.bind_port)
+    steps: list[Step] = []
     if shares_virtual_ip and spec.load_balancer.virtual_ip:
         released = os_update_steps.AddressReleased(spec.load_balancer.virtual_ip.address)
         steps.append(
@@ -84,7 +80,7 @@ def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: boo
     return _in_order(node, "reboot", *steps, reboot)
 
 
-def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
+def plan_return(spec: ClusterSpec, node: NodeSettings, *, is_updated: bool) -> Plan:
     """Wait until everything on the machine is healthy, then uncordon its Node."""
     name, is_node = node.name, node.role in NODE_ROLES
     balancer = haproxy.ApiServerAnswers(addresses.loopback(node.address), spec.load_balancer.port)
@@ -105,9 +101,23 @@ def plan_return(spec: ClusterSpec, node: NodeSettings) -> Plan:
         if applies
     ]
     if is_node:
+        steps.append(
+            container_check.DeletePod(id="os/old-test-pod", title="Delete an earlier test pod", on=name)
+        )
+        steps += _container_check(name) if is_updated else ()
         title = f"Return {name} to service"
         steps.append(os_update_steps.ReturnToService(id="os/uncordon", title=title, on=name, node=name))
     return _in_order(node, "return to service", *steps)
+
+
+def _container_check(node: str) -> tuple[Step, ...]:
+    """Start a test pod. After a failure it stays until the next run, so that it can be inspected."""
+    runs = container_check.PodRuns(node)
+    return (
+        container_check.StartPod(id="os/test-pod", title="Start a test pod", on=node),
+        waits.Await(id="os/test-container", title="Wait for the test container", on=node, condition=runs),
+        container_check.DeletePod(id="os/test-pod-deleted", title="Delete the test pod", on=node),
+    )
 
 
 def runs_etcd(spec: ClusterSpec, node: NodeSettings) -> bool:

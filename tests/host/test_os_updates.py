@@ -53,6 +53,17 @@ def test_updates_are_listed_and_a_failure_is_not_an_empty_list(tmp_path: Path, p
     assert not list(tmp_path.glob("kubeboot-packages.*"))
 
 
+@pytest.mark.parametrize("program", LISTS)
+def test_updates_of_runtimes_and_etcd_are_reported_but_not_selected(tmp_path: Path, program: str) -> None:
+    query = os_updates.list_updates(BY_NAME[program], {})
+    assert {"kubelet", "kubeadm", "kubectl", "kubernetes-cni", "cri-tools"} <= {*os_updates.PROTECTED}
+    for name in ("containerd.io", "docker-ce", "cri-o", "etcd-server"):
+        found = query.parse_result(
+            run(tmp_path, query.argv, program, LISTS[program].replace("libc6", name)), ""
+        )
+        assert (found.names, found.withheld) == (("python3.11",), (name,))
+
+
 def test_apt_fetch_failures_are_detected_although_apt_exits_with_0(tmp_path: Path) -> None:
     query, warns = os_updates.list_updates(BY_NAME["apt-get"], {}), "echo 'W: Failed to fetch http://a'"
     assert run(tmp_path, query.argv, "apt-get", warns).status == 1
@@ -64,7 +75,7 @@ def test_apt_fetch_failures_are_detected_although_apt_exits_with_0(tmp_path: Pat
     ("program", "status", "call"),
     [
         ("apt-get", 0, "--force-confold upgrade\n"),
-        ("dnf", 0, "--exclude=kubelet,kubeadm,kubectl,kubernetes-cni,cri-tools upgrade\n"),
+        ("dnf", 0, f"--exclude={','.join(os_updates.PROTECTED)} upgrade\n"),
         ("zypper", 102, "update --auto-agree-with-licenses libc6\n"),
     ],
 )

@@ -28,7 +28,12 @@ def _shared_options(command: F) -> F:
         options.config_option,
         fleet_options.limit_option,
         options.dry_run_option,
-        click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation"),
+        click.option(
+            "-y",
+            "--yes",
+            is_flag=True,
+            help="do not ask for confirmation; this is implied without a terminal and with `-o json`",
+        ),
         click.option(
             "--max-unavailable",
             type=Share(),
@@ -133,7 +138,7 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
         with runtime.pause_output():
             _print_plan(runtime, plan, with_findings=False)
         asks = plan.has_changes and not params["yes"] and prompt.is_interactive(runtime)
-        return not asks or prompt.confirm(runtime, "carry out this plan?")
+        return not asks or prompt.confirm(runtime, f"carry out this plan on {plan.cluster}?")
 
     with command_output.open_output(ctx) as emit:
         result = apply.apply(chosen, confirm, emit, prompter)
@@ -151,6 +156,7 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
             for name, each in plan.needs.items()
         ],
         "stages": [{"title": stage.title, "machines": stage.machines} for stage in stages],
+        "drained": plan.drained,
         "findings": [results.finding_data(finding) for finding in plan.findings],
         "failures": [dataclasses.asdict(failure) for failure in plan.failures],
     }
@@ -161,6 +167,8 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
         blocks.append("\n".join(("stages:", *lines)))
     elif not plan.failures:
         blocks.append("nothing to do")
+    if plan.drained:
+        blocks.append(f"Nodes to drain: {', '.join(plan.drained)}")
     blocks += [f"{finding}\n    fix: {finding.hint}" for finding in plan.findings if with_findings]
     command_output.print_output(runtime, "OsPlan", data, lambda: "\n\n".join(blocks))
 

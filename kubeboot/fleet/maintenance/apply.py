@@ -22,10 +22,17 @@ from kubeboot.preflight.model import Finding
 class MaintenancePlan:
     """What a run would do. `failures`: the machines that could not be read."""
 
+    cluster: str
+    """The cluster's name and endpoint."""
     needs: Mapping[str, survey.Needs]
     stages: tuple[staged_run.Stage, ...]
     findings: tuple[Finding, ...]
     failures: tuple[HostFinished, ...]
+
+    @property
+    def drained(self) -> tuple[str, ...]:
+        """The Nodes that the run may drain."""
+        return tuple(each.task.on for each in self.needs.values() if each.has_work and each.drains)
 
     @property
     def has_changes(self) -> bool:
@@ -68,7 +75,8 @@ def apply(
 
 def _plan(run: FleetRun, options: MaintenanceOptions) -> tuple[ClusterMaintenance, MaintenancePlan]:
     record = survey.read_record(run)
-    needs = survey.read_needs(run, options, record)
+    record, needs = survey.resume_or_repeat(options, record, survey.read_needs(run, options, record))
     maintenance = ClusterMaintenance(run, needs, record, options)
-    findings = survey.find_problems(run, options, needs)
-    return maintenance, MaintenancePlan(needs, maintenance.stages(), findings, run.final_results())
+    findings = (*survey.find_resumed(options, record, needs), *survey.find_problems(run, options, needs))
+    name = staged_run.require_cluster(run).known.name
+    return maintenance, MaintenancePlan(name, needs, maintenance.stages(), findings, run.final_results())

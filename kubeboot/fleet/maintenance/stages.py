@@ -6,10 +6,11 @@ import dataclasses
 import functools
 from collections.abc import Iterator, Mapping, Sequence
 
+from kubeboot import errors
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.maintenance import reboots, survey
+from kubeboot.fleet.maintenance import reboots, survey, unmanaged_etcd
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.maintenance.survey import Needs
 from kubeboot.fleet.runs.run import FleetRun
@@ -80,7 +81,12 @@ class ClusterMaintenance(StagedRun):
         self._record = record
 
     def _waiting(self, *roles: Role) -> list[Task]:
-        needs = (self._needs[task.name] for task in self._with_role(*roles))
+        """Return the machines that are still to be changed. One with a member counts as an etcd machine."""
+        needs = (
+            each
+            for each in self._needs.values()
+            if ("etcd" if each.has_unmanaged_etcd else each.task.machine.role) in roles
+        )
         return [each.task for each in needs if each.has_work and not each.is_interrupted]
 
     def _is_leader(self, task: Task) -> bool:
@@ -117,18 +123,31 @@ class ClusterMaintenance(StagedRun):
         machine, node, spec = needs.task.machine, node_of(needs.task), self._cluster.facts.spec
         run, options, updates = self._run, self._options, needs.updates.names
         drain = [("draining", plans.plan_drain(node, options.drain_seconds))] if needs.drains else []
-        if updates:
+        drains_first = bool(updates) and needs.can_move_pods
+        if drains_first:
             yield from drain
         if needs.manager and (updates or needs.is_interrupted):
             yield "updating packages", plans.plan_packages(node, needs.manager, updates, survey.proxy_of(run))
         if options.reboot != "never" and machine.host.reboot_reasons():
-            if not updates:
+            if not drains_first:
                 yield from drain
             if node.role != "worker":  # the drain and the updates may have taken a long time
                 self._require_healthy(except_for={node.name})
+            self._require_unmanaged_etcd()
+            yield "requesting a reboot", plans.plan_request(node)
             has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
             yield "rebooting", plans.plan_reboot(spec, node, shares_virtual_ip=has_peers)
             reboots.disconnect(machine.host)
             seconds = options.reboot_seconds * run.options.timeout_scale
             reboots.wait_for_return(machine.entry, run.connector.opener, seconds, run.runner.stop)
-        yield "returning to service", plans.plan_return(spec, node)
+        if options.reboot != "never":
+            self._require_unmanaged_etcd()
+        yield "returning to service", plans.plan_return(spec, node, is_updated=options.updates_packages)
+
+    def _require_unmanaged_etcd(self) -> None:
+        if problem := unmanaged_etcd.wait_until_healthy(self._run):
+            raise errors.KubebootError(
+                f"no further machine is rebooted, because a member is not healthy: {problem}",
+                hint="repair that member, and run the same command again",
+                reason="KB_ETCD_QUORUM",
+            )

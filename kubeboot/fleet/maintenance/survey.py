@@ -7,29 +7,31 @@ import functools
 from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.components.etcd import local_member
-from kubeboot.components.node import os_update_steps
+from kubeboot.components.node import os_update_steps, placement
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery import machine_state
+from kubeboot.fleet.maintenance import unmanaged_etcd
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
-from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs import health, outages
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.staged_run import node_of, require_cluster
+from kubeboot.fleet.runs.staged_run import require_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import distributions
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import PackageUpdates
+from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.change_record import started_now
 from kubeboot.kube.records.maintenance_record import Maintenance
 from kubeboot.pki import addresses
 from kubeboot.plans import maintenance as plans
-from kubeboot.preflight import admission, evictions
+from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.checks import with_level
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
@@ -47,7 +49,11 @@ class Needs:
     reboots: bool
     """Whether the machine reboots even if its updates do not require it."""
     drains: bool
+    """Whether the Node is drained before a reboot."""
+    can_move_pods: bool
+    """Whether another Node can take the pods. Otherwise they keep running during package updates."""
     is_interrupted: bool
+    has_unmanaged_etcd: bool
 
     @property
     def has_work(self) -> bool:
@@ -72,7 +78,9 @@ def proxy_of(run: FleetRun) -> dict[str, str]:
 
 def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) -> dict[str, Needs]:
     """Return the needs of the selected machines in inventory order. Unreadable machines fail."""
-    has_other_nodes = len(require_cluster(run).surroundings.peers) > 1
+    nodes = placement.read_nodes(require_cluster(run).api)
+    movable = {node.name for node in nodes if placement.can_move_pods(node, nodes)}
+    drained = movable if options.reboot == "never" or len(nodes) == 1 else {node.name for node in nodes}
 
     def read(machine: ConnectedMachine) -> Needs:
         run.runner.emit(HostStage(machine.name, "checking"))
@@ -88,8 +96,10 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
             updates,
             reasons,
             reboots=bool(reasons) and options.reboot != "never",
-            drains=options.drains and has_other_nodes and machine.role in plans.NODE_ROLES,
+            drains=options.drains and task.on in drained,
+            can_move_pods=task.on in movable,
             is_interrupted=machine.name in record.current,
+            has_unmanaged_etcd=unmanaged_etcd.has_member(run, machine),
         )
 
     run.connect_pending()
@@ -99,10 +109,42 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
     return {machine.name: found[machine.name] for machine in run.machines if machine.name in found}
 
 
+def resume_or_repeat(
+    options: MaintenanceOptions, record: Maintenance, needs: Mapping[str, Needs]
+) -> tuple[Maintenance, Mapping[str, Needs]]:
+    """Request new reboots if another command selects only machines that an unfinished run has completed."""
+    is_done = not any(each.reboots or each.is_interrupted for each in needs.values())
+    if not (options.reboot == "always" and is_done and options.command_line != record.command):
+        return record, needs
+    reasons = (os_update_steps.REQUESTED,)
+    return (
+        dataclasses.replace(record, requested=[name for name in record.requested if name not in needs]),
+        {
+            name: dataclasses.replace(each, reboots=True, reboot_reasons=reasons)
+            for name, each in needs.items()
+        },
+    )
+
+
+def find_resumed(
+    options: MaintenanceOptions, record: Maintenance, needs: Mapping[str, Needs]
+) -> Iterator[Finding]:
+    """Report the machines that are not rebooted, because an unfinished run has done that."""
+    done = [name for name, each in needs.items() if name in record.requested and not each.reboots]
+    if done and options.reboot == "always":
+        yield Finding(
+            "ResumedRun",
+            f"this run resumes {record.sentence}, which has already rebooted {shortened(done)}",
+            "for another reboot, run the command again after this run has finished",
+            "warning",
+        )
+
+
 def _task(run: FleetRun, machine: ConnectedMachine) -> Task:
     """Return a task that installs nothing, so it needs neither a bundle nor a download."""
-    cluster, node = require_cluster(run), _find_node(run, machine)
-    api = cluster.api
+    cluster = require_cluster(run)
+    affiliation.require_member(machine.view(), machine.name, cluster.known)
+    node, api = _find_node(run, machine), cluster.api
     if node.role == "control_plane":
         server = addresses.url(node.address, cluster.facts.spec.api_server.bind_port)
         api = cluster_access.connect_with_ca_key(cluster.shared_files, server, dialler=machine.host.dial)
@@ -160,45 +202,58 @@ class _DrainContext(UpgradeContext):
 def find_problems(
     run: FleetRun, options: MaintenanceOptions, needs: Mapping[str, Needs]
 ) -> tuple[Finding, ...]:
-    """Return the findings. Ignored errors become warnings, as do budgets that an interrupted run used up."""
-    api, work = require_cluster(run).api, [each for each in needs.values() if each.has_work]
-    drained = frozenset(each.task.on for each in work if each.drains)
-    context = _DrainContext(api, "", "", None, machines=drained, drain_seconds=options.drain_seconds)
+    """Return the findings. Ignored errors become warnings, as do those that an interrupted run causes."""
+    work = [each for each in needs.values() if each.has_work]
+    found = [*_find_drain_problems(run, options, work), *_find_package_problems(needs)]
+    if work and options.reboot != "never":
+        found += _find_reboot_problems(run, work)
+    if work and (problem := health.find_problem(run, require_cluster(run))):
+        hint = "the run changes no further machine until this is repaired"
+        found.append(Finding("ClusterUnhealthy", problem, hint, "warning"))
     resumes = any(each.is_interrupted for each in work)
-    checks = (check for check in (*evictions.CHECKS, *admission.CHECKS) if drained)
-    found = [finding for check in checks for finding in check(context)]
-    found += (
-        Finding(
-            "Repository",
-            f"updates may be missing: {each.updates.problem}",
-            "fix the package repository",
-            "warning",
-            host=name,
-        )
-        for name, each in needs.items()
-        if each.updates.problem
-    )
-    if options.reboot != "never":
-        found += _find_outages(run, [each.task for each in work])
-    ignored = run.factory.ignored | ({"BlockedBudget"} if resumes else set())
+    ignored = run.factory.ignored | ({"BlockedBudget", "EtcdUnhealthy"} if resumes else set())
     return tuple(with_level(finding, ignored) for finding in found)
 
 
-def _find_outages(run: FleetRun, tasks: list[Task]) -> Iterator[Finding]:
-    cluster = require_cluster(run)
-    nodes, etcd = cluster.surroundings.peers, health.find_etcd(run, cluster)
-    needs_all_members = etcd is not None and len(etcd.members()) < 3
-    is_only_plane = sum(node.control_plane for node in nodes) == 1
-    for task in tasks:
-        has_member = plans.runs_etcd(cluster.facts.spec, node_of(task))
-        if (has_member and needs_all_members) or (task.is_control_plane and is_only_plane):
-            what = "the API and all pods are" if len(nodes) == 1 and task.is_control_plane else "the API is"
-            yield Finding(
-                "ApiOutage", f"{what} unavailable while {task.name} reboots",
-                "three etcd members and several control planes would avoid this", "warning",
-            )  # fmt: skip
-        if task.machine.entry.access.local:
-            yield Finding(
-                "OwnMachine", f"{task.name} is this computer, so its reboot will terminate this command",
-                "run the same command again afterwards", "warning",
-            )  # fmt: skip
+def _find_drain_problems(run: FleetRun, options: MaintenanceOptions, work: list[Needs]) -> Iterator[Finding]:
+    drained = frozenset(each.task.on for each in work if each.drains)
+    if not drained:
+        return
+    api = require_cluster(run).api
+    context = _DrainContext(api, "", "", None, machines=drained, drain_seconds=options.drain_seconds)
+    yield from checks.find_drain_problems(context)
+    if silent := [node.name for node in context.nodes if node.name in drained and not node.reports]:
+        message = f"{shortened(silent)} cannot be drained while the kubelet does not report its status"
+        yield Finding("NodeNotReady", message, "pods that still run there are not moved first", "warning")
+
+
+def _find_package_problems(needs: Mapping[str, Needs]) -> Iterator[Finding]:
+    for name, each in needs.items():
+        if each.updates.problem:
+            message = f"updates may be missing: {each.updates.problem}"
+            yield Finding("Repository", message, "fix the package repository", "warning", host=name)
+    if machines := [name for name, each in needs.items() if each.updates.withheld]:
+        packages = sorted({package for each in needs.values() for package in each.updates.withheld})
+        yield Finding(
+            "ProtectedPackages",
+            f"kubeboot does not install the updates of {', '.join(packages)} on {shortened(machines)}",
+            "update a container runtime or etcd that you manage yourself, on one drained machine at a time",
+            "warning",
+        )
+
+
+def _find_reboot_problems(run: FleetRun, work: list[Needs]) -> Iterator[Finding]:
+    yield from outages.find(run, {each.task.name for each in work}, "reboots")
+    yield from unmanaged_etcd.find_unhealthy(run)
+    yield from unmanaged_etcd.find_outages(run, [each.task.name for each in work if each.has_unmanaged_etcd])
+    nodes = (each for each in work if each.task.machine.role in plans.NODE_ROLES)
+    if undrained := [each.task.on for each in nodes if not each.drains]:
+        yield Finding(
+            "PodOutage", f"all pods of {shortened(undrained)} are unavailable during a reboot",
+            "plan for the outage; only a drain to another Node avoids it", "warning",
+        )  # fmt: skip
+    for task in (each.task for each in work if each.task.machine.entry.access.local):
+        yield Finding(
+            "OwnMachine", f"{task.name} is this computer, so its reboot will terminate this command",
+            "run the same command again afterwards", "warning",
+        )  # fmt: skip

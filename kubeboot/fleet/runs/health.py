@@ -64,6 +64,11 @@ def wait_until_healthy(
     return None
 
 
+def find_problem(run: FleetRun, cluster: Cluster) -> str | None:
+    """Return a problem for which `wait_until_healthy` would wait now, if there is one."""
+    return next((problem.message for problem in _problems(run, cluster)), None)
+
+
 def _problems(run: FleetRun, cluster: Cluster) -> Iterator[_Problem]:
     try:
         if problem := cluster.api.readiness_problem():

@@ -13,18 +13,27 @@ from kubeboot import errors
 from kubeboot.actions.health import status
 from kubeboot.cli.commands import status as status_command
 from kubeboot.components.control_plane import api_server_pause
-from kubeboot.components.node import os_update_steps
+from kubeboot.components.node import container_check, os_update_steps
+from kubeboot.config.spec import Etcd, ExternalEtcd
 from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Drift, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.fleet.maintenance import apply, reboots
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
+from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
+from kubeboot.host.model import Image, Listener
+from kubeboot.kube.clients.api import ApiError
+from kubeboot.kube.etcd import etcd_client
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import cluster_spec
 from kubeboot.kube.records.maintenance_record import Maintenance
 from kubeboot.pki import build
 from kubeboot.steps import waits
 from tests.fleet.scenario import DEDICATED, HEALTH_CHECK, STACKED, Scenario, Work
+from tests.preflight.cluster import pod
+from tests.preflight.test_evictions import budget
 
 pytestmark = pytest.mark.sim
 
@@ -43,6 +52,7 @@ class Site(Scenario):
         super().__init__(names)
         self.steps_left, self.stays_away = 1000, ""
         self.rebooted: list[str] = []
+        self.undrained = ""
         for number, host in enumerate(self.hosts.values()):
             family, program = SYSTEMS[number % len(SYSTEMS)]
             host.known_facts = dataclasses.replace(
@@ -60,6 +70,13 @@ class Site(Scenario):
         ):
             return self.call(apply.apply, chosen, lambda plan: confirms)
 
+    def preview(self, *limit: str, **options: Any) -> Any:
+        fleet = dataclasses.replace(self.options(), limit=limit)
+        return self.call(apply.preview, MaintenanceOptions(fleet, **options))
+
+    def findings(self, *limit: str, **options: Any) -> dict[str, str]:
+        return {each.name: each.message for each in self.preview(*limit, **options).findings}
+
     def _run(self, task: Task, stage: str) -> HostFinished:
         self._append(Work(task.name, stage, task.plan))
         host = self.hosts[task.name]
@@ -70,7 +87,9 @@ class Site(Scenario):
                 raise Killed
             if isinstance(step, waits.Await) or not isinstance(step.check(target.view, Values()), Drift):
                 continue
-            if step.id == "os/reboot" or (step.id == "os/packages" and host.outdated):
+            if step.id == "os/reboot" or (
+                step.id == "os/packages" and host.outdated and task.name != self.undrained
+            ):
                 assert task.name in self.cordoned or task.name.startswith(("e-", "lb-"))
             try:
                 step.apply(target, Values())
@@ -198,3 +217,93 @@ def test_a_pod_status_from_before_the_reboot_does_not_count(running: str, works:
     with site._stand_ins(), mock.patch.object(host, "processes", lambda: (process,)):
         reason = os_update_steps.NodeWorks("w-1").unmet_reason(View(host, site.api), Values())
     assert reason == (None if works else "kube-system/proxy is not Ready")
+
+
+def with_last_worker(*down: str) -> Site:
+    """Return a cluster in which only w-1 can run the two pods that it has."""
+    site = Site(("cp-1", "w-1", *down))
+    site.undrained = "w-1"
+    site.api.patch_merge("v1", "Node", "cp-1", {"spec": {"taints": [{"key": "cp", "effect": "NoSchedule"}]}})
+    for name in down:
+        site.api.put({**(site.api.get("v1", "Node", name) or {}), "status": {}})
+    for name in "ab":
+        site.api.put(pod(name))
+    return site
+
+
+@pytest.mark.parametrize(("down", "reboot"), [((), "never"), (("w-2",), "never"), ((), "if-needed")])
+def test_the_last_usable_worker_is_not_drained_without_a_reboot(down: tuple[str, ...], reboot: str) -> None:
+    site = with_last_worker(*down)
+    site.hosts["w-1"].outdated = ("vim",)
+    assert not site.maintain("w-1", reboot=reboot).failed
+    assert not site.hosts["w-1"].outdated and len(site.api.list("v1", "Pod", "default")) == 2
+
+
+def test_the_plan_shows_the_outages_of_reboots() -> None:
+    site = with_last_worker()
+    found = site.findings()
+    assert "w-1: default/a, default/b" in found["PodOutage"] and "cp-1 reboots" in found["ApiOutage"]
+    plan = site.preview(reboot="never")
+    assert (plan.findings, plan.drained) == ((), ("cp-1",)) and "kubernetes (192.0.2.11:" in plan.cluster
+    site.api.put(budget(1))
+    with pytest.raises(errors.PreflightFailed):
+        site.maintain(**REBOOT)
+    assert site.work == []
+
+
+def test_an_abandoned_run_is_reported_and_does_not_swallow_a_new_reboot() -> None:
+    site = Site()
+    site.stays_away = "w-3"
+    assert site.maintain(**REBOOT).failed
+    site.hosts["w-3"].unreachable = False
+    assert "already rebooted w-1" in site.findings(**REBOOT)["ResumedRun"]
+    assert not site.maintain("w-1", **REBOOT).failed and site.rebooted.count("w-1") == 2
+
+
+@pytest.mark.parametrize("broken", ["", "from the start", "w-2", "cp-2"])
+def test_no_reboot_follows_the_loss_of_an_unmanaged_etcd_member(
+    broken: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = Site()
+    urls = {"https://192.0.2.12:2379": "cp-2", "https://192.0.2.22:2379": "w-2", "https://c.test:2379": "w-3"}
+    spec = cluster_spec(site.api).model_copy(
+        update={"etcd": Etcd(external=ExternalEtcd(endpoints=tuple(urls)))}
+    )
+    site.api.put(configmaps.kubeboot_config(spec, "192.0.2.11:8443"))
+    monkeypatch.setattr(site.hosts["w-3"], "listeners", lambda: (Listener("tcp", "::", 2379, 7, "etcd"),))
+
+    def probe(credentials: object, url: str, dialler: object) -> etcd_client.ProbeResult:
+        is_down = broken == "from the start" or (urls[url] == broken and broken in site.rebooted)
+        return etcd_client.ProbeResult(url, "connection refused" if is_down else "")
+
+    monkeypatch.setattr(etcd_client, "probe_member", probe)
+    monkeypatch.setattr(health, "HEALTH_TIMEOUT", 0)
+    if broken == "from the start":
+        with pytest.raises(errors.PreflightFailed):
+            site.maintain(**REBOOT)
+        assert site.work == []
+        return
+    failed = [(host.host, host.reason) for host in site.maintain(**REBOOT).hosts if host.state == "failed"]
+    assert failed == ([(broken, "KB_ETCD_QUORUM")] if broken else []) and site.rebooted[-1] == (
+        broken or "w-3"
+    )
+    batches = (entry for entry in site.log if not isinstance(entry, str))
+    assert all(sum(work.stage == "rebooting" for work in batch) <= 1 for batch in batches)
+
+
+def test_an_updated_node_starts_a_container_before_it_is_uncordoned() -> None:
+    site, runs = Site(("cp-1", "w-1")), container_check.PodRuns("w-1")
+    site.maintain("w-1")
+    steps = {step.id: step for work in site.work for step in work.plan.steps}
+    assert [*steps].index("os/test-container") < [*steps].index("os/uncordon")
+    target, start = Target(site.hosts["w-1"], site.api), steps["os/test-pod"]
+    assert "could not check" in str(start.check(target.view, Values()))
+    site.hosts["w-1"].image_table["k8s.test/pause:3"] = Image("k8s.test/pause:3", "sha256:1")
+    with mock.patch.object(site.api, "dry_run", side_effect=ApiError("denied by a policy", status=400)):
+        assert "denied by a policy" in str(start.check(target.view, Values()))
+        assert runs.unmet_reason(target.view, Values()) is None
+    start.apply(target, Values())
+    created = site.api.get("v1", "Pod", "kubeboot-test-w-1", "kube-system") or {}
+    for state, reason in (({"waiting": {"message": "no shim"}}, "no shim"), ({"running": {}}, None)):
+        site.api.put({**created, "status": {"phase": "Running", "containerStatuses": [{"state": state}]}})
+        assert runs.unmet_reason(target.view, Values()) == reason
