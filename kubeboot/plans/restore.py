@@ -11,18 +11,17 @@ from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import data, etcd_machine, stacked_etcd
-from kubeboot.components.load_balancer import haproxy, haproxy_kubeadm_nodes
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.components.network import coredns
 from kubeboot.components.node import drain, leave
 from kubeboot.components.optional_addons import enabled_addons
-from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.host.model import EtcdRestore
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.steps import files, waits
+from kubeboot.steps import files
 
 COMMAND = "restore"
 DATA, LEASES = "restore/data", "restore/leases"
@@ -40,7 +39,7 @@ class Snapshot:
     leases: Mapping[str, bytes]
 
 
-def _with_steps(plan: Plan, new: Sequence[Step], before: Iterable[str] = ()) -> Plan:
+def with_steps(plan: Plan, new: Sequence[Step], before: Iterable[str] = ()) -> Plan:
     """Add new steps to the plan, and make the steps with the ids in `before` require them."""
     refs, later = frozenset(f"{step.on}:{step.id}" for step in new), frozenset(before)
     steps = [
@@ -49,6 +48,12 @@ def _with_steps(plan: Plan, new: Sequence[Step], before: Iterable[str] = ()) -> 
     ]
     place = next((number for number, step in enumerate(steps) if step.id in later), len(steps))
     return dataclasses.replace(plan, steps=(*steps[:place], *new, *steps[place:]))
+
+
+def with_last_step(plan: Plan, step: Step) -> Plan:
+    """Add a step that requires all others."""
+    others = frozenset(f"{each.on}:{each.id}" for each in plan.steps)
+    return with_steps(plan, (dataclasses.replace(step, requires=others),))
 
 
 def with_start_record(plan: Plan, host: str, identifier: str) -> Plan:
@@ -61,7 +66,7 @@ def with_start_record(plan: Plan, host: str, identifier: str) -> Plan:
         data=identifier.encode(),
         mode=0o600,
     )
-    return _with_steps(plan, (step,), (each.id for each in plan.steps))
+    return with_steps(plan, (step,), (each.id for each in plan.steps))
 
 
 def plan_end(host: str, identifier: str) -> Plan:
@@ -92,7 +97,7 @@ def with_files(plan: Plan, host: str, saved: Mapping[str, SavedFile]) -> Plan:
         )
         for path, file in saved.items()
     ]
-    return _with_steps(plan, steps, (step.id for step in plan.steps if "trees/" in step.requires))
+    return with_steps(plan, steps, (step.id for step in plan.steps if "trees/" in step.requires))
 
 
 def with_keys(plan: Plan, spec: ClusterSpec, node: NodeSettings, shared_files: Mapping[str, bytes]) -> Plan:
@@ -129,7 +134,7 @@ def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
         ),
         cost=3.0,
     )
-    plan = _with_steps(plan, (create,), (etcd.id,))
+    plan = with_steps(plan, (create,), (etcd.id,))
     if node.role == "etcd":
         return plan
     expire = restore_steps.ExpireLeases(
@@ -139,34 +144,43 @@ def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
         requires=frozenset({etcd_machine.READY}),
         leases={key: value for key, value in snapshot.leases.items() if not key.endswith(f"/{node.address}")},
     )
-    return _with_steps(plan, (etcd_machine.ready_step(node), expire), _LEADERS)
+    return with_steps(plan, (etcd_machine.ready_step(node), expire), _LEADERS)
 
 
-def plan_redirection(spec: ClusterSpec, node: NodeSettings, api_servers: Iterable[str]) -> Plan:
-    """Point a surviving machine at the new API servers. It needs no API, and restarts nothing."""
-    step = restore_steps.ReplaceServers(
-        id="restore/servers",
-        title="Point haproxy at the new control planes",
-        on=node.name,
-        path=haproxy.CONFIG,
-        spec=spec,
-        node=node,
-        backends=tuple((f"api-{address}", address, spec.api_server.bind_port) for address in api_servers),
+def with_inventory(plan: Plan, fields: Mapping[str, str]) -> Plan:
+    """Replace the stored machines once the API runs, and before the cluster gets its new identity."""
+    step = restore_steps.ReplaceMachines(
+        id="restore/machines",
+        title="Replace the stored inventory",
+        on=CLUSTER,
+        requires=frozenset({control_plane_pods.READY}),
+        fields=fields,
     )
-    steps = (step,) if endpoint.runs_haproxy(spec, node.role) else ()
-    return Plan(COMMAND, f"{spec.cluster_name}: reconnect {node.name}", steps, {node.name: node.role})
+    return with_steps(plan, (step,), (each.id for each in plan.steps if each.id.startswith("cluster/")))
 
 
-def with_reconnection(plan: Plan, node: str, revision: int) -> Plan:
-    """Make a surviving worker's plan wait until its kubelet has reached the restored cluster."""
-    step = waits.Await(
-        id="restore/reconnected",
-        title=f"Wait for the kubelet of {node} to reconnect",
-        on=node,
-        requires=frozenset({"node/registered"}),
-        condition=restore_steps.KubeletReconnected(node, revision),
+def with_pending(plan: Plan, host: str, work: restore_steps.Work, identifier: str) -> Plan:
+    """Add a first step that makes a later run finish this work, instead of only reconnecting the machine."""
+    step = files.EnsureFile(
+        id="restore/pending",
+        title="Record the restore, so that it can be resumed",
+        on=host,
+        path=restore_steps.PENDING,
+        data=f"{work} {identifier}".encode(),
+        mode=0o600,
     )
-    return _with_steps(plan, (step,))
+    return with_steps(plan, (step,), (each.id for each in plan.steps))
+
+
+def without_pending(plan: Plan, host: str) -> Plan:
+    """Add a last step that removes the record of `with_pending`."""
+    step = restore_steps.RemoveRecord(
+        id="restore/complete",
+        title="Record that the machine is complete",
+        on=host,
+        path=restore_steps.PENDING,
+    )
+    return with_last_step(plan, step)
 
 
 def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 
-from kubeboot.config import endpoint, existing_cluster, new_cluster, node_cidrs, removals
+from kubeboot.config import endpoint, existing_cluster, new_cluster, node_cidrs, own_address, removals
 from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.problems import Problem
@@ -79,7 +79,9 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
         spec = spec.removing((*spec.removed, ("openFirewall",)))
     if stored.control_plane_endpoint and not spec.control_plane_endpoint and cluster.primary_address:
         spec = _with_endpoint(spec, endpoint.control_plane_endpoint(spec, cluster.primary_address))
-    return spec if cluster.node_options is None else _over_node_options(spec, cluster.node_options)
+    planes = (node.addresses[0] for node in cluster.nodes if node.control_plane and node.addresses)
+    spec = own_address.generalize(spec, (*planes, *cluster.moved))
+    return spec if cluster.node_options is None else over_node_options(spec, cluster.node_options)
 
 
 def with_current_endpoint(existing: ClusterSpec, moved: Mapping[str, str | None]) -> ClusterSpec:
@@ -114,7 +116,7 @@ def _choose_endpoint(
     return current
 
 
-def _over_node_options(spec: ClusterSpec, existing: NodeOptions) -> ClusterSpec:
+def over_node_options(spec: ClusterSpec, existing: NodeOptions) -> ClusterSpec:
     """Fill in the existing node options that the spec neither sets nor removes."""
     kept = removals.apply(ClusterSpec(node=existing), spec.removed, ClusterSpec()).node
     given = {name for name in spec.node.model_fields_set if getattr(spec.node, name) is not None}
@@ -174,6 +176,8 @@ def resolve_machine(
         options = options.model_copy(update={"taints": options.taints if keeps_taints else None})
         spec = _as_existing_node(spec, existing, options, machine.facts)
     node = node_settings.derive(spec, machine.facts, machine.role, machine.route_source, timeout_scale)
+    if machine.role == "control_plane":
+        spec = own_address.generalize(spec, (node.address,))
     labels = {str(path[2]) for path in spec.removed if path[:-1] == ("node", "labels")}
     applied = machine.applied or (existing.applied if existing else None)
     return spec, dataclasses.replace(
@@ -208,5 +212,5 @@ def _as_existing_node(
         "advertise_address": spec.node.advertise_address or address,
         "ipv6_address": spec.node.ipv6_address or ipv6_address,
     }
-    merged = _over_node_options(spec, options)
+    merged = over_node_options(spec, options)
     return merged.model_copy(update={"node": merged.node.model_copy(update=identity)})

@@ -10,6 +10,7 @@ import click
 from kubeboot import errors
 from kubeboot.cli import backup_options, drill, fleet_options, options
 from kubeboot.cli.command import Command
+from kubeboot.cli.commands.upgrade import Share
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 )
 @click.argument("file", metavar="FILE")
 @backup_options.decryption_options
+@backup_options.ca_keys_option
 @fleet_options.inventory_option
 @drill.option
 @options.config_option
@@ -40,6 +42,20 @@ if TYPE_CHECKING:
 @options.cri_socket_option
 @options.install_packages_option
 @options.ignore_preflight_errors_option
+@options.drain_timeout_option
+@click.option(
+    "--max-unavailable",
+    type=Share(),
+    default="10%",
+    show_default=True,
+    metavar="NUMBER|PERCENT",
+    help="how many kubelets of another version to replace at once, after the first one has succeeded",
+)
+@click.option(
+    "--no-drain",
+    is_flag=True,
+    help="replace kubelets without draining their Nodes, which Kubernetes does not support",
+)
 @options.dry_run_option
 @click.option(
     "-y", "--yes", is_flag=True, help="has no effect: a restore overwrites no data and needs no confirmation"
@@ -63,13 +79,18 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
         return drill.run(ctx, fleet, prompter, credentials)
     from kubeboot.actions.backup import backup_file
     from kubeboot.fleet.backup import restore as fleet_restore
+    from kubeboot.fleet.options import UpgradeOptions
 
+    upgrade = UpgradeOptions(
+        fleet, params["drain_timeout"].total_seconds(), not params["no_drain"], params["max_unavailable"]
+    )
     with (
         backup_file.open_backup(params["file"], credentials) as backup,
         command_output.open_output(ctx, dry_run=dry_run) as emit,
     ):
+        complete = backup_file.with_ca_keys(backup, params["ca_keys"])
         result = fleet_restore.restore(
-            fleet_restore.RestoreOptions(fleet, backup, dry_run, is_local), emit, prompter
+            fleet_restore.RestoreOptions(fleet, complete, dry_run, is_local, upgrade), emit, prompter
         )
     return _print_result(runtime, result)
 

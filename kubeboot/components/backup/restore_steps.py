@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-import re
-import signal
 from collections.abc import Mapping, Sequence
-from typing import IO
+from typing import IO, Literal
 
 from kubeboot import errors
 from kubeboot.components.backup import archive
+from kubeboot.components.cluster import identity
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.runtime.external_runtime.service import without_kubelet
 from kubeboot.engine import journal
@@ -18,14 +17,20 @@ from kubeboot.engine.undo import RemoveTree, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import EtcdRestore
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.etcd.lease import LEASE
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.pki import addresses
-from kubeboot.steps import files, restarts
+from kubeboot.steps import files, objects, restarts
 
-STARTED = f"{journal.STATE_DIR}/restore-started"
+STARTED = identity.RESTORED
 """On each machine that a restore sets up as a control plane or etcd member: the backup's identifier."""
 FINISHED = f"{journal.STATE_DIR}/restore-finished"
 """The same identifier on the first control plane, once all machines have joined or reconnected."""
+PENDING = f"{journal.STATE_DIR}/restore-pending"
+"""On a worker or load balancer: the unfinished `Work` and the same identifier."""
+Work = Literal["join", "kubelet"]
 _WAL_BYTES = 128 << 20
 
 
@@ -107,6 +112,38 @@ class RestoreFile(files.EnsureFile):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveRecord(Step):
+    """Removes one of the records above."""
+
+    path: str
+
+    def check(self, view: View, values: Values) -> Check:
+        return Drift(f"remove {self.path}", "remove", no_impact=True) if view.host.stat(self.path) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.remove(self.path)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ReplaceMachines(Step):
+    """Replaces the fields of the stored inventory that describe the original cluster's machines."""
+
+    fields: Mapping[str, str] = dataclasses.field(repr=False)
+
+    def check(self, view: View, values: Values) -> Check:
+        return objects.check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        secret = view.api.get("v1", "Secret", configmaps.FLEET, KUBE_SYSTEM)
+        if secret is None or self.fields.items() <= (secret.get("data") or {}).items():
+            return Ok()
+        return Drift(f"replace the machines in Secret {KUBE_SYSTEM}/{configmaps.FLEET}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.patch_merge("v1", "Secret", configmaps.FLEET, {"data": dict(self.fields)}, KUBE_SYSTEM)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceServers(haproxy.EnsureServers):
     """Points haproxy at the new API servers only, so that a former one cannot return with old data."""
 
@@ -114,12 +151,7 @@ class ReplaceServers(haproxy.EnsureServers):
         """Reload haproxy directly, because the updater would wait for an API server that is not running."""
         host = target.host
         host.write(self.path, self._wanted(host, host.read(self.path)))
-        pids = {each.pid for each in host.processes() if each.name == "haproxy" and self.path in each.cmdline}
-        for pid in pids:
-            parent = re.search(rb"^PPid:\s*(\d+)", host.read(f"/proc/{pid}/status") or b"", re.MULTILINE)
-            is_master = parent is not None and int(parent[1]) not in pids
-            if is_master:
-                host.kill(pid, signal.SIGUSR2)
+        haproxy.reload(host)
 
     def _wanted(self, host: HostView, current: bytes | None) -> bytes:
         known = {addresses.join(address, port) for _, address, port in self.backends}
@@ -136,6 +168,8 @@ class KubeletReconnected:
     node: str
     revision: int
     """The revision of the snapshot."""
+    version: str = ""
+    """The kubelet's version, if known. The Node must report it, because that decides about a drain."""
     deadline: float = 180.0
 
     @property
@@ -145,8 +179,11 @@ class KubeletReconnected:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         try:
             lease = view.api.get(*LEASE, self.node, "kube-node-lease")
+            reported = kubelet_version(view.api.get("v1", "Node", self.node) or {})
         except errors.Unreachable as error:
             return error.message
+        if self.version and reported != self.version:
+            return "the kubelet has not reported its status yet"
         is_renewed = lease is not None and int(lease["metadata"]["resourceVersion"]) > self.revision
         return None if is_renewed else "the kubelet has not renewed its Lease yet"
 

@@ -3,32 +3,38 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
+from kubeboot.components.cluster import identity
 from kubeboot.engine.events import HostFinished, Notice, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import DISCOVERY_ROLES
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.backup import settings
+from kubeboot.fleet.backup import report, settings
 from kubeboot.fleet.backup.tasks import RestoreTasks
-from kubeboot.fleet.discovery import discover, machine_state
+from kubeboot.fleet.discovery import discover, machine_state, record
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import execute, health
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.create import FirstMachineFailed, NewCluster
+from kubeboot.fleet.upgrade import workers
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import restore
+from kubeboot.plans.settings import over_node_options
 
 
 class RestoredCluster(NewCluster):
     """A cluster that starts on one machine with the data of a backup."""
 
-    def __init__(self, run: FleetRun, locks: Locks, factory: RestoreTasks) -> None:
+    def __init__(self, run: FleetRun, locks: Locks, factory: RestoreTasks, upgrade: UpgradeOptions) -> None:
         super().__init__(run, locks)
-        self._factory, self._backup = factory, factory.backup
+        self._factory, self._backup, self._upgrade = factory, factory.backup, upgrade
+        self._comparisons: dict[str, report.Comparison] = {}
 
     @property
     def lost_nodes(self) -> tuple[NodeInfo, ...]:
@@ -54,6 +60,27 @@ class RestoredCluster(NewCluster):
         members = (machine.name for machine in self._run.machines if machine.role in DISCOVERY_ROLES)
         return [name for name in members if not self._run.results.is_good(name)]
 
+    def compare_survivors(self) -> None:
+        """Report what the restore undoes on the workers and load balancers, and what it leaves."""
+        run = self._run
+        self._comparisons, failed = connect.map_parallel(
+            {name: self._tasks[name] for name in self._survivors},
+            lambda task: report.compare(self._factory, task, drains=self._upgrade.drains),
+        )
+        run.results.fail(failed)
+        for text in report.grouped(self._comparisons):
+            run.runner.emit(Notice("warning", text))
+        if absent := self.absent_workers:
+            text = f"these workers are not part of this run, so they were not checked: {shortened(absent)}"
+            version = run.factory.spec.kubernetes_version
+            run.runner.emit(Notice("warning", f"{text}; their kubelets must not be newer than {version}"))
+
+    @property
+    def _survivors(self) -> dict[str, ConnectedMachine]:
+        """The surviving workers and load balancers that have not failed."""
+        machines = self._run.results.without_failed(self._machines)
+        return {n: m for n, m in machines.items() if n in self._factory.survivors and m.role != "etcd"}
+
     def preview(self) -> None:
         """Report the steps that can be planned before the cluster runs, and what follows them."""
         run = self._run
@@ -64,20 +91,29 @@ class RestoredCluster(NewCluster):
             )
         run.results.fail(failed)
         for name, preview in previews.items():
-            later = (StepFinished(step, name, title, "later", 0.0, 0.0) for step, title in self._later(name))
-            steps = (*preview.steps, *later)
+            steps = (*preview.steps, *self._later(name))
             for step in steps:
                 run.runner.emit(step)
             ok = sum(step.state == "ok" for step in steps)
             run.results.add(HostFinished(name, "drift", ok, len(steps) - ok))
 
-    def _later(self, name: str) -> Iterable[tuple[str, str]]:
-        if name in self._factory.survivors:
-            return [("restore/reconnected", "Reconnect to the restored cluster")]
-        steps = [] if name == self._first.name else [("join", "Join the restored cluster")]
+    def _later(self, name: str) -> Iterable[StepFinished]:
+        if name in self._comparisons:
+            yield from self._comparisons[name].steps
+        elif name != self._first.name and name not in self._factory.survivors:
+            yield StepFinished("join", name, "Join the restored cluster", "later", 0.0, 0.0)
         if name == self._control_plane.name:
-            steps += [(step.id, step.title) for step in restore.plan_removal(name, self.lost_nodes).steps]
-        return steps
+            yield from report.later(restore.plan_removal(name, self.lost_nodes), name)
+
+    def record_start(self) -> None:
+        """Record the restore and the cluster ID first, so that a later run recognizes the other machines."""
+        task = self._tasks[self._control_plane.name]
+        plan = dataclasses.replace(
+            task.plan, steps=(identity.record_step(task.on, self._factory.cluster_id),)
+        )
+        plan = restore.with_start_record(plan, task.on, self._backup.sha256)
+        self._run.run_task(dataclasses.replace(task, plan=plan), "restoring", last=False)
+        self._require_first_machines()
 
     def start_first_machine(self) -> None:
         """Start etcd's first member; meanwhile prepare the new machines and redirect the surviving ones."""
@@ -101,18 +137,29 @@ class RestoredCluster(NewCluster):
             self._require_first_machines()
 
     def join_machines(self) -> None:
-        """Join the new machines, and apply the backup's settings to the surviving ones."""
+        """Join the new machines, and reconnect the surviving ones."""
         run, cluster = self._run, self._read_cluster()
+        if not record.read_record(self._backup.api).node:  # with a KMS provider, only the API can decrypt it
+            spec = over_node_options(run.factory.spec, record.read_node_options(cluster.api))
+            run.factory = dataclasses.replace(run.factory, spec=spec)
         names = {task.on for task in self._tasks.values()}
         self._remove(cluster, (node for node in self.lost_nodes if node.name in names))
         others = {
             n: m for n, m in self._machines.items() if m is not self._control_plane and m.role != "etcd"
         }
-        run.join_all(
-            run.plan_tasks(
-                run.results.without_failed(others), lambda machine: run.join_task(machine, cluster)
+        tasks = run.plan_tasks(run.results.without_failed(others), lambda each: run.join_task(each, cluster))
+        for name in self._survivors:
+            task = tasks.pop(name)
+            if not self._factory.survivors[name].is_replacing:
+                tasks[name] = dataclasses.replace(task, plan=self._factory.plan_reconnection(task))
+        complete = tasks.keys() - set(filter(self._factory.replaces_kubelet, self._survivors))
+        balancers = {name: task for name, task in tasks.items() if task.machine.role == "load_balancer"}
+        for batch in (balancers, {name: task for name, task in tasks.items() if name not in balancers}):
+            run.run_tasks(
+                batch,
+                lambda task: "reconnecting" if task.name in self._factory.survivors else "joining",
+                complete,
             )
-        )
 
     def remove_lost_nodes(self) -> None:
         """Remove the lost Nodes last, so that no new Node gets a pod CIDR that is still routed elsewhere."""
@@ -124,16 +171,42 @@ class RestoredCluster(NewCluster):
         unclaimed = (node for node in lost if current.get(node.name, node.machine_id) == node.machine_id)
         self._run_on_first(cluster, restore.plan_removal(cluster.lead.name, unclaimed))
 
-    def finish(self) -> None:
-        """Wait for DNS and the addons, unless their pods may be on a machine that is not connected.
+    def wait_for_addons(self) -> None:
+        """Wait for DNS and the addons, unless their pods may be on a machine that is not connected."""
+        run = self._run
+        if self._is_complete and not self.absent_workers:
+            task = run.join_task(self._control_plane, self._read_cluster())
+            run.run_task(task, "waiting for DNS and addons", last=False)
+            self._require_first_machines()
 
-        The restore stays unfinished if any machine has failed, so that a rerun continues with that machine.
-        """
+    def replace_kubelets(self) -> None:
+        """Give the survivors the cluster's version, with the drains and batches of an upgrade."""
+        run = self._run
+        machines = {n: m for n, m in self._survivors.items() if self._factory.replaces_kubelet(n)}
+        if not machines:
+            return
+        cluster = self._read_cluster()
+        tasks = run.plan_tasks(machines, lambda machine: run.join_task(machine, cluster))
+
+        def only(make: Callable[[Plan, str], Plan]) -> dict[str, Task]:
+            return {
+                name: dataclasses.replace(task, plan=make(task.plan.only(lambda step: False), task.on))
+                for name, task in run.results.without_failed(tasks).items()
+            }
+
+        pending = only(lambda plan, host: restore.with_pending(plan, host, "kubelet", self._backup.sha256))
+        run.run_tasks(pending, lambda task: "preparing", last=())
+        workers.replace(run, run.results.without_failed(tasks), self._locks, self._upgrade, last=False)
+        run.run_tasks(only(restore.without_pending), lambda task: "finishing")
+
+    @property
+    def _is_complete(self) -> bool:
+        return all(self._run.results.is_good(machine.name) for machine in self._run.machines)
+
+    def finish(self) -> None:
+        """Record the end of the restore, unless a machine has failed: a rerun continues with that machine."""
         run, cluster, first = self._run, self._read_cluster(), self._control_plane
-        if all(run.results.is_good(machine.name) for machine in run.machines):
-            if not self.absent_workers:
-                run.run_task(run.join_task(first, cluster), "waiting for DNS and addons", last=False)
-                self._require_first_machines()
+        if self._is_complete:
             self._run_on_first(cluster, restore.plan_end(first.name, self._backup.sha256))
         run.results.add(HostFinished(first.name, "ok"))
         for change in self._backup.changes:

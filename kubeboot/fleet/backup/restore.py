@@ -9,23 +9,20 @@ import dataclasses
 import time
 from collections.abc import Mapping
 
-from kubeboot import errors
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.backup import settings, survey
+from kubeboot.fleet.backup import begin, gaps, settings, survey
 from kubeboot.fleet.backup.phases import RestoredCluster
 from kubeboot.fleet.backup.survey import MachineState
-from kubeboot.fleet.backup.tasks import RestoreTasks
-from kubeboot.fleet.discovery import discover, record
-from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.discovery import owners_etcd
+from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_finished, run_started
-from kubeboot.fleet.runs.run import FleetRun, Request, check_request
+from kubeboot.fleet.runs.run import Request, check_request
 from kubeboot.fleet.up import remove
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.plans.restore import COMMAND
@@ -39,6 +36,8 @@ class RestoreOptions:
     backup: Backup
     dry_run: bool = False
     is_local: bool = False
+    upgrade: UpgradeOptions | None = None
+    """How to replace the kubelets of another version."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -58,20 +57,29 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
     emit(run_started(COMMAND, dataclasses.replace(options.fleet, spec=options.backup.spec), request.machines))
     prepare = RequireIp(request.options, emit, options.dry_run)
     with Connector(emit, opener, prepare) as connector, interruptible(emit) as stop:
+        request = _without_user_managed_etcd(request, connector, options.backup, emit)
         connected, states = _read_machines(request, connector, options.backup)
         if any(state.is_finished for state in states.values()):
             return _report_finished(states, emit)
         runner = TaskRunner(emit, stop, options.fleet.timeout_scale)
-        run, factory = _begin(options, request, connected, states, runner, connector)
-        with Locks(run.lead, COMMAND) as locks, RestoredCluster(run, locks, factory) as cluster:
+        for text in gaps.describe(options.backup):
+            emit(Notice("warning", text))
+        machines = begin.Machines(connector, connected, states)
+        run, factory = begin.begin(
+            request, options.backup, machines, runner, dry_run=options.dry_run, is_local=options.is_local
+        )
+        upgrade = options.upgrade or UpgradeOptions(run.options)
+        with Locks(run.lead, COMMAND) as locks, RestoredCluster(run, locks, factory, upgrade) as cluster:
             cluster.run_preflight()
             cluster.require_members()
+            cluster.compare_survivors()
             if options.dry_run:
                 cluster.preview()
             else:
                 cluster.lock_machines()
                 cluster.install_packages()
                 cluster.require_members()
+                cluster.record_start()
                 cluster.start_first_machine()
                 cluster.join_etcd_machines()
                 cluster.create_control_plane()
@@ -79,11 +87,23 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
                 cluster.remove_lost_nodes()
                 if not options.is_local:
                     cluster.save_inventory()
+                cluster.replace_kubelets()
+                cluster.wait_for_addons()
                 cluster.finish()
         result = run.finish(start)
     if run.cluster is None:
         return RestoreResult(result)
     return RestoreResult(result, run.factory.spec.control_plane_endpoint or "", cluster.absent_workers)
+
+
+def _without_user_managed_etcd(request: Request, connector: Connector, backup: Backup, emit: Emit) -> Request:
+    inventory = request.given.inventory
+    if not survey.lists_user_managed_etcd(inventory, connector, backup):
+        return request
+    names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
+    emit(Notice("info", f"etcd on {names} is not managed by kubeboot and is left unchanged"))
+    given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
+    return check_request(given, emit)
 
 
 def _read_machines(
@@ -116,52 +136,3 @@ def _report_finished(states: Mapping[str, MachineState], emit: Emit) -> RestoreR
     result = FleetResult(hosts, 0.0)
     emit(run_finished(result))
     return RestoreResult(result)
-
-
-def _begin(
-    options: RestoreOptions,
-    request: Request,
-    connected: ConnectResult,
-    states: Mapping[str, MachineState],
-    runner: TaskRunner,
-    connector: Connector,
-) -> tuple[FleetRun, RestoreTasks]:
-    backup, first = options.backup, survey.choose_first(connected.machines, states)
-    planes = [first, *(m for m in connected.machines if m.role == "control_plane" and m is not first)]
-    discover.require_same_time(planes)
-    api_servers = tuple(settings.locate(machine, backup).address for machine in planes)
-    fleet = dataclasses.replace(request.options, spec=settings.resolve(request, backup, api_servers))
-    survivors = frozenset(name for name, state in states.items() if state.survived)
-    etcd = {machine.name for machine in fleet.inventory.with_role("etcd")}
-    catalogs = record.read_record(backup.api).catalogs
-    factory = RestoreTasks(
-        fleet.spec,
-        ArtifactSources(fleet.spec, runner.emit, dry_run=options.dry_run, stored_catalogs=catalogs),
-        request.hooks,
-        fleet.ignore_preflight,
-        timeout_scale=fleet.timeout_scale,
-        backup=backup,
-        first=first.name,
-        api_servers=api_servers,
-        survivors=survivors,
-        restores_data=backup.spec.etcd.external is None or (bool(etcd) and etcd.isdisjoint(survivors)),
-    )
-    run = FleetRun(fleet, request.machines, factory, runner, connector, connected, None, first)
-    run.discover_etcd()
-    if not factory.restores_data:
-        _require_running_etcd(run)
-        runner.emit(
-            Notice("warning", "the external etcd keeps its own data; the backup's snapshot is not used")
-        )
-    return run, factory
-
-
-def _require_running_etcd(run: FleetRun) -> None:
-    if run.etcd is not None and run.etcd.invitation is None:
-        raise errors.Unreachable(
-            f"{run.etcd.first.name} is a member of an etcd cluster that does not respond; nothing was "
-            "changed",
-            hint="to keep its data, run `sudo kubeboot etcd recover` there; to restore the backup's "
-            "data instead, run `sudo kubeboot reset --force` there and then this command again",
-            reason="KB_ETCD_SILENT",
-        )

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Mapping
 
 from kubeboot import errors
+from kubeboot.actions.backup import contents
 from kubeboot.actions.backup.contents import Backup
-from kubeboot.config import endpoint
+from kubeboot.config import endpoint, own_address, removals
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access.connect import ConnectedMachine
@@ -50,7 +52,7 @@ def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -
     if successors and host not in (*successors, endpoint.virtual_ip(stored)):
         stored = stored.model_copy(update={"control_plane_endpoint": addresses.join(successors[0], port)})
     wanted = settings.Request(
-        options.spec,
+        own_address.generalize(options.spec, contents.control_plane_addresses(backup.nodes)),
         has_inferred_endpoint=not request.given.spec.control_plane_endpoint,
         has_etcd_machines=bool(options.inventory.with_role("etcd")),
     )
@@ -79,3 +81,23 @@ def lost_nodes(former: Iterable[NodeInfo], new: Mapping[str, NodeSettings]) -> t
         return node.control_plane or not taken.isdisjoint(node.addresses)
 
     return tuple(filter(is_lost, former))
+
+
+def without_uploads(backup: Backup) -> Backup:
+    """Return the backup without the destinations to which the original cluster copies its snapshots."""
+    etcd = backup.spec.etcd
+    snapshots = etcd.snapshots.model_copy(update={"s3": None, "command": ""})
+    spec = backup.spec.model_copy(update={"etcd": etcd.model_copy(update={"snapshots": snapshots})})
+    return dataclasses.replace(backup, spec=spec)
+
+
+def with_former_taints(node: NodeSettings, spec: ClusterSpec, backup: Backup) -> NodeSettings:
+    """Make a machine that takes over a Node keep its taints, unless the configuration sets them."""
+    former = next((each for each in backup.nodes if each.name == node.name), None)
+    is_set = spec.node.taints is not None or removals.covers(spec.removed, "node", "taints")
+    if former is None or former.control_plane != (node.role == "control_plane"):
+        return node
+    if is_set or spec.single != backup.spec.single:
+        return node
+    taints = tuple(taint for taint in node.taints if taint in former.taints)
+    return dataclasses.replace(node, taints=taints, keeps_taints=True)

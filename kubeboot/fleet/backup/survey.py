@@ -3,28 +3,33 @@
 from __future__ import annotations
 
 import dataclasses
-import socket
+import functools
 from collections.abc import Iterable, Mapping
+from urllib.parse import urlsplit
 
 from kubeboot import errors
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
-from kubeboot.components.cluster import cluster_description
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.components.cluster import cluster_description, drill_machine, identity
+from kubeboot.components.etcd import etcd_machine
+from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.backup.create import require_root
+from kubeboot.fleet.discovery import record
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients import client
-from kubeboot.kube.clients.http import Endpoint
+from kubeboot.host.model import machine_addresses
+from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client
-from kubeboot.pki import addresses, profiles, sealed
+from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.pki import pem, sealed
+from kubeboot.plans import rotation
 from kubeboot.preflight import external_etcd
 
-_DIAL_TIMEOUT = 1.0
+_KUBELET = "/usr/local/bin/kubelet"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,6 +41,14 @@ class MachineState:
     """Whether an earlier run of this restore has started to set up the machine."""
     is_finished: bool
     """Whether the machine is the first control plane of this restore, and the restore has finished."""
+    has_settings: bool = False
+    cluster_id: str = ""
+    kubelet: str = ""
+    """The version of the kubelet, if it is known."""
+    is_replacing: bool = False
+    """Whether an earlier run of this restore has started to replace the kubelet."""
+    was_rotated: bool = False
+    """Whether the machine has taken part in a rotation since it joined."""
 
     @property
     def survived(self) -> bool:
@@ -46,40 +59,101 @@ class MachineState:
 def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
     """Read the machine's state. Raise Occupied if it cannot take its role in the restored cluster."""
     require_root(machine)
-    view, identifier = machine.view(), backup.sha256.encode()
-    started, finished, described = batch_reads.fetch_and_read(view, lambda: _read_records(view))
+    view, identifier = machine.view(), backup.sha256
+    drill_machine.require_none(view, machine.name)
+    started, finished, pending, described, _ = batch_reads.fetch_and_read(view, lambda: _read_records(view))
     member = membership.find(view)
-    was_upgraded = described is not None and described.kubernetes_version != backup.spec.kubernetes_version
-    state = MachineState(
-        member, started == identifier, started == identifier and bool(finished or was_upgraded)
-    )
-    if state.is_started:
-        return state
-    if machine.role == "control_plane" and (member or described):
-        raise errors.Occupied(
-            f"{machine.name} is {member or 'partly set up'}, but a restore needs empty control planes; "
-            "nothing was changed",
-            hint="to keep its data, use `kubeboot etcd recover` instead; to discard it, run "
-            "`sudo kubeboot reset --force` there, or leave it out of the inventory and switch it off",
-            reason="KB_MEMBER",
-        )
-    if started and member is None:
+    if started not in ("", identifier) and member is None:
         raise errors.Occupied(
             f"the restore of another backup was started on {machine.name}; nothing was changed",
             hint="finish that restore, or run `sudo kubeboot reset --force` there first",
             reason="KB_MEMBER",
         )
-    membership.require_role(member, machine.role)
-    membership.require_same_cluster(member, backup.shared_files["ca.crt"])
+    if machine.role != "control_plane":
+        membership.require_role(member, machine.role)
+    return MachineState(
+        member,
+        is_started=started == identifier or pending == f"join {identifier}",
+        is_finished=started == identifier and bool(finished),
+        has_settings=bool(described),
+        cluster_id=identity.read(view),
+        kubelet=(machine.host.kubelet_version() or machine.host.kubelet_version(_KUBELET)) if member else "",
+        is_replacing=pending == f"kubelet {identifier}",
+        was_rotated=any(entry.get("run") == rotation.COMMAND for entry in journal.read_entries(view)),
+    )
+
+
+def _read_records(view: HostView) -> list[str]:
+    own = (restore_steps.STARTED, restore_steps.FINISHED, restore_steps.PENDING)
+    paths = (*own, cluster_description.PATH, identity.PATH)
+    contents = batch_reads.read_together(functools.partial(view.read, path) for path in paths)
+    return [(data or b"").decode(errors="replace") for data in contents]
+
+
+def relate_to_first(first: MachineState, machine: ConnectedMachine, state: MachineState) -> MachineState:
+    """Return the state for the restore on `first`. Raise Occupied for a control plane that is not empty.
+
+    The same backup can be restored more than once, so its identifier alone does not identify a restore.
+    """
+    is_own = first.is_started and state.cluster_id in ("", first.cluster_id)
+    if machine.role != "control_plane":
+        return state if is_own else dataclasses.replace(state, is_started=False, is_replacing=False)
+    if is_own and (state.is_started or state.cluster_id):
+        return dataclasses.replace(state, is_started=True)
+    if state.member or state.has_settings or state.cluster_id:
+        raise errors.Occupied(
+            f"{machine.name} is {state.member or 'partly set up'}, but a restore needs empty control planes; "
+            "nothing was changed",
+            hint="to keep its data, use `kubeboot etcd recover` instead; to discard it, run "
+            "`sudo kubeboot reset --force` there, or leave it out of the inventory and switch it off",
+            reason="KB_MEMBER",
+        )
     return state
 
 
-def _read_records(view: HostView) -> tuple[bytes | None, bytes | None, ClusterSpec | None]:
-    started, finished, _ = batch_reads.read_together(
-        lambda path=path: view.read(path)  # type: ignore[misc]
-        for path in (restore_steps.STARTED, restore_steps.FINISHED, cluster_description.PATH)
-    )
-    return started, finished, cluster_description.read_description(view)
+def has_other_ca(state: MachineState, backup: Backup) -> bool:
+    """Return whether a worker or load balancer trusts none of the backup's cluster CAs."""
+    try:
+        own = pem.certificates(state.member.authority if state.member else b"")
+    except ValueError:
+        return False  # `affiliation.classify` decides about a machine without a readable CA
+    return set(own).isdisjoint(pem.certificates(backup.shared_files["ca.crt"]))
+
+
+def has_newer_ca(machine: ConnectedMachine, state: MachineState, backup: Backup) -> bool:
+    """Return whether the machine is in the backup, and a rotation has given it another CA."""
+    if not state.was_rotated or not has_other_ca(state, backup):
+        return False
+    is_node = any(node.machine_id == machine.facts.machine_id for node in backup.nodes)
+    stored = record.read_machines(backup.api)
+    return is_node or any(each.address in machine_addresses(machine.facts) for each in stored)
+
+
+def had_user_managed_etcd(backup: Backup) -> bool:
+    """Return whether the backup's cluster used an etcd that kubeboot did not set up; see `owners_etcd`."""
+    external = backup.spec.etcd.external
+    if external is None or any(each.role == "etcd" for each in record.read_machines(backup.api)):
+        return False
+    return Adoption.read(backup.api) is not None or external != ExternalEtcd(endpoints=external.endpoints)
+
+
+def lists_user_managed_etcd(inventory: Inventory, connector: Connector, backup: Backup) -> bool:
+    """Return whether the group `etcd` lists that etcd's members, rather than new machines to replace it."""
+    machines = inventory.with_role("etcd")
+    if not machines or not had_user_managed_etcd(backup):
+        return False
+    hosts = {urlsplit(url).hostname for url in external_etcd.servers(backup.spec)}
+
+    def is_member(machine: ConnectedMachine) -> bool:
+        host = machine.host
+        if host.stat(restore_steps.STARTED) or host.stat(etcd_machine.DESCRIPTION):
+            return False
+        is_endpoint = not hosts.isdisjoint((machine.name, *machine_addresses(machine.facts)))
+        return is_endpoint or host.stat(f"{backup.spec.etcd.data_dir.rstrip('/')}/member") is not None
+
+    reading = {machine.name: connector.connect_and_read(machine, is_member) for machine in machines}
+    answers, _ = connect.map_parallel(reading, lambda future: future.result())
+    return not answers or any(answers.values())
 
 
 def choose_first(
@@ -93,28 +167,6 @@ def choose_first(
 
 def _was_first(machine: ConnectedMachine) -> bool:
     return any(entry.get("run") == "init" for entry in journal.read_entries(machine.host))
-
-
-def find_running(host: HostView, backup: Backup, new_addresses: Iterable[str]) -> tuple[str, ...]:
-    """Return the former control planes whose API servers are still ready, verified with the backup's CA."""
-    authority, new = backup.shared_files["ca.crt"], frozenset(new_addresses)
-
-    def dial(address: str, port: int, timeout: float) -> socket.socket:
-        return host.dial(address, port, min(timeout, _DIAL_TIMEOUT))
-
-    def is_ready(address: str) -> bool:
-        url = addresses.url(address, backup.spec.api_server.bind_port)
-        return (
-            client.readiness_problem(Endpoint(url, authority, tls_server_name=profiles.SERVER_NAME), dial)
-            is None
-        )
-
-    former = {
-        f"{node.name} ({node.addresses[0]})": node.addresses[0]
-        for node in backup.nodes
-        if node.control_plane and node.addresses and new.isdisjoint(node.addresses)
-    }
-    return tuple(name for name, ready in connect.map_parallel(former, is_ready)[0].items() if ready)
 
 
 def is_external_etcd_empty(host: HostView, spec: ClusterSpec, files: Mapping[str, bytes]) -> bool:

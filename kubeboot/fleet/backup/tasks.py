@@ -7,24 +7,33 @@ import time
 from collections.abc import Iterator, Mapping
 
 from kubeboot.actions.backup.contents import Backup
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.backup import restore_steps, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.etcd import repair
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.components.rotation.rotation_steps import SIGNING_CERTIFICATE
-from kubeboot.config.etcd_access import with_local_etcd
+from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
-from kubeboot.fleet.backup import survey
+from kubeboot.fleet.backup import settings, survey
+from kubeboot.fleet.backup.original import Original
+from kubeboot.fleet.discovery import owners_etcd
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
 from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.pki import addresses
-from kubeboot.plans import restore, rotation_ca
+from kubeboot.plans import reconnection, restore, rotation, rotation_ca, up
+from kubeboot.plans.node_settings import CONTROL_PLANE_TAINT
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -37,20 +46,29 @@ class RestoreTasks(TaskFactory):
     """Creates the tasks of a restore. Machines are identified by their inventory names."""
 
     backup: Backup
+    """The backup, with the settings and Nodes of the data that the cluster will use."""
     first: str
     """The control plane that starts first."""
     api_servers: tuple[str, ...]
     """The addresses of all new control planes."""
-    survivors: frozenset[str]
+    survivors: Mapping[str, survey.MachineState]
     """The workers, load balancers and etcd machines that still belong to the cluster."""
     restores_data: bool
     """False where an external etcd keeps its own data."""
+    known: affiliation.KnownCluster
+    original: Original
+    rotated: tuple[str, ...]
+    """The survivors whose CA is newer than the backup's."""
+    stored_machines: Mapping[str, str]
+    """The fields that replace the stored inventory; empty if an earlier run has replaced it."""
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         shared = {**self.backup.shared_files, **client_files}
         task = super().create_cluster(machine, shared)
         node = node_of(task)
         plan = self._during_rotation(restore.with_keys(task.plan, self.spec, node, shared))
+        if self.stored_machines:
+            plan = restore.with_inventory(plan, self.stored_machines)
         if self.spec.etcd.external is None:
             plan = restore.with_data(plan, node, self._snapshot())
             hosts = (addresses.loopback(node.address),)
@@ -59,27 +77,85 @@ class RestoreTasks(TaskFactory):
         return self._on_new_machine(task, plan)
 
     def set_up_etcd(self, machine: ConnectedMachine, etcd: EtcdMachines) -> Task:
-        task = super().set_up_etcd(machine, etcd)
         if machine.name in self.survivors:
-            return dataclasses.replace(task, plan=task.plan.only(lambda step: False))
+            factory = dataclasses.replace(self, upgrading=self._has_unfinished_upgrade)
+            task = TaskFactory.set_up_etcd(factory, machine, etcd)
+            return dataclasses.replace(task, plan=reconnection.plan_etcd_machine(task.plan, task.on))
+        task = super().set_up_etcd(machine, etcd)
         is_first = etcd.invitation is None
         plan = restore.with_data(task.plan, node_of(task), self._snapshot()) if is_first else task.plan
         return self._on_new_machine(task, plan)
 
     def prepare(self, machine: ConnectedMachine) -> Task:
         if machine.name in self.survivors:
-            spec, node = self._settings(machine, None, self.api_servers[0], is_running=True)
-            plan = restore.plan_redirection(spec, node, self.api_servers)
-            return Task(machine, node.name, plan, NoApi(), node=node, is_member=True)
+            task = self.describe_survivor(machine)
+            plan = reconnection.plan_redirection(task.plan, self.spec, node_of(task), self.api_servers)
+            return dataclasses.replace(task, plan=plan)
         task = super().prepare(machine)
         return self._on_new_machine(task, task.plan)
 
     def join(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
         task = super().join(machine, cluster)
         plan = self._during_rotation(task.plan)
-        if machine.name in self.survivors and machine.role == "worker":
-            plan = restore.with_reconnection(plan, task.on, self.backup.revision)
+        if machine.name not in self.survivors and not task.is_control_plane:
+            plan = restore.without_pending(plan, task.on)
         return dataclasses.replace(task, plan=plan)
+
+    def describe_survivor(self, machine: ConnectedMachine) -> Task:
+        """Return the whole task of a surviving worker or load balancer, before an API server runs."""
+        spec, node = self._settings(machine, None, self.api_servers[0], is_running=True)
+        servers = tuple((address, spec.api_server.bind_port) for address in self.api_servers)
+        facts = ClusterFacts(self.known.authority, self.spec, "", servers, spec.kubernetes_version)
+        wanted = up.with_requested_spec(spec, facts)
+        make = up.plan_worker if node.role == "worker" else up.plan_load_balancer
+        plan = make(wanted.spec, node, self.sources.source_for(machine), wanted)
+        plan = self._complete(machine, node, plan, before=(), after=())
+        return Task(machine, node.name, plan, NoApi(), node=node, is_member=True)
+
+    def plan_reconnection(self, task: Task) -> Plan:
+        """Return the part of a survivor's whole task that connects it to the restored cluster."""
+        node, kubelet = node_of(task), self.survivors[task.name].kubelet
+        plan = reconnection.plan_reconnection(
+            task.plan, node, self.backup.revision, kubelet, rotates_ca=self._is_rotating("ca")
+        )
+        if not self.renews_tokens(task.name):
+            return plan
+        key_id = rotation_steps.key_id(self.backup.shared_files["sa.pub"])
+        (step,) = rotation.plan_tokens(node, self.spec, key_id).steps
+        return restore.with_last_step(plan, step)
+
+    def renews_tokens(self, name: str) -> bool:
+        """Return whether a survivor may have ServiceAccount tokens that a newer key has signed."""
+        return self.survivors[name].was_rotated and not self._is_rotating(rotation_steps.SA)
+
+    def replaces_kubelet(self, name: str) -> bool:
+        """Return whether a survivor gets the kubelet of the restored cluster's version.
+
+        An unfinished upgrade replaces the kubelets itself, so only the version skew policy matters then.
+        """
+        state = self.survivors[name]
+        own, server = versions.parse(state.kubelet), versions.parse(self.spec.kubernetes_version)
+        if state.is_replacing or own is None or server is None:
+            return state.is_replacing
+        return bool(versions.kubelet_skew(server, own)) if self._has_unfinished_upgrade else own != server
+
+    @property
+    def _has_unfinished_upgrade(self) -> bool:
+        return any(isinstance(change, Upgrade) for change in self.backup.changes)
+
+    def _is_rotating(self, subject: str) -> bool:
+        return any(isinstance(each, Rotation) and each.subject == subject for each in self.backup.changes)
+
+    def _settings(
+        self,
+        machine: ConnectedMachine,
+        cluster: Cluster | None,
+        peer: str | None = None,
+        *,
+        is_running: bool = False,
+    ) -> tuple[ClusterSpec, NodeSettings]:
+        spec, node = super()._settings(machine, cluster, peer, is_running=is_running)
+        return spec, settings.with_former_taints(node, spec, self.backup)
 
     def preflight_context(self, task: Task, node: NodeSettings, cluster: Cluster | None) -> PreflightContext:
         with_keys = dataclasses.replace(task, shared_files={**self.backup.shared_files, **task.shared_files})
@@ -90,6 +166,7 @@ class RestoreTasks(TaskFactory):
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         """Run preflight on new machines only, because no finding should keep a survivor from reconnecting."""
         if task.name in self.survivors:
+            affiliation.require_connectable(task.machine.view(), task.name, self.known)
             return ()
         own = (dataclasses.replace(each, host=task.on) for each in self._find_obstacles(task))
         findings = (*super().run_preflight(task, cluster), *own)
@@ -102,12 +179,15 @@ class RestoreTasks(TaskFactory):
             yield Finding("RestoreSpace", problem, f"free some space, or mount a larger disk at {data_dir}")
         if task.name != self.first:
             return
-        if running := survey.find_running(host, self.backup, self.api_servers):
+        yield from self._compare_with_original()
+        former = [node for node in self.backup.nodes if node.control_plane]
+        was_untainted = former and all(CONTROL_PLANE_TAINT not in node.taints for node in former)
+        if was_untainted and CONTROL_PLANE_TAINT in node_of(task).taints:
             yield Finding(
-                "FormerControlPlane",
-                f"the cluster still runs on {', '.join(running)}, so a restore would create a second one",
-                "switch those machines off or reset them; to add control planes to the running cluster "
-                "instead, use `kubeboot up`",
+                "ControlPlaneTaint",
+                f"{former[0].name} ran workloads, but the Node {task.on} gets the control plane taint",
+                f"keep the former name, or run `kubectl taint node {task.on} {CONTROL_PLANE_TAINT[0]}-`",
+                "warning",
             )
         files = {**self.backup.shared_files, **task.shared_files}
         if not self.restores_data and survey.is_external_etcd_empty(host, self.spec, files):
@@ -115,6 +195,27 @@ class RestoreTasks(TaskFactory):
                 "ExternalEtcdEmpty",
                 "the external etcd does not have the cluster's data, and this restore does not set it up",
                 "restore etcd first, from the snapshot that `kubeboot backup extract FILE etcd.db` writes",
+            )
+
+    def _compare_with_original(self) -> Iterator[Finding]:
+        if self.original.servers:
+            finding = Finding(
+                "FormerControlPlane",
+                f"the cluster still runs on {shortened(self.original.servers)}, so a restore would create a "
+                "second one",
+                "switch those machines off or reset them; to add control planes to the running cluster "
+                "instead, use `kubeboot up`; to test the backup, use --drill",
+            )
+            if checks.with_level(finding, self.ignored).level != "error":
+                self.original.require_separate()
+            yield finding
+        if self.rotated:
+            yield Finding(
+                "BackupBeforeRotation",
+                "the backup precedes a rotation of the cluster CA, so the retired CA would return, and "
+                f"{shortened(self.rotated)} could not reconnect",
+                "use a newer backup; or run `sudo kubeboot reset --force` on those machines, so that they "
+                "join as new ones, and run `kubeboot certs rotate-ca ca` after the restore",
             )
 
     def _snapshot(self) -> restore.Snapshot:
@@ -131,14 +232,14 @@ class RestoreTasks(TaskFactory):
         plan = restore.with_files(plan, task.on, self._files(node_of(task)))
         if task.machine.role in DISCOVERY_ROLES:
             plan = restore.with_start_record(plan, task.on, self.backup.sha256)
+        else:
+            plan = restore.with_pending(plan, task.on, "join", self.backup.sha256)
         return dataclasses.replace(task, plan=plan)
 
     def _files(self, node: NodeSettings) -> dict[str, SavedFile]:
         """Return the backup's files for this role, except the keys that the plans install themselves."""
-        named = saved_files.configured(with_local_etcd(self.spec) if node.role == "etcd" else self.spec, node)
-        patterns = saved_files.PATTERNS if node.role == "control_plane" else ()
-        return {
-            path: file
-            for path, file in self.backup.files.items()
-            if path in named or any(saved_files.matches(path, pattern) for pattern in patterns)
-        }
+        files = saved_files.for_machine(self.backup.files, self.spec, node)
+        is_unmanaged = node.role == "control_plane" and not self.hooks.inventory.with_role("etcd")
+        if is_unmanaged and survey.had_user_managed_etcd(self.backup):
+            return {**files, owners_etcd.RECORD: SavedFile(b"")}
+        return files

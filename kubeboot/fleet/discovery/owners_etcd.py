@@ -19,6 +19,9 @@ from kubeboot.host import batch_reads
 from kubeboot.inventory.model import Inventory
 from kubeboot.steps.restarts import API_SERVER
 
+RECORD = f"{journal.STATE_DIR}/user-managed-etcd"
+"""Marks a restored control plane of such a cluster, which has no other trace of the adoption."""
+
 
 def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
     """Return whether the inventory's etcd machines are user-managed, according to a control plane."""
@@ -34,12 +37,12 @@ def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
 def _uses_user_managed_etcd(machine: ConnectedMachine) -> bool | None:
     """Return None without an API server. With kubeboot's etcd machines, certificates have default paths."""
     view = machine.view()
-    manifest, external = batch_reads.fetch_and_read(
-        view, lambda: (view.read(API_SERVER), external_etcd.read_manifest(view))
+    manifest, external, recorded = batch_reads.fetch_and_read(
+        view, lambda: (view.read(API_SERVER), external_etcd.read_manifest(view), view.stat(RECORD))
     )
     if manifest is None:
         return None
-    is_from_kubeadm = _was_adopted(machine) or not foreign_cluster.is_own(manifest)
+    is_from_kubeadm = recorded is not None or _was_adopted(machine) or not foreign_cluster.is_own(manifest)
     return external is not None and (
         is_from_kubeadm or external != ExternalEtcd(endpoints=external.endpoints)
     )

@@ -24,7 +24,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import failpoints
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
-from kubeboot.fleet.backup import restore, settings, survey
+from kubeboot.fleet.backup import original, restore, settings, survey
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.up import plan
 from kubeboot.inventory.model import Inventory, Machine
@@ -181,7 +181,7 @@ def test_a_fixed_setting_cannot_differ_from_the_backup(unchanged: Disaster) -> N
 
 
 def test_a_cluster_that_still_runs_keeps_its_workers(unchanged: Disaster) -> None:
-    with mock.patch.object(survey.client, "readiness_problem", return_value=None):
+    with mock.patch.object(original.client, "readiness_problem", return_value=None):
         assert [host.state for host in unchanged.run().fleet.hosts] == ["failed", "skipped"]
     assert "FormerControlPlane" in str(unchanged.events)
 

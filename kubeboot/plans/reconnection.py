@@ -1,0 +1,83 @@
+"""The parts of a surviving machine's plan that a restore runs. Its other settings are left to `up`."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+from kubeboot.components.backup import restore_steps
+from kubeboot.components.cluster import identity
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.config import endpoint
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.plan import Plan
+from kubeboot.plans import up
+from kubeboot.plans.pause import Pause
+from kubeboot.plans.restore import COMMAND, with_steps
+from kubeboot.steps import waits
+
+_CREDENTIALS = ("pki/", "kubeconfig/", "kubelet/certificate-request", "kubelet/client-certificate")
+_NODE = ("node/registered", "node/ready", "node/mark", "node/address", "node/flannel-address")
+_ENDPOINT = ("virtual-ip/", "load-balancer/serves")
+
+
+def plan_redirection(plan: Plan, spec: ClusterSpec, node: NodeSettings, api_servers: Iterable[str]) -> Plan:
+    """Import the images of the restored pods, and point haproxy at the new API servers.
+
+    This needs no API, and restarts nothing.
+    """
+    images = up.plan_images(plan)
+    step = restore_steps.ReplaceServers(
+        id="restore/servers",
+        title="Point haproxy at the new control planes",
+        on=node.name,
+        after=frozenset(each.id for each in images.steps),
+        path=haproxy.CONFIG,
+        spec=spec,
+        node=node,
+        backends=tuple((f"api-{address}", address, spec.api_server.bind_port) for address in api_servers),
+    )
+    steps = (*images.steps, *((step,) if endpoint.runs_haproxy(spec, node.role) else ()))
+    title = f"{spec.cluster_name}: reconnect {node.name}"
+    return dataclasses.replace(images, command=COMMAND, title=title, steps=steps)
+
+
+def plan_reconnection(
+    plan: Plan, node: NodeSettings, revision: int, kubelet: str, *, rotates_ca: bool
+) -> Plan:
+    """Select what a machine needs to reach the restored cluster, and wait until it has done so.
+
+    `kubelet` is its version, if known. With `rotates_ca`, haproxy may have to restart to trust both CAs.
+    """
+    wanted = (
+        identity.RECORD,
+        *_CREDENTIALS,
+        *_NODE,
+        *_ENDPOINT,
+        *(("load-balancer/",) if rotates_ca else ()),
+    )
+    kept = plan.only(lambda step: step.id.startswith(wanted))
+    start = Pause(COMMAND, node).start_kubelet(*(s.id for s in kept.steps if s.id.startswith(_CREDENTIALS)))
+    kept = with_steps(kept, (start,), (step.id for step in kept.steps if "kubelet/service" in step.requires))
+    if node.role != "worker":
+        return kept
+    reconnected = waits.Await(
+        id="restore/reconnected",
+        title=f"Wait for the kubelet of {node.name} to reconnect",
+        on=node.name,
+        requires=frozenset({"node/registered"}),
+        condition=restore_steps.KubeletReconnected(node.name, revision, kubelet),
+    )
+    return with_steps(kept, (reconnected,), ("node/ready",))
+
+
+def plan_etcd_machine(plan: Plan, host: str) -> Plan:
+    """Record the new cluster ID. A rerun must not mistake the machine for one that it has set up."""
+    forget = restore_steps.RemoveRecord(
+        id="restore/earlier",
+        title="Remove the record of an earlier restore",
+        on=host,
+        path=restore_steps.STARTED,
+    )
+    return with_steps(plan.only(lambda step: step.id == identity.RECORD), (forget,), (identity.RECORD,))
