@@ -9,7 +9,7 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import default_rbac
-from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane import availability, static_pod
 from kubeboot.components.control_plane.static_pod import (
     PKI,
     RUNS,
@@ -75,6 +75,7 @@ def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: Ste
         triggered_by=frozenset(r for r in requires if r.startswith("kubeconfig/") or r in CONFIG_STEPS),
         part=Part.API_SERVER if pod.name == _API_SERVER else Part.CONTROLLERS,
         impact=impact,
+        operation=availability.RestartApiServer(node.address) if pod.name == _API_SERVER else None,
         pod=pod,
         timeout_scale=node.timeout_scale,
         keeps_timeouts=node.keeps_timeouts,
