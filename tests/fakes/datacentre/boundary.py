@@ -6,6 +6,7 @@ import contextlib
 import functools
 import importlib
 import inspect
+import logging
 import pkgutil
 import platform
 import socket
@@ -25,7 +26,7 @@ from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients import http
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.pki import age
-from tests.fakes.datacentre import releases, threads
+from tests.fakes.datacentre import caches, releases, threads
 from tests.fakes.datacentre.programs import Request, split
 
 if TYPE_CHECKING:
@@ -130,6 +131,8 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
 
     return replacing(
         *_references(),
+        *caches.REPLACEMENTS,
+        (logging.Logger, "isEnabledFor", lambda *_: False),
         *threads.REPLACEMENTS,
         (LocalView, "__init__", _forbidden),
         (subprocess.Popen, "_execute_child", _forbidden),

@@ -162,8 +162,7 @@ class DataCentre:
 
     def config(self, machines: str | Mapping[str, str], **settings: object) -> str:
         """Write a cluster file, and return its name. Give roles by name, or names like `cp-1 e-1 b-w-1`."""
-        if isinstance(machines, str):
-            machines = {name: _ROLES[name.split("-")[-2]] for name in machines.split()}
+        machines = roles(machines) if isinstance(machines, str) else machines
         hosts = [
             {"name": name, "role": role, "address": self[name].address} for name, role in machines.items()
         ]
@@ -341,6 +340,10 @@ class DataCentre:
             controllers.settle(
                 store, [each for each in servers if each.store is store], own, managers.get(store)
             )
+
+
+def roles(names: str) -> dict[str, str]:
+    return {name: _ROLES[name.split("-")[-2]] for name in names.split()}
 
 
 def _raise(error: BaseException, **_: object) -> None:

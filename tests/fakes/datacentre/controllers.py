@@ -191,12 +191,16 @@ def _run_workloads(store: Store) -> None:
 
 def _pod(store: Store, owner: Any, suffix: str, node: str) -> Any:
     meta, template = owner["metadata"], owner["spec"]["template"]
-    name = f"{meta['name']}-{meta['generation']}-{suffix}"
-    pod = store.get("pods", f"{meta['namespace']}/{name}")
+    name = f"{meta['name']}-{meta['generation']}-{suffix}-"
+    prefix = f"{meta['namespace']}/{name}"
+    pod = next((each.obj for key, each in store.tables["pods"].items() if key.startswith(prefix)), None)
     if pod and (pod["spec"]["nodeName"] or not node):
         return pod
+    name = pod["metadata"]["name"] if pod else f"{name}{store.revision}"
     kind = "DaemonSet" if owner["kind"] == "DaemonSet" else "ReplicaSet"
-    owners = [{"apiVersion": "apps/v1", "kind": kind, "name": meta["name"], "controller": True}]
+    owners = [
+        {"apiVersion": "apps/v1", "kind": kind, "name": meta["name"], "uid": meta["uid"], "controller": True}
+    ]
     own = {**template["metadata"], "name": name, "namespace": meta["namespace"], "ownerReferences": owners}
     return store.ensure(
         "v1", "Pod", own, spec={**template["spec"], "nodeName": node}, status={"phase": "Pending"}

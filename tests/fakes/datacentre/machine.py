@@ -74,6 +74,10 @@ class Machine(FakeHost):
         self.files["/etc/machine-id"] = File(f"{machine_id}\n".encode())
         self.files["/etc/hosts"] = File(f"127.0.0.1 localhost\n127.0.1.1 {name}\n".encode())
         self.link_table["eth0"] = Link("eth0", addresses=(f"{address}/24",))
+        modules = "".join(
+            f"kernel/net/netfilter/xt_{each}.ko:\n" for each in ("comment", "conntrack", "mark", "statistic")
+        )
+        self.files[seeds.MODULES] = File(self.content(seeds.MODULES) + modules.encode())
         self.centre, self.address = centre, address
         self.programs: dict[str, Any] = {}
         """By the name of the static pod, the ID of the container, or `kubelet`."""

@@ -171,6 +171,14 @@ class Haproxy(Program):
         raise ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
 
 
+class Balancer(Haproxy):
+    """The owner's load balancer. Its command lists the servers, whose certificates it does not verify."""
+
+    def start(self) -> None:
+        self.listens = {("", 6443)}
+        self.servers = [Endpoint(f"https://{address}:6443", insecure=True) for address in self.command]
+
+
 class Keepalived(Program):
     def start(self) -> None:
         found = re.search(rb"virtual_ipaddress \{\s*([^\s/]+)", self.machine.content(keepalived.CONFIG))
