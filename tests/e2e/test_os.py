@@ -37,7 +37,7 @@ package() { # NAME VERSION FILE [FIELD]
 """The start of a script that publishes packages in a repository on the machine itself."""
 UPDATES = f"""rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
 {REPOSITORY}
-for name in kubelet kubeadm held; do package $name 1 /opt/$name; package $name 2 /opt/$name; done
+for name in kubelet kubeadm held cri-o; do package $name 1 /opt/$name; package $name 2 /opt/$name; done
 package tool 1 /etc/tool.conf
 package tool 2 /etc/tool.conf 'Depends: image'
 package image 2 /boot/vmlinuz-2
@@ -97,6 +97,7 @@ def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab) -> None:
     shown = kubeboot(lab, "os", "upgrade", "--dry-run", "-o", "json", before=2).out
     machines = json.loads(shown.splitlines()[-1])["machines"]
     assert [(each["updates"], each["rebootReasons"]) for each in machines] == [(["image", "tool"], [])] * 5
+    assert "does not install the updates of cri-o on" in shown
 
 
 def test_one_worker_is_updated_and_rebooted(lab: Lab, failed_requests: list[str]) -> None:
@@ -122,6 +123,7 @@ def test_the_other_machines_are_updated_even_though_runs_are_killed(
     files = ("/opt/kubelet", "/opt/kubeadm", "/opt/held", "/boot/vmlinuz-2", "/etc/tool.conf")
     for machine in lab.machines:
         assert machine.run("cat", *files).out.split() == ["1", "1", "1", "2", "edited"]
+        assert machine.run("cat", "/opt/cri-o").out.strip() == "1"
     assert "nothing to do" in kubeboot(lab, "os", "upgrade", before=2).out
     kubeboot(lab, "plan")
 
@@ -140,6 +142,23 @@ def test_status_shows_a_needed_reboot_and_a_lost_machine_stops_the_run(lab: Lab,
     kubeboot(lab, *reboot, before=2)
     assert "node/worker-1" not in cordoned(lab)
     assert "needs a reboot" not in cp.run("kubeboot", "status", check=False).out
+
+
+def test_a_canary_that_cannot_start_a_container_stops_the_run(lab: Lab, cp: Machine) -> None:
+    canary, shim = lab["worker-1"], "/usr/local/bin/containerd-shim-runc-v2"
+    upgrade = ("os", "upgrade", "--reboot", "never")
+    for name in ("worker-1", "worker-2"):
+        lab[name].run("sh", "-euc", f"{REPOSITORY}package image 3 /opt/image")
+    canary.run("mv", shim, f"{shim}.away")
+    failed = kubeboot(lab, *upgrade, code=1, before=2).err
+    print(failed)
+    assert "worker-1 to start a test container" in failed and "node/worker-1" in cordoned(lab)
+    lab["worker-2"].run("test", "!", "-e", "/opt/image")
+    canary.run("mv", f"{shim}.away", shim)
+    done = kubeboot(lab, *upgrade, "-v", before=2).err
+    print(done)
+    assert "could not check" not in done and "node/worker-1" not in cordoned(lab)
+    assert "kubeboot-test" not in kubectl(cp, "get", "pods", "-n", "kube-system")
 
 
 def test_no_request_has_failed(failed_requests: list[str]) -> None:
