@@ -19,7 +19,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.cluster import ClusterFacts
-from kubeboot.plans import etcd_plans, every_machine, init, join, step_order
+from kubeboot.plans import etcd_plans, every_machine, init, join, step_order, upgrade
 from kubeboot.plans.parts import part_of
 from kubeboot.steps import artifacts
 
@@ -88,7 +88,8 @@ def plan_images(plan: Plan) -> Plan:
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:
     """Plan a machine like `kubeboot join`, and set labels and taints, which a joining machine may not do."""
     plan = join.plan_worker(spec, node, source, cluster)
-    steps = (*plan.steps, *_label_steps(node), _address_step(node))
+    uncordon = upgrade.leftover_cordon_step(node.name, spec.kubernetes_version)
+    steps = (*plan.steps, *_label_steps(node), _address_step(node), uncordon)
     return dataclasses.replace(plan, steps=steps).without(_VERIFIED_ON_TRANSFER)
 
 

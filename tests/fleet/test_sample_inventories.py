@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot.actions.setup import preflight
+from kubeboot.components.cluster import identity
 from kubeboot.config import loader
 from kubeboot.config.loader import Sources
 from kubeboot.config.node import NodeSettings
@@ -159,6 +160,8 @@ def test_a_load_balancer_that_has_joined_is_recognized_by_its_kubeconfig() -> No
     spec = topology.with_inventory_roles(spec, inventory)
     who, lead = reached(inventory.machines[0]), reached(inventory.machines[2])
     who.host.files["/etc/kubernetes/load-balancer.conf"] = File(b"")  # type: ignore[attr-defined]
+    for machine in (who, lead):
+        machine.host.write(identity.PATH, 32 * b"a")
     there = spec.model_copy(update={"control_plane_endpoint": "k8s.example.org:8443"})
     assert shop(spec, inventory).join(who, cluster(lead, there)).is_member
 

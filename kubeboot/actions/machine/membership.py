@@ -16,7 +16,7 @@ from kubeboot.config.node import Role
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.pki import inspect, pem, profiles
+from kubeboot.pki import inspect, profiles
 from kubeboot.steps import restarts
 
 _AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
@@ -141,29 +141,6 @@ def require_joinable(member: Member | None, role: Role) -> None:
             hint="run this command on another machine, or run `kubeboot reset` here first",
             reason="KB_MEMBER",
         )
-
-
-def require_same_cluster(member: Member | None, authority: bytes) -> None:
-    """Raise Occupied if this machine belongs to a cluster with another CA."""
-    if member is not None and not is_of_cluster(member, authority):
-        raise errors.Occupied(
-            f"this machine is {member}, and the address belongs to another cluster: nothing was changed",
-            hint="check the address; to move this machine to another cluster, run `kubeboot reset` first",
-            reason="KB_OTHER_CLUSTER",
-        )
-
-
-def is_of_cluster(member: Member, authority: bytes) -> bool:
-    """Return whether the machine is part of the cluster with this CA, as far as its files show."""
-    return not member.authority or _is_same(member.authority, authority)
-
-
-def _is_same(own: bytes, other: bytes) -> bool:
-    """Return whether two CA files have a certificate in common. A file has two during a CA rotation."""
-    try:
-        return not set(pem.certificates(own)).isdisjoint(pem.certificates(other))
-    except ValueError:
-        return True  # the certificate steps report a damaged file
 
 
 def require_same_name(member: Member | None, name: str | None) -> None:

@@ -11,7 +11,7 @@ from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
-from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight
+from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
@@ -66,7 +66,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     if options.dry_run:
         dry_run(plan, name, machine.host, local_api, emit, cluster=access)
         return JoinResult(0, 0, 0.0, name, cluster_name, role=options.role)
-    outcome = run_plan(plan, LocalHost(name, scale), local_api, emit, timeout_scale=scale, cluster=access)
+    target, version = LocalHost(name, scale), machine.spec.kubernetes_version
+    with rejoining_worker.drained(plan, target, local_api, version, emit, scale) as permitted:
+        outcome = run_plan(permitted, target, local_api, emit, timeout_scale=scale, cluster=access)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)
     if options.role == "worker":

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access
@@ -12,6 +12,7 @@ from kubeboot.actions.setup.init import ADMIN_KUBECONFIGS
 from kubeboot.components.cluster import cluster_description, foreign_cluster
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine, map_parallel
 from kubeboot.fleet.options import FleetOptions
@@ -21,6 +22,7 @@ from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import own_node
 from kubeboot.pki import addresses
+from kubeboot.steps.restarts import KUBELET_UNIT
 
 _API_SERVER_LEASES = "/registry/masterleases/"
 _CHECK_INVENTORY = (
@@ -32,7 +34,9 @@ def identify_cluster(
     options: FleetOptions, machines: Sequence[ConnectedMachine], files: Mapping[str, MachineFiles], emit: Emit
 ) -> str:
     """Return a description of what runs on these machines. Raise unless `down` may reset all of them."""
-    in_use = [machine for machine in machines if not files[machine.name].is_empty]
+    set_up = {machine.name: machine for machine in machines if not files[machine.name].is_empty}
+    is_partly_reset, _ = map_parallel(set_up, _is_partly_reset)
+    in_use = [machine for name, machine in set_up.items() if not is_partly_reset.get(name)]
     if all(files[machine.name].is_drill for machine in in_use):
         return "the restore drill" if in_use else "kubeboot's remaining files"
     members = [machine for machine in in_use if not files[machine.name].is_drill]
@@ -46,6 +50,14 @@ def identify_cluster(
     for machine in members:
         _require_role(machine, files[machine.name])
     return name
+
+
+def _is_partly_reset(machine: ConnectedMachine) -> bool:
+    """Return whether an interrupted reset has stopped the kubelet. The remaining files then prove nothing."""
+    view = machine.view()
+    if view.unit(KUBELET_UNIT).active == "active":
+        return False
+    return [entry["run"] for entry in journal.read_entries(view) if "run" in entry][-1:] == ["reset"]
 
 
 def _check_cluster(
@@ -113,10 +125,11 @@ def _require_name(wanted: ClusterSpec, found: ClusterSpec | None, emit: Emit) ->
 
 
 def _require_members(machines: Sequence[ConnectedMachine], known: affiliation.KnownCluster) -> None:
-    _, failures = map_parallel(
-        {machine.name: machine for machine in machines},
-        lambda machine: affiliation.require_member(machine.view(), machine.name, known),
-    )
+    _check_each(machines, lambda machine: affiliation.require_member(machine.view(), machine.name, known))
+
+
+def _check_each(machines: Sequence[ConnectedMachine], check: Callable[[ConnectedMachine], None]) -> None:
+    _, failures = map_parallel({machine.name: machine for machine in machines}, check)
     for error in failures.values():
         raise error
 
@@ -153,12 +166,11 @@ def _check_remains(
     reached = {machine.name: machine for machine in connected}
     planes = [remove.known_addresses(m, reached.get(m.name)) for m in inventory.with_role("control_plane")]
     expected = frozenset[str]().union(*planes) if all(planes) else None
-    _, failures = map_parallel(
-        {machine.name: machine for machine in machines},
-        lambda machine: _require_abandoned(machine, files[machine.name], expected),
+    unused = (reached[name] for name in reached.keys() - {machine.name for machine in machines})
+    stopping = frozenset(address for each in unused for address in remove.known_addresses(each.entry, each))
+    _check_each(
+        machines, lambda machine: _require_abandoned(machine, files[machine.name], expected, stopping)
     )
-    for error in failures.values():
-        raise error
     recorded = [machine for machine in machines if files[machine.name].id]
     if recorded:
         _require_members(recorded[1:], affiliation.read_known(recorded[0].view()))
@@ -167,10 +179,17 @@ def _check_remains(
     return "the rest of a cluster without control planes"
 
 
-def _require_abandoned(machine: ConnectedMachine, files: MachineFiles, planes: frozenset[str] | None) -> None:
-    """Raise Occupied if the machine's cluster runs, or has none of the inventory's control `planes`."""
+def _require_abandoned(
+    machine: ConnectedMachine, files: MachineFiles, planes: frozenset[str] | None, stopping: frozenset[str]
+) -> None:
+    """Raise Occupied if the machine's cluster runs, or has none of the inventory's control `planes`.
+
+    API servers at the `stopping` addresses do not count, because those machines are already being reset.
+    """
     servers = sorted(address for address, _ in files.servers)
-    if affiliation.find_reached(machine.view(), files) or (files.role == "etcd" and _is_etcd_in_use(machine)):
+    reached = affiliation.find_reached(machine.view(), files)
+    running = reached.servers if reached else _find_etcd_clients(machine)
+    if running - stopping or (reached and not running):
         problem = "is part of a running cluster, but none of its control planes was found in the inventory"
     elif servers and planes is not None and planes.isdisjoint(servers):
         problem = f"uses the control planes at {', '.join(servers)}, which are not in the inventory"
@@ -183,15 +202,15 @@ def _require_abandoned(machine: ConnectedMachine, files: MachineFiles, planes: f
     )
 
 
-def _is_etcd_in_use(machine: ConnectedMachine) -> bool:
-    """Return whether an API server renews its lease in this etcd. None can if etcd does not respond."""
+def _find_etcd_clients(machine: ConnectedMachine) -> frozenset[str]:
+    """Return the API servers that hold a lease in the machine's etcd. None can while etcd is down."""
     view = machine.view()
     member, credentials = local_member.find_member(view), cluster_access.read_etcd_credentials(view)
     if member is None or not credentials:
-        return False
+        return frozenset()
     hosts = (member.address, *etcd_machine.initial_peers(view))
     try:
         etcd = cluster_access.connect_etcd(credentials, hosts, dialler=machine.host.dial)
-        return bool(etcd.read_values(_API_SERVER_LEASES))
+        return frozenset(key.removeprefix(_API_SERVER_LEASES) for key in etcd.read_values(_API_SERVER_LEASES))
     except errors.KubebootError:
-        return False
+        return frozenset()

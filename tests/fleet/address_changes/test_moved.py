@@ -105,7 +105,7 @@ def test_without_an_api_server_moved_etcd_machines_are_detected(address: str, re
     state = dataclasses.replace(
         machine_state.read_control_plane(plane), has_api_server=False, foreign=None, announced="10.0.0.12"
     )
-    state = dataclasses.replace(state, shared_files={"ca.crt": b""})
+    state = dataclasses.replace(state, shared_files={"ca.crt": b"", "ca.key": b""})
     inventory = Inventory("hosts.ini", (plane.entry, etcd.entry))
     with pytest.raises(errors.Unreachable) as refused:
         discover._evaluate(inventory, ConnectResult((plane, etcd), {}), [state], None)
