@@ -41,8 +41,11 @@ class _ThisMachine:
 
     machine: Any = None
 
-    def __new__(cls, *_: object, **__: object) -> Any:
-        return cls.machine
+    def __init__(self, name: str | None = None, timeout_scale: float = 1.0) -> None:
+        self.name = name or self.machine.name
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.machine, name)
 
 
 @contextlib.contextmanager

@@ -176,7 +176,7 @@ def _run_workloads(store: Store) -> None:
     for owner in store.list("deployments"):
         names = [name_of(each) for each in usable if _fits(owner["spec"]["template"]["spec"], each)] or [""]
         pods = [
-            _pod(store, owner, str(index), names[index % len(names)])
+            _pod(store, owner, str(index), _emptiest(store, owner, names))
             for index in range(owner["spec"].get("replicas", 1))
         ]
         wanted |= _report(
@@ -187,6 +187,14 @@ def _run_workloads(store: Store) -> None:
         node = entry.obj["spec"].get("nodeName")
         if (owners - {"Node"} and name not in wanted) or (node and node not in store.tables["nodes"]):
             store.delete("pods", name)
+
+
+def _emptiest(store: Store, owner: Any, nodes: list[str]) -> str:
+    prefix = f"{name_of(owner)}-{owner['metadata']['generation']}-"
+    used = [
+        each.obj["spec"]["nodeName"] for key, each in store.tables["pods"].items() if key.startswith(prefix)
+    ]
+    return min(nodes, key=used.count)
 
 
 def _pod(store: Store, owner: Any, suffix: str, node: str) -> Any:

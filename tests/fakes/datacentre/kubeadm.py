@@ -94,7 +94,7 @@ def _install(machine: Machine, donor: Machine, version: str, *, is_node: bool) -
     machine.write("/usr/bin/kubelet", f"kubelet {version}".encode(), 0o755)
     machine.write("/usr/bin/containerd", b"containerd v2.3.8", 0o755)
     machine.tool_versions["containerd"] = "2.3.8"
-    machine.containerd_config = donor.content("/etc/containerd/config.toml").decode()
+    machine.containerd_config = donor.content("/etc/containerd/config.toml").decode().partition("\n")[2]
     machine.write("/etc/containerd/config.toml", machine.containerd_config.encode())
     if not is_node:
         machine.remove(link)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import dataclasses
 import functools
 import hashlib
@@ -12,10 +11,8 @@ import struct
 from collections import defaultdict
 from typing import Any
 
-import nacl.secret
-
 from kubeboot.kube.etcd import etcd_snapshot
-from tests.fakes.backups import _PAGE, _leaf, _map
+from tests.fakes.backups import _PAGE, _leaf, _map, encrypt
 from tests.fakes.stored import message, stored
 
 Key = tuple[str, str, str]
@@ -45,8 +42,8 @@ class Entry:
         if self.key is None:
             return plain
         provider, name, secret = self.key
-        box = nacl.secret.SecretBox(base64.b64decode(secret))
-        return f"k8s:enc:{provider}:v1:{name}:".encode() + box.encrypt(plain)
+        config = {"resources": [{"providers": [{provider: {"keys": [{"name": name, "secret": secret}]}}]}]}
+        return encrypt(json.dumps(config).encode(), f"{PREFIX}secrets/{name_of(self.obj)}", plain)
 
 
 @dataclasses.dataclass(eq=False)
