@@ -262,7 +262,7 @@ def read_known(host: HostView, reached: ReachedCluster | None = None, name: str 
     etcd_path = cluster_access.shared_file_paths(external).get(sealed.EXTERNAL_ETCD_FILES[0])
     return KnownCluster(
         identity.choose(host, published),
-        own.authority,
+        host.read(_AUTHORITY) or b"",
         servers | {own.own_server[0]} if own.own_server else servers,
         host.read(etcd_path or _ETCD_AUTHORITY) or b"",
         published,
