@@ -43,6 +43,7 @@ nav:
       - os.md
       - certificates.md
       - backup.md
+      - drill.md
   - Repair:
       - troubleshooting.md
       - doctor.md
