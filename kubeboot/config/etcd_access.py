@@ -21,7 +21,7 @@ from kubeboot.pki import inspect
 ACCESS, INVITATION = "EtcdAccess", "EtcdInvitation"
 _SHARED = ("kubernetes_version", "etcd", "certificates", "patches")
 """Fields that all dedicated etcd machines share."""
-_PER_MACHINE = ("artifacts", "containerd", "registries", "open_firewall")
+_PER_MACHINE = ("artifacts", "containerd", "registries", "registry_credentials_file", "open_firewall")
 """Fields that each machine records for itself. Of `artifacts` only the image repository is recorded."""
 
 

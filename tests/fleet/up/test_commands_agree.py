@@ -132,6 +132,16 @@ def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: in
     assert differing(before, picture(site)) == {}
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("half", [0, 1])
+def test_the_first_run_plans_the_same_for_dedicated_machines_as_later_runs(half: int) -> None:
+    site = DedicatedMachines()
+    said = document({name: VALUES[name] for name in sorted(draw(SEED)[half])})
+    by_up(site, said)
+    assert site.plan(said).failed == ()
+    assert site.differences() == {}
+
+
 def test_a_user_file_at_the_path_of_a_removed_setting_is_left_alone() -> None:
     site, path = Site(_plain()), "/etc/containerd/certs.d/images.example.org:5000/hosts.toml"
     site.init_and_join({"registries": VALUES["registries"]})
