@@ -19,6 +19,8 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.pki import addresses
 from kubeboot.steps import files, objects, waits
@@ -272,7 +274,7 @@ def node_kubeconfig(spec: ClusterSpec) -> str:
 
 
 def api_kubeconfig_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the step for that kubeconfig, which has no credentials, if the cluster needs it."""
+    """Return the steps for that kubeconfig, which has no credentials, if the cluster needs it."""
     if not node_kubeconfig(spec):
         return ()
     own_api_server = addresses.url(node.address, spec.api_server.bind_port)
@@ -285,4 +287,33 @@ def api_kubeconfig_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, .
         path=NODE_KUBECONFIG,
         data=render.template("kube-proxy/kubeconfig.conf.j2", server=server).encode(),
     )
-    return (step,)
+    restart = RestartReaders(
+        id=f"{step.id}-readers",
+        title="Restart kube-proxy and flannel if they use a former endpoint",
+        on=node.name,
+        requires=frozenset({step.id}),
+        server=server,
+    )
+    return (step, restart)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestartReaders(Step):
+    """Stops the containers that mount an outdated kubeconfig. The kubelet restarts them with the new one."""
+
+    server: str
+    impact: Impact = Impact.RESTART
+    converges = False  # they take a moment to exit
+
+    def check(self, view: View, values: Values) -> Check:
+        names = " and ".join(sorted(each.name for each in self._outdated(view.host)))
+        return Drift(f"restart {names} with the endpoint {self.server}", "change") if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for process in self._outdated(target.host):
+            target.host.kill(process.pid, signal.SIGTERM)
+
+    def _outdated(self, host: HostView) -> list[Process]:
+        readers = (each for each in host.processes() if each.name in ("kube-proxy", "flanneld"))
+        mounted = ((each, host.read(f"/proc/{each.pid}/root{NODE_KUBECONFIG}")) for each in readers)
+        return [each for each, data in mounted if data and self.server.encode() not in data]
