@@ -90,9 +90,9 @@ def of_member(plan: Plan) -> Plan:
     return dataclasses.replace(plan, steps=tuple(steps)).without(joining_member.JOINING)
 
 
-def plan_removal(host: str, name: str, machine: MachineIdentity) -> Plan:
+def plan_removal(host: str, name: str, machine: MachineIdentity, *, checks_clients: bool = False) -> Plan:
     """Remove a machine's member. `name` is its display name, and `host` is any remaining etcd machine."""
-    steps = (leave.leave_etcd("remove", name, machine),)
+    steps = (leave.leave_etcd("remove", name, machine, checks_clients=checks_clients),)
     return Plan("etcd-remove", f"{name}: remove it from etcd", steps, {host: "etcd"})
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot import errors
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
-from kubeboot.components.node import cleanup
+from kubeboot.components.node import cleanup, server_clients
 from kubeboot.components.node import drain as drain_component
 from kubeboot.components.node import leave as leave_component
 from kubeboot.components.node.local_volumes import RequireNoLocalVolumes
@@ -14,12 +15,14 @@ from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.config import syntax
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step, StepRef
+from kubeboot.engine.step import CLUSTER, Blocked, Step, StepRef, View
+from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.steps import undo
 
 LOCAL_VOLUMES = "remove/local-volumes"
+_REMOVAL_GUARDS = (LOCAL_VOLUMES, "remove/clients", "remove/etcd")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -28,6 +31,7 @@ class LeavingMachine:
 
     `node`: the name of its Node. `successor`: the address of a control plane that takes over the endpoint.
     `authority`: the cluster's CA certificate (PEM). `stacked`: etcd runs on the control planes.
+    `clients`: set for a control plane whose clients must be able to use another one.
     """
 
     node: str
@@ -35,19 +39,22 @@ class LeavingMachine:
     successor: str
     authority: bytes = dataclasses.field(repr=False)
     stacked: bool = True
+    clients: server_clients.CheckedClients | None = None
 
 
 def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
-    """Remove the etcd member, move the endpoint, delete the Node.
+    """Release the clients, remove the etcd member, move the endpoint, delete the Node.
 
     The Node is last, because a rerun finds the machine's addresses in it.
     """
     node, identity = leaving.node, leaving.identity
+    release = _release_clients(prefix, leaving)
+    released = frozenset(step.id for step in release)
     etcd: tuple[Step, ...] = ()
     if leaving.stacked:
         member = leave_etcd(prefix, node, identity)
-        etcd = (dataclasses.replace(member, settle=leave_component.ApiReady()),)
-    requires = frozenset(step.id for step in etcd)
+        etcd = (dataclasses.replace(member, requires=released, settle=leave_component.ApiReady()),)
+    requires = released | {step.id for step in etcd}
     endpoint = leave_component.MoveEndpoint(
         id=f"{prefix}/endpoint",
         title="Point the cluster's endpoint to another control plane",
@@ -66,16 +73,37 @@ def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
         node=node,
         machine_id=identity.machine_id,
     )
-    return (*etcd, endpoint, haproxy_servers, delete_node)
+    return (*release, *etcd, endpoint, haproxy_servers, delete_node)
 
 
-def leave_etcd(prefix: str, name: str, machine: MachineIdentity) -> Step:
+def _release_clients(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
+    if leaving.clients is None:
+        return ()
+    step = server_clients.ReleaseApiServer(
+        id=f"{prefix}/clients",
+        title=f"Check that no machine depends on {leaving.node}",
+        on=CLUSTER,
+        settle=server_clients.ClientsCanSwitch(leaving.node, leaving.identity.addresses, leaving.clients),
+    )
+    return (step,)
+
+
+def require_possible(plan: Plan, view: View) -> None:
+    """Raise, before anything is changed, any error that would stop a removal halfway."""
+    for step in plan.steps:
+        check = step.check(view, Values()) if step.id in _REMOVAL_GUARDS else None
+        if isinstance(check, Blocked):
+            raise errors.KubebootError(check.message, hint=check.hint, reason=check.reason)
+
+
+def leave_etcd(prefix: str, name: str, machine: MachineIdentity, *, checks_clients: bool = False) -> Step:
     """Remove a machine's member from etcd. `name` is the machine's display name."""
     return leave_component.LeaveEtcd(
         id=f"{prefix}/etcd",
         title=f"Remove {name} from etcd",
         on=CLUSTER,
         machine=machine,
+        checks_clients=checks_clients,
     )
 
 
@@ -123,21 +151,7 @@ def _drain(node: str, seconds: float) -> tuple[Step, ...]:
     )
     return (
         volumes,
-        drain_component.Cordon(
-            id="remove/cordon",
-            title=f"Cordon {node}",
-            on=CLUSTER,
-            requires=frozenset({volumes.id}),
-            node=node,
-        ),
-        drain_component.Drain(
-            id="remove/drain",
-            title=f"Drain {node}",
-            on=CLUSTER,
-            requires=frozenset({"remove/cordon"}),
-            node=node,
-            within=seconds,
-        ),
+        *drain_component.steps("remove", node, seconds, requires=frozenset({volumes.id})),
         drain_component.DetachVolumes(
             id="remove/volumes",
             title=f"Detach the volumes of {node}",
@@ -152,6 +166,8 @@ def _drain(node: str, seconds: float) -> tuple[Step, ...]:
 # `kubeboot reset`
 
 ETCD = "leave/etcd"
+RESET_GUARDS = ("leave/clients", ETCD)
+"""The steps without which a reset changes nothing, unless it is forced."""
 
 
 def has_kubeboot_files(host: HostView) -> bool:
@@ -217,12 +233,10 @@ def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
 
 
 def _after_leaving(step: Step, leave: tuple[Step, ...], force: bool) -> Step:
-    """Order the step after all steps of `leave`. Without `force`, it also requires that etcd was left.
+    """Order the step after all steps of `leave`. Without `force`, it also requires their guards.
 
     A control plane deletes its Node before its kubelet stops, because its API server stops with the kubelet.
     """
     behind = step.after | {f"{CLUSTER}:{left.id}" for left in leave}
-    required = frozenset(
-        {f"{CLUSTER}:{ETCD}"} if any(left.id == ETCD for left in leave) and not force else ()
-    )
+    required = {f"{CLUSTER}:{left.id}" for left in leave if left.id in RESET_GUARDS and not force}
     return dataclasses.replace(step, after=behind, requires=step.requires | required)

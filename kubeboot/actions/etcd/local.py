@@ -60,10 +60,10 @@ def require_data(host: HostView) -> None:
 
 def connect(host: HostView, api: Api | None = None) -> Client:
     """Return a client that tries the local member first, then the members on the other known machines."""
-    member, shared_files = find_local_member(host), cluster_access.read_shared_files(host)
-    if not {"etcd/ca.crt", "etcd/ca.key"} <= set(shared_files):
+    member, shared_files = find_local_member(host), cluster_access.read_etcd_credentials(host)
+    if not shared_files:
         raise errors.PreflightFailed(
-            "this machine does not have the key of the etcd CA, so it cannot access etcd",
+            "this machine has neither the key of the etcd CA nor a client certificate for etcd",
             hint="run this on a control plane",
             reason="KB_NO_CERTIFICATES",
         )

@@ -10,6 +10,7 @@ from kubeboot.actions.etcd.local import require_data
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
+from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
@@ -153,12 +154,16 @@ def read_authority(host: HostView) -> build.KeyPair:
     )
     certificate, key = (host.read(path) for path in files)
     if etcd_machine.read_description(host) is None or not certificate or not key:
-        raise errors.PreflightFailed(
-            "this is not a dedicated etcd machine",
-            hint="run this as root on a machine that `kubeboot etcd init` or `etcd join` has set up",
-            reason="KB_NO_ETCD_MACHINE",
-        )
+        raise _no_etcd_machine()
     return build.KeyPair(certificate, key)
+
+
+def _no_etcd_machine() -> errors.PreflightFailed:
+    return errors.PreflightFailed(
+        "this is not a dedicated etcd machine",
+        hint="run this as root on a machine that `kubeboot etcd init` or `etcd join` has set up",
+        reason="KB_NO_ETCD_MACHINE",
+    )
 
 
 def connect(
@@ -201,12 +206,14 @@ def create_client_access(invited: EtcdInvitation) -> EtcdAccess:
 def remove(options: EtcdRemoveOptions, emit: Emit) -> EtcdMachineResult:
     """`kubeboot etcd remove`: remove the member of a machine that no longer exists."""
     host = LocalView()
-    client = connect(host, read_authority(host))
+    if etcd_machine.read_description(host) is None:
+        raise _no_etcd_machine()
+    client = cluster_access.connect_etcd(own_cluster.etcd_credentials(host), machine_addresses(host.facts()))
     member = machine_identity.find_meant(options.name, client.members())
     if member is None:
         emit(Notice("info", f"etcd has no member {options.name}"))
     identity = MachineIdentity(options.name, member.id if member else "")
-    plan = etcd_plans.plan_removal(host.name, options.name, identity)
+    plan = etcd_plans.plan_removal(host.name, options.name, identity, checks_clients=True)
     cluster = ClusterAccess(etcd=client)
     if options.dry_run:
         dry_run(plan, host.name, host, NoApi(), emit, cluster=cluster)

@@ -8,8 +8,12 @@ from collections.abc import Iterable, Mapping
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.removal import own_cluster
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.cluster import drill_machine
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
-from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
@@ -33,39 +37,53 @@ class LeavePlan:
     steps: tuple[Step, ...] = ()
     access: ClusterAccess = dataclasses.field(default_factory=ClusterAccess)
     remark: str = ""
-    """The reason why the machine deliberately does not leave the cluster."""
+    """The reason why the machine does not leave the cluster, or what could not be checked."""
 
 
-def plan_leaving(host: HostView, dialler: http.Dialler = http.dial_directly) -> LeavePlan:
-    """Plan how this machine leaves its cluster. A worker and the last control plane need no steps."""
-    if etcd_machine.read_description(host) is not None:
-        return _leave_etcd_machine(host, dialler)
-    external = external_etcd.read_manifest(host)
-    shared_files = cluster_access.read_shared_files(host, external)
-    if not cluster_access.has_all_shared_files(shared_files, external):
+def plan_leaving(
+    host: HostView, dialler: http.Dialler = http.dial_directly, *, force: bool = False
+) -> LeavePlan:
+    """Plan how this machine leaves its cluster. A worker and the last control plane need no steps.
+
+    With `force`, it leaves even if other machines depend on it.
+    """
+    if drill_machine.is_drill(host):
         return LeavePlan()
-    own = machine_addresses(host.facts())
-    servers = [server for server in _api_servers(host, shared_files, own, dialler) if server[0] not in own]
-    others = _other_members(host, shared_files, own, dialler) if external is None else None
+    if etcd_machine.read_description(host) is not None:
+        return _leave_etcd_machine(host, dialler, force)
+    if host.stat(haproxy_machine.KUBECONFIG):
+        return LeavePlan(remark="kubeboot cannot check that another load balancer serves the endpoint")
+    return _leave_control_plane(host, dialler, force) if own_cluster.is_control_plane(host) else LeavePlan()
+
+
+def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> LeavePlan:
+    own, is_stacked = machine_addresses(host.facts()), external_etcd.read_manifest(host) is None
+    listed, foreign = _api_servers(host, own, dialler)
+    servers = [server for server in listed if server[0] not in own]
+    credentials = own_cluster.etcd_credentials(host) if is_stacked else {}
+    others = _other_members(host, credentials, own, dialler) if is_stacked else None
     remaining = list(dict.fromkeys([*(address for address, _ in servers), *_hosts(others or (), own)]))
+    if foreign and not remaining:
+        return LeavePlan(remark=f"{foreign} serves another cluster with the same CA, which is not changed")
+    if others is None and not listed:
+        return LeavePlan(remark="the cluster does not respond, so it is neither checked nor changed")
     if others == () or not remaining:
         return LeavePlan()
     port = servers[0][1] if servers else 6443
     urls = [addresses.url(address, port) for address in remaining]
-    api = LazyApi(lambda: _first_ready_api(shared_files, urls, dialler))
-    authority, node = shared_files["ca.crt"], node_name(host)
+    api = LazyApi(lambda: _first_ready_api(host, urls, dialler))
     identity = dataclasses.replace(_identify(host, own), machine_id=host.facts().machine_id)
-    if external is not None:
-        leaving = leave.LeavingMachine(node, identity, remaining[0], authority, stacked=False)
-        return LeavePlan(leave.leave_steps("leave", leaving), ClusterAccess(api))
-    etcd = cluster_access.connect_etcd(shared_files, [*remaining, *own], api, host.name, dialler=dialler)
-    member = _find_member(identity, etcd)
-    if member is not None and identity.runs_elsewhere(etcd, member):
-        return _copy_of(member)
-    identity = dataclasses.replace(identity, addresses=(*own, *_hosts((member,) if member else (), own)))
+    access = ClusterAccess(api)
+    if is_stacked:
+        etcd = cluster_access.connect_etcd(credentials, [*remaining, *own], api, host.name, dialler=dialler)
+        member, access = _find_member(identity, etcd), ClusterAccess(api, etcd)
+        if member is not None and identity.runs_elsewhere(etcd, member):
+            return _copy_of(member)
+        identity = dataclasses.replace(identity, addresses=(*own, *_hosts((member,) if member else (), own)))
     successor = next((address for address in remaining if address not in identity.addresses), remaining[0])
-    leaving = leave.LeavingMachine(node, identity, successor, authority)
-    return LeavePlan(leave.leave_steps("leave", leaving), ClusterAccess(api, etcd))
+    authority, clients = own_cluster.read_authority(host), None if force else CheckedClients()
+    leaving = leave.LeavingMachine(node_name(host), identity, successor, authority, is_stacked, clients)
+    return LeavePlan(leave.leave_steps("leave", leaving), access)
 
 
 def node_name(host: HostView) -> str:
@@ -102,25 +120,28 @@ def _hosts(members: Iterable[Member], own: tuple[str, ...]) -> list[str]:
 
 
 def _api_servers(
-    host: HostView, shared_files: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
-) -> tuple[Server, ...]:
-    """Return the cluster's API servers, read from the first one that responds, starting with the local one.
+    host: HostView, own: tuple[str, ...], dialler: http.Dialler
+) -> tuple[tuple[Server, ...], str]:
+    """Return the cluster's API servers, or else the URL at which another cluster has taken their place.
 
-    If none responds, haproxy's list is used, which keeps a removed API server for an hour. A machine without
-    haproxy queries the endpoint in admin.conf.
+    They are read from the first one that responds, starting with the local one. If none responds, haproxy's
+    list is used, which keeps a removed API server for an hour. A machine without haproxy queries the endpoint
+    in admin.conf.
     """
-    known = haproxy.read_api_servers(host)
-    own_first = sorted(known, key=lambda server: server[0] not in own)
-    for url in [addresses.url(*server) for server in own_first] or _endpoint(host):
-        api = cluster_access.connect_with_ca_key(shared_files, url, dialler=dialler)
+    known, local, foreign = haproxy.read_api_servers(host), existing_settings.local_api_server(host), ""
+    urls = [*filter(None, (local,)), *([addresses.url(*server) for server in known] or _endpoint(host))]
+    for url in sorted(dict.fromkeys(urls), key=lambda url: local_member.host_of(url) not in own):
+        api = own_cluster.connect_api(host, url, dialler)
         try:
             # without etcd's quorum a read is slow and fails, so it needs a ready API server
             servers = cluster.control_planes(api) if api.readiness_problem() is None else ()
         except errors.KubebootError:
             continue
-        if servers:
-            return servers
-    return known
+        if servers and local_member.host_of(url) not in own and own_cluster.is_other_cluster(host, api):
+            foreign = url
+        elif servers:
+            return servers, ""
+    return () if foreign else known, foreign
 
 
 def _endpoint(host: HostView) -> list[str]:
@@ -130,38 +151,36 @@ def _endpoint(host: HostView) -> list[str]:
         return []
 
 
-def _leave_etcd_machine(host: HostView, dialler: http.Dialler) -> LeavePlan:
+def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> LeavePlan:
     """Plan for a dedicated etcd machine, which leaves only etcd, and only if its member was ever started."""
-    names = {f"etcd/ca.{end}": host.read(f"{profiles.PKI_DIRECTORY}/etcd/ca.{end}") for end in ("crt", "key")}
-    shared_files = {name: data for name, data in names.items() if data}
     spec = etcd_machine.read_description(host) or ClusterSpec()
-    if len(shared_files) < len(names) or host.stat(f"{spec.etcd.data_dir}/member") is None:
+    if host.stat(f"{spec.etcd.data_dir}/member") is None:
         return LeavePlan()
-    own = machine_addresses(host.facts())
-    others = _hosts(_other_members(host, shared_files, own, dialler) or (), own)
+    own, credentials = machine_addresses(host.facts()), own_cluster.etcd_credentials(host)
+    others = _hosts(_other_members(host, credentials, own, dialler) or (), own)
     hosts = dict.fromkeys((*others, *etcd_machine.initial_peers(host), *own))
-    etcd = cluster_access.connect_etcd(shared_files, hosts, dialler=dialler)
+    etcd = cluster_access.connect_etcd(credentials, hosts, dialler=dialler)
     identity = _identify(host, own)
     member = _find_member(identity, etcd)
     if member is not None and identity.runs_elsewhere(etcd, member):
         return _copy_of(member)
-    return LeavePlan((leave.leave_etcd("leave", host.name, identity),), ClusterAccess(etcd=etcd))
+    step = leave.leave_etcd("leave", host.name, identity, checks_clients=not force)
+    return LeavePlan((step,), ClusterAccess(etcd=etcd))
 
 
 def _other_members(
-    host: HostView, shared_files: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
+    host: HostView, credentials: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
 ) -> tuple[Member, ...] | None:
     """Return the other members as the local member lists them; None if it does not respond."""
     try:
-        members = cluster_access.connect_etcd(shared_files, own, dialler=dialler).members()
+        members = cluster_access.connect_etcd(credentials, own, dialler=dialler).members()
     except errors.KubebootError:
         return None
     mine = _identify(host, own).find_member(members)
     return tuple(member for member in members if member != mine)
 
 
-def _first_ready_api(
-    shared_files: Mapping[str, bytes], urls: Iterable[str], dialler: http.Dialler
-) -> Api | None:
-    apis = (cluster_access.connect_with_ca_key(shared_files, url, dialler=dialler) for url in urls)
-    return next((api for api in apis if api.readiness_problem() is None), None)
+def _first_ready_api(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Api | None:
+    apis = (own_cluster.connect_api(host, url, dialler) for url in urls)
+    ready = (api for api in apis if api.readiness_problem() is None)
+    return next((api for api in ready if not own_cluster.is_other_cluster(host, api)), None)

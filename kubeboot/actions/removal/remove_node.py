@@ -8,23 +8,26 @@ from collections.abc import Iterable, Iterator, Mapping
 from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member
-from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, NodeRemoveOptions, NodeRemoveResult
+from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.node.local_volumes import claims_on
+from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import Blocked, View
-from kubeboot.engine.values import Values
+from kubeboot.engine.step import View
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients.api import Api, ApiView, Object
+from kubeboot.kube.clients.client import Client
 from kubeboot.kube.etcd.etcd_api import Etcd, Member, NoEtcd
 from kubeboot.kube.objects import cluster, machine_identity
+from kubeboot.kube.objects.cluster import cluster_spec
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import kubeboot_version
@@ -45,7 +48,7 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     if options.dry_run:
         dry_run(plan, host.name, host, api, emit, cluster=access)
         return NodeRemoveResult(0, 0, 0.0, 0)
-    _raise_if_blocked(plan, View(host, api, etcd))
+    leave.require_possible(plan, View(host, api, etcd))
     lost = claims_on(api, removed.name)
     outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
     if outcome.changed:
@@ -79,29 +82,35 @@ _KUBEADM_HINT = "to remove a kubeadm worker, run `kubectl drain NODE`, then `kub
 def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
     host = LocalView()
     foreign_cluster.require_none(host, hint=_KUBEADM_HINT)
-    external = external_etcd.read_manifest(host)
-    shared_files, own_addresses = (
-        cluster_access.read_shared_files(host, external),
-        machine_addresses(host.facts()),
-    )
-    if not cluster_access.has_all_shared_files(shared_files, external):
+    if not own_cluster.is_control_plane(host):
         raise errors.PreflightFailed(
             "`kubeboot node remove` must run on a control plane, and this machine is not one",
             hint="run this on a control plane",
         )
-    api, stacked = local_api_or_endpoint(host, kubeconfig), external is None
+    api, stacked = local_api_or_endpoint(host, kubeconfig), external_etcd.read_manifest(host) is None
+    own_addresses = machine_addresses(host.facts())
+    credentials = own_cluster.etcd_credentials(host) if stacked else {}
     try:
         control_planes = tuple(address for address, _ in cluster.control_planes(api))
     except errors.KubebootError as error:
-        raise (_explain_unavailable_api(host, shared_files, error) if stacked else error) from error
+        raise (_explain_unavailable_api(host, credentials, error) if stacked else error) from error
+    if api.server != existing_settings.local_api_server(host) and own_cluster.is_other_cluster(host, api):
+        raise errors.Occupied(
+            f"{kubeconfig} leads to {affiliation.describe(cluster_spec(api))}, to which this machine does "
+            "not belong; nothing was changed",
+            hint="run this on a control plane of that cluster; if you mean this machine's own cluster, "
+            "check its API server with `sudo kubeboot doctor`",
+            reason=affiliation.OTHER_CLUSTER,
+        )
     etcd: Etcd = NoEtcd()
     if stacked:
         tell = lambda text: emit(Notice("info", text))  # noqa: E731
         hosts = [*own_addresses, *control_planes]
-        etcd = cluster_access.connect_etcd(shared_files, hosts, api, host.name, tell=tell)
+        etcd = cluster_access.connect_etcd(credentials, hosts, api, host.name, tell=tell)
     member = membership.find(host)
     own_node = (member.node if member else None) or host.name
-    return _Cluster(host, own_node, own_addresses, shared_files["ca.crt"], api, etcd, control_planes, stacked)
+    authority = own_cluster.read_authority(host)
+    return _Cluster(host, own_node, own_addresses, authority, api, etcd, control_planes, stacked)
 
 
 def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
@@ -122,14 +131,17 @@ def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
 def _plan(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode) -> Plan:
     own = cluster.own_addresses
     successor = next((address for address in cluster.control_planes if address in own), own[0])
+    serves = not {*removed.identity.addresses}.isdisjoint(cluster.control_planes)
+    clients = CheckedClients() if serves else None
     leaving = leave.LeavingMachine(
-        removed.name, removed.identity, successor, cluster.authority, cluster.stacked
+        removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients
     )
     drain_seconds = None if options.force else options.drain_timeout.total_seconds()
-    return leave.plan_removal(cluster.host.name, leaving, drain_seconds)
+    title = f"{removed.name}: remove it from {affiliation.describe(cluster_spec(cluster.api))}"
+    return dataclasses.replace(leave.plan_removal(cluster.host.name, leaving, drain_seconds), title=title)
 
 
-def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Api:
+def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Client:
     """Return the local API server if it is ready, because the endpoint may be the removed machine.
 
     A kubeconfig that the user specified is used unchanged.
@@ -143,13 +155,13 @@ def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Api:
 
 
 def _explain_unavailable_api(
-    host: HostView, shared_files: Mapping[str, bytes], error: errors.KubebootError
+    host: HostView, credentials: Mapping[str, bytes], error: errors.KubebootError
 ) -> errors.KubebootError:
     """Return the API's error, or a more specific one if etcd has lost quorum."""
     own = local_member.find_member(host)
     if own is None:
         return error
-    if etcd_local.has_leader(cluster_access.connect_etcd(shared_files, (own.address,)), own) is not False:
+    if etcd_local.has_leader(cluster_access.connect_etcd(credentials, (own.address,)), own) is not False:
         return error
     return errors.Unreachable(
         "etcd has lost quorum: the cluster accepts no changes",
@@ -157,14 +169,6 @@ def _explain_unavailable_api(
         " that remains, then run this command again",
         reason="KB_ETCD_UNAVAILABLE",
     )
-
-
-def _raise_if_blocked(plan: Plan, view: View) -> None:
-    """Raise, before anything is changed, any error that would stop the removal halfway."""
-    for step in plan.steps:
-        check = step.check(view, Values()) if step.id in (leave.LOCAL_VOLUMES, "remove/etcd") else None
-        if isinstance(check, Blocked):
-            raise errors.KubebootError(check.message, hint=check.hint, reason=check.reason)
 
 
 # Finding the machine that the user means. Its Node, its etcd member or both may still exist.

@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
+
 from kubeboot import errors
+from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import dry_run, run_and_report
 from kubeboot.actions.options import ResetOptions, ResetResult
+from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.removal.leave_cluster import LeavePlan, node_name, plan_leaving
-from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.etcd import snapshots
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.cluster import cluster_description, drill_machine, foreign_cluster
+from kubeboot.components.etcd import etcd_machine, snapshots
+from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
+from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.components.network import other_pod_network
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.objects import cluster
+from kubeboot.pki import addresses, kubeconfig
 from kubeboot.plans import leave
 
 
@@ -41,7 +50,7 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
         return ResetResult(0, 0, 0.0)
     if host.facts().uid != 0:
         raise errors.PreflightFailed("reset needs root", hint="run `sudo kubeboot reset`")
-    if host.stat("/etc/kubernetes/kubelet.conf") and not host.stat("/etc/kubernetes/pki/ca.key"):
+    if host.stat(kubelet_kubeconfig.PATH) and not own_cluster.is_control_plane(host):
         # a worker's kubelet is not authorised to delete its own Node
         command = f"`kubeboot node remove {node_name(host)}`"
         text = f"the Node object remains in the cluster; to delete it, run {command} on a control plane"
@@ -53,7 +62,7 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     if undo_list and (left := other_pod_network.describe_leftovers(host)):
         emit(Notice("info", left))
     for failure in outcome.failures:
-        if failure.step == leave.ETCD and not options.force:
+        if failure.step in leave.RESET_GUARDS and not options.force:
             raise failure
     if outcome.interrupted:
         outcome.raise_for_failure()
@@ -61,12 +70,46 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     return ResetResult(outcome.changed, outcome.ok, outcome.seconds, problems, scope.kept)
 
 
+def describe_cluster() -> str:
+    """Return this machine's cluster for the confirmation. Damaged or unreadable files are no obstacle."""
+    host = LocalView()
+    for describe in (_described_by_role, _described_by_settings, _described_by_kubeconfig):
+        with contextlib.suppress(errors.KubebootError, ValueError):
+            if description := describe(host):
+                return description
+    return "its cluster"
+
+
+def _described_by_role(host: HostView) -> str:
+    if drill_machine.is_drill(host):
+        return "its restore drill"
+    peers = etcd_machine.initial_peers(host) if host.stat(etcd_machine.DESCRIPTION) else ()
+    return f"its etcd cluster ({', '.join(peers)})" if peers else ""
+
+
+def _described_by_settings(host: HostView) -> str:
+    server = existing_settings.local_api_server(host)
+    api = cluster_access.lazy_api(host, (kubelet_kubeconfig.PATH,), server)
+    is_ready = host.stat(kubelet_kubeconfig.PATH) and api.readiness_problem() is None
+    spec = cluster.cluster_spec(api) if is_ready else cluster_description.read_description(host)
+    return affiliation.describe(spec) if spec else ""
+
+
+def _described_by_kubeconfig(host: HostView) -> str:
+    data = host.read(kubelet_kubeconfig.PATH) or host.read(haproxy_machine.KUBECONFIG)
+    config = kubeconfig.decode(data or b"")
+    servers = ", ".join(addresses.join(*server) for server in haproxy.read_api_servers(host))
+    return f"cluster {config.cluster} ({servers or config.server.removeprefix('https://')})"
+
+
 def _leave(host: HostView, emit: Emit, force: bool) -> LeavePlan:
     """Plan leaving the cluster. With `force`, an error such as a damaged key is only a warning."""
     try:
-        return plan_leaving(host)
+        return plan_leaving(host, force=force)
     except errors.KubebootError as error:
-        if not force:
+        # An interrupted reset has left the cluster and stopped the kubelet before it deletes any key.
+        is_stopped = host.unit("kubelet.service").active != "active"
+        if not force and not (is_stopped and error.reason == own_cluster.NO_CREDENTIALS):
             raise
         command = f"`kubeboot node remove {node_name(host)}`"
         text = f"{error.message}: the cluster is not updated; run {command} on another control plane"

@@ -5,8 +5,9 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
+from kubeboot.components.node import server_clients
 from kubeboot.config import endpoint
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import removed_nodes
 from kubeboot.kube.etcd import etcd_api
@@ -27,6 +28,9 @@ class LeaveEtcd(Step):
     """Removes this machine's etcd member, unless it is the last member."""
 
     machine: MachineIdentity
+    checks_clients: bool = False
+    """Whether API servers on other machines use the member, and the caller has not checked them."""
+    impact: Impact = Impact.API_GAP
 
     def check(self, view: View, values: Values) -> Check:
         try:
@@ -43,7 +47,10 @@ class LeaveEtcd(Step):
             return Blocked(
                 f"{member.label} cannot be removed from etcd now: {problem}", _REMOVAL_HINT, "KB_ETCD_QUORUM"
             )
-        return Drift(f"remove the etcd member {member.label}", "remove")
+        clients = server_clients.check_etcd_clients(view.etcd, member) if self.checks_clients else ""
+        if isinstance(clients, Blocked):
+            return clients
+        return server_clients.removal(f"remove the etcd member {member.label}", clients)
 
     def apply(self, target: Target, values: Values) -> None:
         with target.etcd.exclusively():
@@ -117,6 +124,11 @@ class DeleteNode(Step):
         target.api.delete("v1", "Node", self.node)
 
 
+def endpoint_outage(former: str) -> str:
+    """Return what a move of the endpoint means for the cluster's users."""
+    return f"kubeconfigs and join commands that name {former} stop working; see `kubeboot kubeconfig`"
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class MoveEndpoint(Step):
     """Moves the cluster's endpoint to a remaining control plane, if it was an address of this machine.
@@ -134,7 +146,8 @@ class MoveEndpoint(Step):
         host = addresses.host_of(current)
         if host not in self.removed or host == endpoint.virtual_ip(spec):
             return Ok()
-        return Drift(f"controlPlaneEndpoint {current} → {self.target}", "change")
+        summary, outage = f"controlPlaneEndpoint {current} → {self.target}", endpoint_outage(current)
+        return Drift(summary, "change", warning=outage, outage=outage)
 
     def apply(self, target: Target, values: Values) -> None:
         spec = cluster.cluster_spec(target.api)
