@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab
+from kubeboot.components.load_balancer import haproxy
+from tests.e2e.harness import LAB, Lab
 from tests.e2e.test_up import kubeboot, nodes
+from tests.e2e.test_up_roles import without
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 
@@ -99,3 +102,20 @@ def test_a_reset_machine_that_still_has_its_node_must_pass_preflight(lab: Lab) -
     worker.run("systemctl", "stop", "occupant.socket")
     kubeboot(lab, "up")
     assert set(nodes(lab)) == {"cp-1", "worker-1"}
+
+
+def test_two_runs_replace_the_control_plane_without_the_timer(lab: Lab, tmp_path: Path) -> None:
+    kubeboot(lab, "up")
+    worker, drop_ins = lab["worker-1"], f"/run/systemd/system/{haproxy.SERVICE}.d"
+    disable = f"printf '[Unit]\\nConditionPathExists=/nonexistent\\n' >{drop_ins}/never.conf"
+    worker.run("sh", "-ec", f"mkdir {drop_ins}; {disable}; systemctl daemon-reload")
+    subprocess.run((LAB, "up", "--control-planes", "2", "--workers", "1", "--name", lab.name), check=True)
+    kubeboot(lab, "up")
+    assert len(haproxy.parse_servers(worker.run("cat", haproxy.CONFIG).out.encode())) == 2
+    smaller = without(lab, tmp_path, "cp-1")
+    assert "remove the etcd member cp-1" in kubeboot(lab, "plan", inventory=smaller, code=10).out
+    lines = kubeboot(lab, "up", "--yes", inventory=smaller).err.splitlines()
+    assert [line.split()[0] for line in lines if "leaving the cluster" in line] == ["cp-1"]
+    worker.run("kubectl", "--kubeconfig", "/etc/kubernetes/kubelet.conf", "get", "node", "worker-1")
+    assert f"{lab['cp-1'].address}:" not in worker.run("cat", haproxy.CONFIG).out
+    kubeboot(lab, "plan", inventory=smaller)

@@ -210,7 +210,8 @@ class PlanReporter:
         self._unknown += event.state == "later"
         if self._is_fleet and event.state == "ok" and not self._diffs:
             return
-        if len(self._hosts) > 1 and event.host != self._host:
+        has_headings = len(self._hosts) > 1 or (self._is_fleet and event.host not in self._hosts)
+        if has_headings and event.host != self._host:
             self._host = event.host
             self._write(self._terminal.paint("bold", text.host_label(event.host)))
         self._write(f"  {text.format_planned_step(event, self._terminal)}")

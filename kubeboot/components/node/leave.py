@@ -17,6 +17,7 @@ from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
 from kubeboot.steps.objects import object_key
 
+MEMBER_OUTAGE = "API requests can fail for some seconds"
 _REMOVAL_HINT = (
     "remove one member at a time, failed ones first: run `kubeboot node remove NAME` on a healthy control "
     "plane for each machine that no longer exists, then repeat this command"
@@ -50,7 +51,8 @@ class LeaveEtcd(Step):
         clients = server_clients.check_etcd_clients(view.etcd, member) if self.checks_clients else ""
         if isinstance(clients, Blocked):
             return clients
-        return server_clients.removal(f"remove the etcd member {member.label}", clients)
+        outage = "; ".join(filter(None, (MEMBER_OUTAGE, clients)))
+        return Drift(f"remove the etcd member {member.label}", "remove", warning=clients, outage=outage)
 
     def apply(self, target: Target, values: Values) -> None:
         with target.etcd.exclusively():

@@ -45,7 +45,7 @@ def refusal(server: str, stranded: Sequence[str], hint: str) -> Blocked:
     return Blocked(message, hint, IN_USE)
 
 
-def removal(summary: str, outage: str) -> Drift:
+def _removal(summary: str, outage: str) -> Drift:
     """Return the drift of a removal, whose outage is reported by a dry run and by the real run."""
     return Drift(summary, "remove", warning=outage, outage=outage)
 
@@ -147,7 +147,7 @@ class ReleaseApiServer(Step):
         summary = f"stop using the API server of {server.node}"
         if problem := api.readiness_problem():
             outage = f"kubeboot cannot check whether the cluster can do without {server.node}: {problem}"
-            return removal(summary, outage)
+            return _removal(summary, outage)
         if not server.is_serving(api):
             return Ok()
         if not server.staying(api):
@@ -161,7 +161,7 @@ class ReleaseApiServer(Step):
             return refusal(server.node, stranded, hint)
         if waiting := server.unmet_reason(view, values):
             summary += f" after at most {_UPDATE_SECONDS:.0f} s, because {waiting}"
-        return removal(summary, "; ".join(self._risks(api, spec, workers)))
+        return _removal(summary, "; ".join(self._risks(api, spec, workers)))
 
     def apply(self, target: Target, values: Values) -> None:
         """Change nothing: the clients switch on their own."""

@@ -103,6 +103,7 @@ class Connector:
         self._hosts: dict[str, HostTarget] = {}
         self._background = ThreadPoolExecutor(MAX_CONNECTIONS, thread_name_prefix="connect")
         self._connecting: dict[str, Future[ConnectedMachine]] = {}
+        self._latest: dict[str, ConnectedMachine] = {}
 
     def __enter__(self) -> Connector:
         return self
@@ -130,6 +131,10 @@ class Connector:
         connecting = self._connecting.get(machine.name)
         return self._connect(machine) if connecting is None else connecting.result()
 
+    def reuse(self, machine: Machine) -> ConnectedMachine:
+        """Return the machine as it was last connected, or connect to it if it has not been."""
+        return self._latest.get(machine.name) or self.connect(machine)
+
     def connect_all(self, machines: Iterable[Machine]) -> ConnectResult:
         """Connect to all given machines in parallel."""
         reached, lost = map_parallel(
@@ -150,7 +155,8 @@ class Connector:
         connected = self._connect_with_prompts(machine)
         if isinstance(self.opener, LoginPrompter):
             self.opener.on_connected(connected.facts)
-        return self._prepare(connected)
+        prepared = self._latest[machine.name] = self._prepare(connected)
+        return prepared
 
     def _connect_with_prompts(self, machine: Machine) -> ConnectedMachine:
         """Connect, and try again as long as the user's answers help."""

@@ -75,6 +75,12 @@ class Locks:
                 failed[machine.name] = error
         return failed
 
+    def briefly(self, machine: ConnectedMachine) -> AbstractContextManager[None]:
+        """Lock a machine for one block, unless this run holds its lock. MAX_MACHINES does not apply."""
+        with self._mutex:
+            self._lock_lead()
+            return contextlib.nullcontext() if machine.name in self._locked else self._lock(machine)
+
     def _lock_lead(self) -> None:
         if self._lead.name not in self._locked:
             self._stack.enter_context(self._lock(self._lead))

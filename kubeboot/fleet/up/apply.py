@@ -22,6 +22,7 @@ from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
+from kubeboot.fleet.up import server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate
@@ -61,12 +62,13 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                         new.join_etcd_machines()
                         new.create_control_plane()
                     new.join_machines()
+                    server_lists.update_all(run, locks)
                     new.save_inventory()
             else:
                 update = ClusterUpdate(run, run.cluster, locks)
                 with update.connecting_leaving_machines():
-                    update.reset_demoted_control_planes()
-                    update.remove_dead_machines()
+                    update.remove_dead_and_demoted_machines()
+                    update.join_replacing_load_balancers()
                     update.plan_machines()
                     with update.joining_new_workers() as (turns, answers):
                         update.find_changes(turns, answers)
@@ -75,6 +77,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     update.roll_out_changes()
                     update.join_machines()
                     update.remove_machines()
+                    update.update_server_lists()
                     update.save_inventory()
             health.report_missing_network(run)
         return run.finish(start)

@@ -4,25 +4,31 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable
 
 from kubeboot import errors
 from kubeboot.components.etcd import local_member, snapshots
+from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.components.other_software.scope import ResetScope
-from kubeboot.engine.events import Emit, HostFinished, Notice
+from kubeboot.config.node import Role
+from kubeboot.engine.events import Emit, Event, HostFinished, HostStage, Notice
+from kubeboot.engine.step import View
 from kubeboot.fleet.access import locks
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.discovery.machine_state import address_of
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import GOOD, MachineResults
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.fleet.up.hooks import Hooks
 from kubeboot.fleet.up.remove import find_node, known_addresses
+from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import EtcdView
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.plans import etcd_plans, leave
 
@@ -32,38 +38,75 @@ DRAIN_TIMEOUT = 300.0
 """Seconds for a machine's pods to move, as their disruption budgets allow."""
 
 
-def remove_machines(
+@dataclasses.dataclass(frozen=True)
+class Departure:
+    """A machine that has left the inventory, or a control plane that has another role there."""
+
+    machine: Machine
+    """The machine with the role that it has in the cluster."""
+    reached: ConnectedMachine | None
+    """None if the machine cannot or must not be reset."""
+    addresses: frozenset[str] = frozenset()
+    is_working: bool = False
+    """Whether it still serves the cluster. If not, it leaves first, because it counts towards the quorum."""
+    new_role: Role | None = None
+    absence: str = "the machine was not found at its address"
+    """The reason why `reached` is None."""
+    abandoned_node: NodeInfo | None = None
+    """The Node of a machine that now serves another cluster. After a restore, it may still seem Ready."""
+
+    @property
+    def name(self) -> str:
+        """The machine's name in the inventory."""
+        return self.machine.name
+
+    @property
+    def role(self) -> Role:
+        """The role that the machine gives up."""
+        return self.machine.role
+
+    def find_node(self, cluster: Cluster) -> NodeInfo:
+        """Return the machine's Node. Raise KB_WHICH_NODE if in doubt."""
+        return self.abandoned_node or find_node(cluster, self.machine, self.reached)
+
+
+def remove_machine(
     cluster: Cluster,
     etcd: EtcdMachines | None,
-    machines: Sequence[Machine],
-    connected: Mapping[str, ConnectedMachine],
+    departure: Departure,
     runner: TaskRunner,
     hooks: Hooks,
-    results: MachineResults | None = None,
-) -> tuple[HostFinished, ...]:
-    """Remove machines from the cluster and reset them, one at a time so that etcd keeps its quorum.
+    release: Callable[[], CheckedClients] = CheckedClients,
+) -> HostFinished:
+    """Remove a machine from the cluster, and reset it if it was reached. The outcome is not emitted.
 
-    `connected` are the reachable ones. Pass the run's `results` if the machines have more to do afterwards.
+    `release` moves the machine's clients to other servers, or raises.
     """
-    results = results or MachineResults(runner.emit)
-    for machine in machines:
-        reached = connected.get(machine.name)
-        try:
-            with locks.locked(reached, "up") if reached else contextlib.nullcontext():
-                reset = [reset_task(reached, hooks, read_scope(reached, runner.emit))] if reached else []
-                tasks = _leave_tasks(cluster, etcd, machine, reached)
-                for task in (*tasks, *reset):
-                    if results.is_good(machine.name):
-                        result = runner.run(task, task.plan.title)
-                        results.add(dataclasses.replace(result, host=machine.name), last=False)
-        except errors.KubebootError as error:
-            results.fail({machine.name: error})
-        if reached is None and results.is_good(machine.name):
-            message = (
-                "the machine was not found at its address; it was removed from the cluster, but not reset"
-            )
-            runner.emit(Notice("warning", message, machine.name))
-    return results.in_order(machine.name for machine in machines)
+    machine, reached = departure.machine, departure.reached
+
+    def emit(event: Event) -> None:
+        """Report stages for the machine that leaves, although another one does the work."""
+        runner.emit(HostStage(machine.name, event.stage) if isinstance(event, HostStage) else event)
+
+    results = MachineResults(lambda event: None)
+    results.add(HostFinished(machine.name, "changed"))
+    try:
+        with locks.locked(reached, "up") if reached else contextlib.nullcontext():
+            tasks = leave_tasks(cluster, etcd, departure, release())
+            for task in tasks:
+                leave.require_possible(task.plan, View(task.machine.host, task.api, task.access.etcd))
+            reset = [reset_task(reached, hooks, read_scope(reached, emit))] if reached else []
+            for task in (*tasks, *reset):
+                if results.is_good(machine.name):
+                    stage = task.plan.title if task in tasks else "resetting"
+                    result = dataclasses.replace(runner, emit=emit).run(task, stage)
+                    results.add(dataclasses.replace(result, host=machine.name))
+    except errors.KubebootError as error:
+        results.fail({machine.name: error})
+    if reached is None and results.is_good(machine.name):
+        message = f"{departure.absence}; it was removed from the cluster, but not reset"
+        emit(Notice("warning", message, machine.name))
+    return results.in_order((machine.name,))[0]
 
 
 def names_of_removed(results: tuple[HostFinished, ...]) -> frozenset[str]:
@@ -71,15 +114,18 @@ def names_of_removed(results: tuple[HostFinished, ...]) -> frozenset[str]:
     return frozenset(result.host for result in results if result.state in GOOD)
 
 
-def _leave_tasks(
-    cluster: Cluster, etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None
+def leave_tasks(
+    cluster: Cluster,
+    etcd: EtcdMachines | None,
+    departure: Departure,
+    clients: CheckedClients | None = None,
 ) -> tuple[Task, ...]:
     """Return the tasks to run on other machines. A load balancer is in neither the cluster nor etcd."""
-    if machine.role == "load_balancer":
+    if departure.role == "load_balancer":
         return ()
-    if machine.role == "etcd":
-        return (_leave_etcd(etcd, machine, reached),)
-    return (_leave_cluster(cluster, machine, reached),)
+    if departure.role == "etcd":
+        return (_leave_etcd(etcd, departure.machine, departure.reached),)
+    return (_leave_cluster(cluster, departure, clients),)
 
 
 def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None) -> Task:
@@ -93,13 +139,13 @@ def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedM
         )
     access = etcd.access
     plan = etcd_plans.plan_removal(
-        etcd.first.name, machine.name, _identify_member(access.etcd, machine, reached)
+        etcd.first.name, machine.name, identify_member(access.etcd, machine, reached)
     )
     plan = dataclasses.replace(plan, title="leaving etcd")
     return Task(etcd.first, etcd.first.name, plan, NoApi(), access)
 
 
-def _identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine | None) -> MachineIdentity:
+def identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine | None) -> MachineIdentity:
     """Identify the member: for an unreachable machine by name, or else the unhealthy one at its address."""
     addresses = known_addresses(machine, reached)
     if reached is not None and (own := local_member.find_member(reached.host)) is not None:
@@ -112,13 +158,19 @@ def _identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine
     return identity
 
 
-def _leave_cluster(cluster: Cluster, machine: Machine, reached: ConnectedMachine | None) -> Task:
-    node, lead = find_node(cluster, machine, reached), cluster.lead
-    staying = next(address for address, _ in cluster.facts.control_planes if address not in node.addresses)
+def successor_address(cluster: Cluster) -> str:
+    """Return the address that takes over a control plane's endpoint. The primary never leaves."""
+    own = machine_addresses(cluster.lead.facts)
+    return next((at for at, _ in cluster.facts.control_planes if at in own), address_of(cluster.lead))
+
+
+def _leave_cluster(cluster: Cluster, departure: Departure, clients: CheckedClients | None) -> Task:
+    node, lead = departure.find_node(cluster), cluster.lead
+    staying, clients = successor_address(cluster), clients if node.control_plane else None
     authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
     identity = MachineIdentity(node.name, addresses=node.addresses)
-    going = leave.LeavingMachine(node.name, identity, staying, authority, has_stacked_etcd)
-    plan = leave.plan_removal(lead.name, going, DRAIN_TIMEOUT)
+    going = leave.LeavingMachine(node.name, identity, staying, authority, has_stacked_etcd, clients)
+    plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else DRAIN_TIMEOUT)
     plan = dataclasses.replace(plan, title="leaving the cluster")
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 

@@ -22,7 +22,7 @@ from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import remove, update
+from kubeboot.fleet.up import departures, plan_departures, remove, update
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
@@ -30,9 +30,7 @@ from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.steps import playbooks
 
-_REMOVED = "would be removed from the cluster"
 _REFUSED = "`kubeboot up` would refuse this machine, because it fails preflight"
-_DEMOTED = "would leave etcd and the control plane, be reset, and join again in its new role"
 
 
 def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
@@ -47,29 +45,37 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
         run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
         run.discover_etcd()
-        removed = update.removed_machines(run, run.cluster) if run.cluster else ()
-        demoted = remove.find_demoted(run.cluster, run.pending, connector) if run.cluster else ()
-        run.pending = tuple(machine for machine in run.pending if machine not in demoted)
-        if ipv6.is_wanted(run):
-            tasks = add_ipv6.preview(run)
+        if run.cluster is None:
+            _report_all(run, _new_cluster_tasks(run), ())
         else:
-            tasks = _cluster_tasks(run, run.cluster, removed) if run.cluster else _new_cluster_tasks(run)
-        for preview in _previews(run, tasks, (*removed, *demoted)):
-            _report(run, preview)
-        run.removal_results = (
-            *(HostFinished(machine.name, "drift", message=_REMOVED) for machine in removed),
-            *(HostFinished(machine.name, "drift", message=_DEMOTED) for machine in demoted),
-        )
-        for result in run.removal_results:
-            emit(result)
+            _report_update(run, run.cluster)
         stored = _stored_inventory(run, run.cluster) if run.cluster else ()
     total = FleetResult((*run.final_results(), *stored), time.monotonic() - start)
     emit(run_finished(total))
     return total
 
 
-def _cluster_tasks(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ...]) -> dict[str, Task]:
-    return run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
+def _report_update(run: FleetRun, cluster: Cluster) -> None:
+    removed = update.removed_machines(run, cluster)
+    demoted = remove.find_demoted(cluster, run.pending, run.connector)
+    run.pending = tuple(machine for machine in run.pending if machine not in demoted)
+    with departures.connecting(run, cluster, removed, demoted) as leaving:
+        departures.move_endpoint(run, cluster, leaving)
+        if departures.replaces_load_balancer(leaving):
+            ignored = run.factory.ignored | {"endpointunreachable"}
+            run.factory = dataclasses.replace(run.factory, ignored=ignored)
+        if ipv6.is_wanted(run):
+            tasks = add_ipv6.preview(run)
+        else:
+            tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
+        _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted))
+        clients = departures.Clients(run, cluster, leaving)
+        run.removal_results = tuple(plan_departures.report(clients, each) for each in leaving)
+
+
+def _report_all(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> None:
+    for preview in _previews(run, tasks, leaving):
+        _report(run, preview)
 
 
 def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:

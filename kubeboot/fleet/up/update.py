@@ -9,21 +9,30 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.actions.setup import moved_machine
+from kubeboot.components.node.leave import endpoint_outage
+from kubeboot.config.node import Role
 from kubeboot.engine.events import HostFinished, Notice
-from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.batches import worker_batches
-from kubeboot.fleet.runs.results import MachineResults
+from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import leaving, remove
-from kubeboot.inventory.model import Machine
+from kubeboot.fleet.up import departures, leaving, remove, server_lists
+from kubeboot.fleet.up.leaving import Departure
+from kubeboot.fleet.upgrade import workers as worker_versions
+from kubeboot.inventory.model import GROUPS, Machine
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.plans import up as plans
+
+_ESSENTIAL: Mapping[Role, tuple[str, str]] = {
+    "etcd": ("etcd machine", "data"),
+    "load_balancer": ("load balancer", "endpoint"),
+}
+"""The dedicated machines of which a cluster must keep one, and what they hold."""
 
 
 class ClusterUpdate:
@@ -32,8 +41,9 @@ class ClusterUpdate:
     def __init__(self, run: FleetRun, cluster: Cluster, locks: Locks) -> None:
         self._run, self._cluster, self._locks = run, cluster, locks
         self._removed: tuple[Machine, ...] = ()
-        self._demoted: tuple[Machine, ...] = ()
-        self._leaving: Mapping[str, ConnectedMachine] = {}
+        self._departures: tuple[Departure, ...] = ()
+        self._endpoint_holder: Machine | None = None
+        self._removed_servers = frozenset[str]()
         self._tasks: dict[str, Task] = {}
         self._changes: dict[str, Task] = {}
         self._new: dict[str, Task] = {}
@@ -44,36 +54,36 @@ class ClusterUpdate:
         """Connect to machines that left the inventory or the control plane, if the user confirms that."""
         run = self._run
         self._removed = _confirm_removal(run, self._cluster, removed_machines(run, self._cluster))
-        self._demoted = _confirm_demotion(run, self._cluster)
-        machines = (*self._removed, *self._demoted)
-        with connect.connect_all(machines, run.runner.emit, run.connector.opener) as reached:
-            self._leaving = {
-                machine.name: machine
-                for machine in reached.machines
-                if remove.is_still_there(self._cluster, machine, run.options.inventory)
-            }
+        demoted = _confirm_demotion(run, self._cluster)
+        with departures.connecting(run, self._cluster, self._removed, demoted) as self._departures:
+            self._endpoint_holder = departures.move_endpoint(run, self._cluster, self._departures)
             yield
 
-    def reset_demoted_control_planes(self) -> None:
-        """Remove demoted control planes from the cluster, so that they join again in their new role."""
-        if self._demoted:
-            self._remove(self._demoted, self._run.results)
+    def remove_dead_and_demoted_machines(self) -> None:
+        """Remove machines that only count towards etcd's quorum, and those that join again in a new role."""
+        early = [each for each in self._departures if each.new_role or not each.is_working]
+        for departure in early:
+            self._remove(departure)
+        if early:
             self._run.drop_failed()
             self._cluster = discover.refresh(self._cluster)
 
-    def remove_dead_machines(self) -> None:
-        """Remove unreachable machines before any other change, because they count towards etcd's quorum."""
-        dead = tuple(machine for machine in self._removed if machine.name not in self._leaving)
-        if dead:
-            self._run.removal_results = self._remove(dead)
-            self._cluster = discover.refresh(self._cluster)
+    def join_replacing_load_balancers(self) -> None:
+        """Join new load balancers before their clients are checked, if they take over from another one."""
+        run, pending = self._run, self._run.pending
+        if departures.replaces_load_balancer(self._departures):
+            run.pending = tuple(machine for machine in pending if machine.role == "load_balancer")
+            with ReadCache() as answers:
+                self._add(workers.join(run, self._cluster, self._locks, answers, workers.NewcomersFirst(())))
+            run.pending = tuple(machine for machine in pending if machine.role != "load_balancer")
 
     def plan_machines(self) -> None:
         """Plan a task for each connected machine; new etcd machines must pass preflight first."""
         run, cluster = self._run, self._cluster
         members = run.plan_etcd_machines(cluster)
         run.run_preflight({name: task for name, task in members.items() if not task.is_member}, cluster)
-        self._tasks = run.plan_machines(cluster, run.results.without_failed(members), self._removed)
+        tasks = run.plan_machines(cluster, run.results.without_failed(members), self._removed)
+        self._tasks = expecting_new_members(tasks)
 
     @contextlib.contextmanager
     def joining_new_workers(self) -> Iterator[tuple[workers.NewcomersFirst, ReadCache]]:
@@ -86,10 +96,12 @@ class ClusterUpdate:
         with ReadCache() as answers, ThreadPoolExecutor(1) as background:
             joining = background.submit(workers.join, self._run, self._cluster, self._locks, answers, turns)
             yield turns, answers
-            results = joining.result()
+            self._add(joining.result())
+
+    def _add(self, results: workers.WorkerResults) -> None:
         self._changes |= results.changes
         self._new |= results.new
-        self._has_changes = results.any_new
+        self._has_changes |= results.any_new
 
     def find_changes(self, turns: workers.NewcomersFirst, answers: ReadCache) -> None:
         """Run preflight on new control planes, and compare existing machines with the description."""
@@ -98,7 +110,7 @@ class ClusterUpdate:
         self._run.run_preflight(unchecked, self._cluster)
         turns.wait()
         members = {name: task for name, task in self._tasks.items() if task.is_member}
-        self._changes = self._run.find_changes(members, answers, self._cluster)
+        self._changes |= self._run.find_changes(members, answers, self._cluster)
 
     def lock_machines(self) -> None:
         """Lock the machines that will change against other runs."""
@@ -115,10 +127,12 @@ class ClusterUpdate:
         """Change etcd machines, control planes, load balancers, then workers; stop at a failure."""
         run = self._run
         new_members = {name: task for name, task in self._new.items() if _is_etcd(task)}
+        replaced = worker_versions.find_changing(run, run.results.without_failed(self._changes))
+        others = {name: task for name, task in self._changes.items() if name not in replaced}
         waves = _waves(
-            self._cluster, run.results.without_failed(self._changes), run.results.without_failed(new_members)
+            self._cluster, run.results.without_failed(others), run.results.without_failed(new_members)
         )
-        problem = self._refused_member() or self._import_images()
+        problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         moved = {task.on for task in self._changes.values() if task.former_addresses}
         for wave in waves:
             if problem is None and _is_vital(wave[0]):
@@ -129,6 +143,10 @@ class ClusterUpdate:
                 continue
             run.run_tasks({task.name: task for task in wave}, _stage)
             problem = _failure_of(run, wave)
+        if problem is None:
+            worker_versions.replace(run, replaced, self._locks)
+        else:
+            run.results.skip(replaced, problem)
 
     def _refused_member(self) -> str | None:
         """Return the reason to skip the rollout if a control plane or an etcd member has failed preflight.
@@ -138,6 +156,17 @@ class ClusterUpdate:
         members = (task for task in self._tasks.values() if task.is_member and _is_vital(task))
         reason_of, preflight = self._run.results.failure_reason, errors.PreflightFailed.reason
         return _failure_of(self._run, (task for task in members if reason_of(task.name) == preflight))
+
+    def _announce_endpoint(self) -> str | None:
+        """Report a move of the endpoint. Return the reason to skip the rollout if its new machine failed."""
+        run, holder = self._run, self._endpoint_holder
+        old, new = self._cluster.facts.spec.control_plane_endpoint, run.factory.spec.control_plane_endpoint
+        if holder is None or old == new:
+            return None
+        if not run.results.is_good(holder.name):
+            return f"the endpoint cannot move to {holder.name}, which failed"
+        run.runner.emit(Notice("warning", f"the endpoint moves to {new}: {endpoint_outage(old or '')}"))
+        return None
 
     def _import_images(self) -> str | None:
         """Import new images on the other machines if the primary control plane gets any.
@@ -166,10 +195,21 @@ class ClusterUpdate:
         self._run.join_all(self._run.results.without_failed(new))
 
     def remove_machines(self) -> None:
-        """Drain and reset machines that left the inventory."""
-        living = tuple(machine for machine in self._removed if machine.name in self._leaving)
-        if living:
-            self._run.removal_results += self._remove(living)
+        """Drain and reset machines that left the inventory. A server stays if one of its peers has failed."""
+        run = self._run
+        for departure in (each for each in self._departures if each.is_working and not each.new_role):
+            peers = run.options.inventory.with_role(departure.role) if departure.role != "worker" else ()
+            if problem := _failure_of(run, peers):
+                self._report(HostFinished(departure.name, "skipped", message=problem, hint=TRY_AGAIN))
+            else:
+                self._remove(departure)
+
+    def update_server_lists(self) -> None:
+        """Update every haproxy if control planes have joined or left, instead of waiting for its timer."""
+        known = {address for address, _ in self._cluster.facts.control_planes}
+        planes = (t.node for t in (self._changes | self._new).values() if t.node and t.is_control_plane)
+        if self._removed_servers or any(node.address not in known for node in planes):
+            server_lists.update_all(self._run, self._locks, self._removed_servers)
 
     def save_inventory(self) -> None:
         """Store the inventory in the cluster, with removed machines that are still to be reset.
@@ -188,14 +228,28 @@ class ClusterUpdate:
             self._cluster, tuple(machine for machine in self._removed if machine.name not in done)
         )
 
-    def _remove(
-        self, machines: tuple[Machine, ...], results: MachineResults | None = None
-    ) -> tuple[HostFinished, ...]:
-        run = self._run
+    def _remove(self, departure: Departure) -> None:
+        run, cluster = self._run, self._cluster
         self._locks.lock_fleet()
-        return leaving.remove_machines(
-            self._cluster, run.etcd, machines, self._leaving, run.runner, run.factory.hooks, results
+        clients = departures.Clients(run, cluster, self._departures)
+        result = leaving.remove_machine(
+            cluster,
+            run.etcd,
+            departure,
+            run.runner,
+            run.factory.hooks,
+            lambda: clients.release(departure, self._locks),
         )
+        if departure.role == "control_plane" and result.state in GOOD:
+            self._removed_servers |= departure.addresses
+        if departure.new_role:
+            run.results.add(result, last=False)
+        else:
+            self._report(result)
+
+    def _report(self, removal: HostFinished) -> None:
+        self._run.removal_results += (removal,)
+        self._run.runner.emit(removal)
 
     def _wait_until_healthy(self, moved: Container[str]) -> str | None:
         unreachable = _unreachable_members(self._run, self._cluster)
@@ -203,20 +257,26 @@ class ClusterUpdate:
         return f"the cluster is not healthy: {problem}" if problem else None
 
 
-def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
-    """Return the machines that left the inventory. Raise ConfigInvalid if no etcd machine remains.
+def expecting_new_members(tasks: dict[str, Task]) -> dict[str, Task]:
+    """Return the tasks such that preflight does not expect etcd on machines that join in this run."""
+    if all(task.is_member for task in tasks.values() if _is_etcd(task)):
+        return tasks
+    return {name: dataclasses.replace(task, etcd_is_later=True) for name, task in tasks.items()}
 
-    The etcd machines hold the cluster's data, so removing all of them is a mistake in the inventory.
-    """
+
+def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
+    """Return the machines that left the inventory. Raise ConfigInvalid if the cluster needs them."""
     options = run.options
     removed = () if options.limit else remove.find_removed(cluster, options.inventory, run.connector)
-    etcd = [machine.name for machine in removed if machine.role == "etcd"]
-    if etcd and not options.inventory.with_role("etcd"):
-        raise errors.ConfigInvalid(
-            f"the inventory no longer has any etcd machine, but the cluster's data is on {', '.join(etcd)}",
-            hint="put them back into the group etcd; `kubeboot down` removes the whole cluster",
-            reason="KB_FLEET_ROLE",
-        )
+    for role, (kind, use) in _ESSENTIAL.items():
+        names = ", ".join(machine.name for machine in removed if machine.role == role)
+        if names and not options.inventory.with_role(role):
+            raise errors.ConfigInvalid(
+                f"the inventory no longer has any {kind}, but the cluster's {use} is on {names}",
+                hint=f"put them back into the group {GROUPS[role]}; "
+                "`kubeboot down` removes the whole cluster",
+                reason="KB_FLEET_ROLE",
+            )
     return removed
 
 
@@ -275,7 +335,7 @@ def _waves(
     return (wave for wave in waves if wave)
 
 
-def _failure_of(run: FleetRun, tasks: Iterable[Task]) -> str | None:
+def _failure_of(run: FleetRun, tasks: Iterable[Task | Machine]) -> str | None:
     failed = [task.name for task in tasks if not run.results.is_good(task.name)]
     return f"the run stopped because {', '.join(failed)} failed" if failed else None
 

@@ -14,6 +14,7 @@ from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.etcd_machine import DESCRIPTION
+from kubeboot.components.node.leave import MEMBER_OUTAGE
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
@@ -27,6 +28,7 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import etcd as fleet_etcd
 from kubeboot.fleet.up import hooks, leaving
 from kubeboot.fleet.up.etcd import EtcdMachines
+from kubeboot.fleet.up.leaving import Departure
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
@@ -41,6 +43,7 @@ CA = tls.authority("etcd-ca")
 INVITED = EtcdInvitation(("https://192.0.2.11:2379",), CA.certificate, CA.key, ClusterSpec())
 NAMES = ("cp-1", "cp-2", "cp-3")
 """The names that the fake etcd gives its members."""
+REMOVAL = Drift("remove the etcd member cp-2", "remove", outage=MEMBER_OUTAGE)
 ETCD = frozenset({"etcd"})
 INVENTORY = Inventory("hosts", tuple(Machine(name, ETCD) for name in NAMES))  # type: ignore[arg-type]
 
@@ -147,16 +150,17 @@ def test_control_planes_get_the_new_url_of_a_member_that_has_moved(
 
 
 def test_a_member_is_removed_from_etcd_by_name_before_it_is_reset(etcd: FakeEtcd) -> None:
-    (task,) = leaving._leave_tasks(None, machines(), Machine("cp-2", ETCD), machine("cp-2"))  # type: ignore[arg-type]
+    departure = Departure(Machine("cp-2", ETCD), machine("cp-2"))
+    (task,) = leaving.leave_tasks(None, machines(), departure)  # type: ignore[arg-type]
     (step,) = task.plan.steps
     see = View(task.machine.host, NoApi(), task.access.etcd)
-    assert step.check(see, Values()) == Drift("remove the etcd member cp-2", "remove")
+    assert step.check(see, Values()) == REMOVAL
     assert task.name == "cp-1"
 
 
 def test_a_removed_load_balancer_only_needs_a_reset() -> None:
     gone = Machine("lb-1", frozenset({"load_balancer"}))
-    assert leaving._leave_tasks(None, None, gone, None) == ()  # type: ignore[arg-type]
+    assert leaving.leave_tasks(None, None, Departure(gone, None)) == ()  # type: ignore[arg-type]
     plan = leaving.reset_task(
         machine("lb-1"), hooks.Hooks(INVENTORY, lambda event: None), reset_scope.ResetScope()
     ).plan
@@ -190,7 +194,7 @@ def departs(
     )
     leaver = Machine("cp-2", ETCD)
     who = ConnectedMachine(leaver, host, host.facts())
-    (end,) = leaving.remove_machines(None, etcd, (leaver,), {"cp-2": who}, shift, books)  # type: ignore[arg-type]
+    end = leaving.remove_machine(None, etcd, Departure(leaver, who), shift, books)  # type: ignore[arg-type]
     return worked, end, held
 
 
@@ -220,9 +224,9 @@ def test_a_machine_locked_by_another_run_is_not_removed(
 
 def test_a_member_with_another_name_is_removed_by_address_only_if_it_is_down(etcd: FakeEtcd) -> None:
     gone = Machine("old", ETCD, address="192.0.2.12")
-    (task,) = leaving._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
+    (task,) = leaving.leave_tasks(None, machines(), Departure(gone, None))  # type: ignore[arg-type]
     assert task.plan.steps[0].check(View(task.machine.host, NoApi(), etcd), Values()) == Ok()
     etcd.down = {"cp-2"}
-    (task,) = leaving._leave_tasks(None, machines(), gone, None)  # type: ignore[arg-type]
+    (task,) = leaving.leave_tasks(None, machines(), Departure(gone, None))  # type: ignore[arg-type]
     see = View(task.machine.host, NoApi(), task.access.etcd)
-    assert task.plan.steps[0].check(see, Values()) == Drift("remove the etcd member cp-2", "remove")
+    assert task.plan.steps[0].check(see, Values()) == REMOVAL

@@ -1,0 +1,71 @@
+"""The part of `kubeboot plan` that shows how machines would leave the cluster."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from collections.abc import Iterator
+
+from kubeboot import errors
+from kubeboot.components.node.leave import endpoint_outage
+from kubeboot.engine.events import HostFinished, StepFinished
+from kubeboot.fleet.runs import execute
+from kubeboot.fleet.up import leaving
+from kubeboot.fleet.up.departures import Clients
+from kubeboot.fleet.up.leaving import Departure
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.pki import addresses
+
+_REMOVED = "would be removed from the cluster"
+_DEMOTED = "would leave etcd and the control plane, be reset, and join again in its new role"
+
+
+def report(clients: Clients, departure: Departure) -> HostFinished:
+    """Emit the steps of a machine's removal under its own name, and its outcome."""
+    name, emit = departure.name, clients.run.runner.emit
+    try:
+        steps = [*_leave(clients, departure), *_afterwards(clients, departure)]
+    except errors.KubebootError as error:
+        step = StepFinished("remove/checks", name, f"Remove {name}", "blocked", 0.0, 0.0, error.message)
+        steps = [dataclasses.replace(step, reason=error.reason, hint=error.hint)]
+    for step in steps:
+        emit(dataclasses.replace(step, host=name))
+    ok = sum(step.state == "ok" for step in steps)
+    message = _DEMOTED if departure.new_role else _REMOVED
+    if departure.reached is None:
+        message = f"{_REMOVED}, but not reset: {departure.absence}"
+    result = HostFinished(name, "drift", ok, len(steps) - ok, message=message)
+    if blocked := next((step for step in steps if step.state == "blocked"), None):
+        message = "`kubeboot up` would refuse to remove this machine"
+        result = dataclasses.replace(result, message=message, hint=blocked.hint, reason=blocked.reason)
+    emit(result)
+    return result
+
+
+def _leave(clients: Clients, departure: Departure) -> Iterator[StepFinished]:
+    run, checked = clients.run, clients.release(departure, None)
+    dead = [d.name for d in clients.departures if d.role == departure.role and not d.is_working]
+    for task in leaving.leave_tasks(clients.cluster, run.etcd, departure, checked):
+        with ReadCache() as answers:
+            steps = execute.preview(task, answers).steps
+        for step in steps:
+            if step.reason == "KB_ETCD_QUORUM" and dead and departure.is_working:
+                summary = f"after the removal of {', '.join(dead)}"
+                yield dataclasses.replace(step, state="later", summary=summary, reason=None, hint=None)
+            elif step.step != "remove/endpoint":
+                yield step
+
+
+def _afterwards(clients: Clients, departure: Departure) -> Iterator[StepFinished]:
+    """Yield the move of the endpoint as the whole run makes it, and the reset as one step."""
+    run, name = clients.run, departure.name
+    change = functools.partial(StepFinished, host=name, state="drift", seconds=0.0, at=0.0, change="change")
+    old, new = (spec.control_plane_endpoint or "" for spec in (clients.cluster.facts.spec, run.factory.spec))
+    if old != new and addresses.host_of(old) in departure.addresses:
+        title, summary = "Move the cluster's endpoint", f"controlPlaneEndpoint {old} → {new}"
+        yield change("remove/endpoint", title=title, summary=summary, outage=endpoint_outage(old))
+    if departure.reached is not None:
+        leaving.read_scope(departure.reached, run.runner.emit)
+        summary = f"reset {name}: stop its containers, and delete its keys and its cluster data"
+        outage = f"connections through {name} are closed" if departure.role == "load_balancer" else ""
+        yield change("reset", title=f"Reset {name}", summary=summary, change="remove", outage=outage)

@@ -1,0 +1,147 @@
+"""`up` finishes a removal in one run, and leaves no machine without a server. No timer runs here."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+
+from kubeboot.components.load_balancer import haproxy
+from tests.fakes.datacentre.centre import DataCentre, Result
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+DEMOTED = {"cp-1": "worker", "cp-2": "control-plane", "w-1": "worker"}
+
+
+def up(centre: DataCentre, machines: Any, flags: str = "", **settings: object) -> Result:
+    return centre.run(f"up --yes {flags} --config {centre.config(machines, **settings)}")
+
+
+def created(machines: str) -> DataCentre:
+    centre = DataCentre()
+    finish(centre, machines)
+    return centre
+
+
+def finish(centre: DataCentre, machines: Any, **settings: Any) -> Result:
+    """Run `up`, and check that nothing is left for a timer or a second run."""
+    result = up(centre, machines, **settings).require_success()
+    names = machines.split() if isinstance(machines, str) else machines
+    planes = {centre[name].address for name in names if "kube-apiserver" in centre[name].programs}
+    for name in names:
+        assert {address for address, _ in haproxy.read_api_servers(centre[name])} in (planes, set()), name
+        assert name.startswith(("e-", "lb-")) or centre.cluster_of(name), name
+    centre.run(f"plan --config {centre.config(machines, **settings)}").require_success()
+    return result
+
+
+def with_uninformed_worker() -> DataCentre:
+    centre = created("cp-1 w-1")
+    up(centre, "cp-1 cp-2 w-1", "--limit cp-2").require_success()
+    assert len(haproxy.read_api_servers(centre["w-1"])) == 1
+    return centre
+
+
+@pytest.mark.parametrize("others", ["w-1", "lb-1 w-1", "e-1 w-1"])
+def test_two_runs_replace_the_only_control_plane(others: str) -> None:
+    centre = created(f"cp-1 {others}")
+    finish(centre, f"cp-1 cp-2 {others}")
+    lines = finish(centre, f"cp-2 {others}").text.splitlines()
+    assert [line.split()[0] for line in lines if "leaving the cluster" in line] == ["cp-1"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("cp-1 cp-2 cp-3 w-1", "cp-3 cp-4 w-1 w-2"),
+        ("cp-1 lb-1 w-1", "cp-1 lb-2 w-1"),
+        ("cp-1 e-1 e-2", "cp-1 cp-2 e-2 e-3"),
+        ("cp-1 cp-2 w-1", DEMOTED),
+    ],
+)
+def test_one_run_replaces_the_endpoint(before: str, after: Any) -> None:
+    centre = created(before)
+    planned = centre.run(f"plan --config {centre.config(after)}")
+    assert planned.code == 10 and "would refuse" not in planned.text
+    finish(centre, after)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_random_replacements_are_complete(seed: int) -> None:
+    chance = random.Random(seed)  # noqa: S311 - test data
+    kinds = ("cp", "w", *((), ("lb",), ("e",))[seed % 3])
+    settings = {"loadBalancer": {"virtualIP": {"address": "192.0.2.200"}}} if seed > 3 else {}
+    centre, numbers = DataCentre(), {kind: [1] for kind in kinds}
+    for _ in range(4):
+        numbers = {k: sorted({chance.choice(old), chance.randint(1, 4)}) for k, old in numbers.items()}
+        finish(centre, " ".join(f"{kind}-{n}" for kind in kinds for n in numbers[kind]), **settings)
+
+
+@pytest.mark.parametrize("after", ["cp-1 cp-2 w-1", "cp-2 w-1", DEMOTED])
+def test_a_worker_that_an_earlier_run_left_out_is_updated(after: Any) -> None:
+    finish(with_uninformed_worker(), after)
+
+
+def test_a_worker_outside_of_the_limit_keeps_its_only_server() -> None:
+    centre = with_uninformed_worker()
+    assert "would refuse" in centre.run(f"plan --limit cp-1 --config {centre.config(DEMOTED)}").text
+    result = up(centre, DEMOTED, "--limit cp-1")
+    assert result.code == 1 and "w-1 would have no server" in result.text and "without --limit" in result.text
+    assert result.disruptions == [] and centre.cluster_of("w-1")
+
+
+def test_an_unreachable_worker_is_reported_as_unchecked() -> None:
+    centre = with_uninformed_worker()
+    centre["w-1"].power_off()
+    centre.wait()
+    result = up(centre, "cp-2 w-1")
+    assert result.code == 1 and "could not check whether w-1 can do without cp-1" in result.text
+
+
+@pytest.mark.parametrize("is_reachable", [False, True])
+def test_a_broken_endpoint_leaves_before_the_rollout(is_reachable: bool) -> None:
+    centre = created("cp-1 cp-2 cp-3 w-1")
+    if is_reachable:
+        centre["cp-1"].remove("/etc/kubernetes/manifests/etcd.yaml")
+    else:
+        centre["cp-1"].power_off()
+    centre.wait()
+    finish(centre, "cp-2 cp-3 cp-4 w-1")
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [("cp-1 lb-1 w-1", "cp-1 w-1 lb-2"), ("cp-1 cp-2", "cp-1 cp-3"), ("cp-1 e-1 e-2", "cp-1 e-1 e-3")],
+)
+def test_a_server_stays_if_its_replacement_is_unreachable(before: str, after: str) -> None:
+    centre, (old,) = created(before), {*before.split()} - {*after.split()}
+    centre[after.rsplit(maxsplit=1)[-1]].power_off()
+    result = up(centre, after)
+    assert result.code == 1 and old not in {each.machine for each in result.disruptions}
+
+
+def test_an_etcd_machine_stays_while_an_api_server_lists_no_other() -> None:
+    centre = created("cp-1 e-1")
+    up(centre, "cp-1 e-1 e-2", "--limit e-2").require_success()
+    for line, on in (("etcd remove e-1", "e-2"), ("reset --yes", "e-1")):
+        result = centre.run(line, on=on)
+        assert "KB_ENDPOINT_IN_USE" in result.text and result.disruptions == []
+    finish(centre, "cp-1 e-2")
+
+
+def test_neither_a_configured_endpoint_nor_the_last_load_balancer_is_removed() -> None:
+    centre = created("cp-1 lb-1 lb-2")
+    for result in (up(centre, "cp-1"), up(centre, "cp-1 lb-2", controlPlaneEndpoint=centre["lb-1"].address)):
+        assert "KB_FLEET_ROLE" in result.text and result.changes == []
+
+
+def test_the_plan_shows_the_operations_of_a_removal() -> None:
+    centre = created("cp-1 cp-2 w-1")
+    centre["w-1"].power_off()
+    centre.wait()
+    result = centre.run(f"plan --config {centre.config('cp-2')}")
+    assert result.changes == [] and "reset w-1" not in result.text
+    for text in ("remove/drain", "etcd member cp-1", "8443 stop working", "reset cp-1", "but not reset"):
+        assert text in result.text
