@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import errors
 from kubeboot.cli import options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
@@ -17,6 +20,7 @@ if TYPE_CHECKING:
     from kubeboot.actions.etcd.scheduled import SnapshotList
     from kubeboot.actions.etcd.status import EtcdStatus, MemberStatus
     from kubeboot.actions.options import EtcdRepairResult, EtcdSnapshot
+    from kubeboot.engine.events import Emit
     from kubeboot.kube.etcd.etcd_usage import SpaceUsage
 
 _MEMBER = "kubeboot.cli.commands.etcd_member"
@@ -168,11 +172,8 @@ def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_sca
     from kubeboot.actions.options import EtcdRestoreOptions
 
     preview = EtcdRestoreOptions(file, dry_run=True)
-    if not (dry_run or yes) and not prompt.confirm_data_loss(
-        current_runtime(ctx),
-        _RESTORE_LOSES,
-        f"{_RESTORE_LOSES}; continue?",
-        lambda emit: etcd_restore.restore(preview, emit),
+    if not (dry_run or yes) and not _confirm(
+        ctx, _RESTORE_LOSES, lambda emit: etcd_restore.restore(preview, emit)
     ):
         return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
@@ -199,12 +200,7 @@ def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) 
     from kubeboot.actions.options import EtcdRecoverOptions
 
     preview = EtcdRecoverOptions(dry_run=True)
-    if not (dry_run or yes) and not prompt.confirm_data_loss(
-        current_runtime(ctx),
-        _RECOVER_LOSES,
-        f"{_RECOVER_LOSES}; continue?",
-        lambda emit: repair.recover(preview, emit),
-    ):
+    if not (dry_run or yes) and not _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(preview, emit)):
         return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = repair.recover(EtcdRecoverOptions(dry_run, timeout_scale), emit)
@@ -215,10 +211,34 @@ def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) 
     return 0
 
 
+def _confirm(ctx: click.Context, loss: str, show_plan: Callable[[Emit], object]) -> bool:
+    """Ask to confirm a loss of data. `loss` has a placeholder for the cluster."""
+    consequence = loss.format(_describe_cluster())
+    return prompt.confirm_data_loss(current_runtime(ctx), consequence, f"{consequence}; continue?", show_plan)
+
+
+def _describe_cluster() -> str:
+    """Name the cluster from this machine's files. They may be damaged, which must not prevent a repair."""
+    from kubeboot.actions.machine import affiliation
+    from kubeboot.components.cluster import cluster_description
+    from kubeboot.components.etcd import local_member
+    from kubeboot.host.local import LocalView
+
+    host = LocalView()
+    with contextlib.suppress(errors.KubebootError, ValueError):
+        if spec := cluster_description.read_description(host):
+            return affiliation.describe(spec)
+        if member := local_member.find_member(host):
+            return f"the etcd cluster of {member.name} ({member.address})"
+    return f"the cluster of {host.name}"
+
+
 # etcd members and snapshots as text and as JSON.
 
-_RESTORE_LOSES = "this restores the whole cluster from the snapshot: everything written since then is lost"
-_RECOVER_LOSES = "this keeps only this machine's data: writes that reached only the lost machines are lost"
+_RESTORE_LOSES = "this restores all of {} from the snapshot: everything written since then is lost"
+_RECOVER_LOSES = (
+    "this keeps only this machine's data of {}: writes that reached only the lost machines are lost"
+)
 _JOIN_CONTROL_PLANE = (
     "to add or rejoin a control plane, run `sudo kubeboot reset --yes` on it if it was one before; then run",
     "  sudo kubeboot certs upload | sudo kubeboot token create --print-join-command --certificate-key-file -",
