@@ -137,7 +137,9 @@ class AdoptionRollback(KubeletRestarts):
     def describe(self) -> Iterator[str]:
         """Yield the changes of the stages, with the restarts and outages that they cause."""
         if (former := adopted_objects.read_former(self._cluster.api)) is not None:
-            yield from (f"restore {describe_object(obj)}" for obj in former.existing)
+            workloads = [each for each in former.existing if each["kind"] in ("DaemonSet", "Deployment")]
+            yield from (f"restore {describe_object(each)}, which may replace its pods" for each in workloads)
+            yield f"restore {len(former.existing) - len(workloads)} other objects, such as settings and roles"
             yield f"delete the {len(former.missing)} objects that the adoption created"
         for task in self._in_order():
             if (found := self._journals.get(task.name)) and found.exists:
