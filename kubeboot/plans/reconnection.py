@@ -12,6 +12,8 @@ from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Step
+from kubeboot.pki import addresses
 from kubeboot.plans import up
 from kubeboot.plans.pause import Pause
 from kubeboot.plans.restore import COMMAND, with_steps
@@ -70,6 +72,17 @@ def plan_reconnection(
         condition=restore_steps.KubeletReconnected(node.name, revision, kubelet),
     )
     return with_steps(kept, (reconnected,), ("node/ready",))
+
+
+def endpoint_step(spec: ClusterSpec, node: NodeSettings) -> Step:
+    """Wait until a worker reaches the API. In a surviving etcd, every Lease is newer than the backup."""
+    address, port = addresses.split(endpoint.worker_api_url(spec).removeprefix("https://"), 0)
+    return waits.Await(
+        id="restore/endpoint",
+        title=f"Wait for {node.name} to reach the API",
+        on=node.name,
+        condition=haproxy.ApiServerAnswers(address, port, sentence=f"an API server to respond at {address}"),
+    )
 
 
 def plan_etcd_machine(plan: Plan, host: str) -> Plan:

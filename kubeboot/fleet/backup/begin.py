@@ -109,6 +109,7 @@ def _find_data(backup: Backup, machines: Machines, etcd: EtcdMachines | None, em
         backup = current.from_earlier_run(backup, first, running, joined)
         emit(Notice("info", "resuming the restore with the current settings of the restored cluster"))
         if running is not None:
+            current.require_no_later_change(first, running)
             return _Data(backup, (*own, *joined), restores_data, running.facts.identity)
     elif restores_data:
         emit(Notice("info", f"the cluster returns to its state of {backup.created:%Y-%m-%d %H:%M} UTC"))

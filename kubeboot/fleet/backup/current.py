@@ -15,6 +15,7 @@ from kubeboot.components.backup import saved_files
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import local_member
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
@@ -27,6 +28,8 @@ from kubeboot.kube.objects import cluster, configmaps, environment
 from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import pem, sealed, stored_secret
+from kubeboot.plans import upgrade
+from kubeboot.plans.rotation import COMMAND as ROTATE
 from kubeboot.preflight import external_etcd
 
 ReadValues = Callable[[str], Mapping[str, bytes]]
@@ -85,7 +88,7 @@ def _require_keys(
             hint="check that the backup and the etcd machines belong to the same cluster",
             reason="KB_OTHER_CLUSTER",
         )
-    if published and published != own:
+    if rotation and not published <= own:
         problem = "does not have the cluster CA of the data in etcd, which a rotation has changed"
     elif not all(stored_secret.can_decrypt(backup.encryption, value, key) for key, value in samples.items()):
         problem = "does not have the key that decrypts the Secrets in etcd"
@@ -130,6 +133,14 @@ def from_earlier_run(
     newer = _with_objects(backup, running.api)
     nodes = tuple(node for node in newer.nodes if set(node.addresses).isdisjoint(joined))
     return dataclasses.replace(newer, files=files, nodes=nodes)
+
+
+def require_no_later_change(first: ConnectedMachine, running: Cluster) -> None:
+    """Raise Occupied if a rerun would undo a part of an upgrade or rotation of the restored cluster."""
+    runs = {entry.get("run") for entry in journal.read_entries(first.host)}
+    for change in running.facts.changes:
+        if not change.finished and not runs.isdisjoint((upgrade.PHASE, ROTATE)):
+            raise change.refusal()
 
 
 def control_plane_addresses(running: Cluster) -> tuple[str, ...]:

@@ -6,6 +6,7 @@ import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import versions
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
@@ -16,7 +17,7 @@ from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import upgrade
 
-_COVERED = frozenset({"load-balancer/servers", "kubelet/service"})
+_COVERED = frozenset({haproxy.SERVERS, "kubelet/service"})
 """Steps that differ only because of the reconnection, or because of another step that is reported."""
 
 

@@ -23,7 +23,7 @@ from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import Request, check_request
-from kubeboot.fleet.up import remove
+from kubeboot.fleet.up import remove, server_lists
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.plans.restore import COMMAND
 
@@ -84,6 +84,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
                 cluster.join_etcd_machines()
                 cluster.create_control_plane()
                 cluster.join_machines()
+                server_lists.update_all(run, locks)
                 cluster.remove_lost_nodes()
                 if not options.is_local:
                     cluster.save_inventory()

@@ -6,6 +6,7 @@ import dataclasses
 import time
 from collections.abc import Iterator, Mapping
 
+from kubeboot import errors
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
@@ -118,6 +119,8 @@ class RestoreTasks(TaskFactory):
         plan = reconnection.plan_reconnection(
             task.plan, node, self.backup.revision, kubelet, rotates_ca=self._is_rotating("ca")
         )
+        if node.role == "worker" and not self.restores_data:
+            plan = restore.with_last_step(plan, reconnection.endpoint_step(self.spec, node))
         if not self.renews_tokens(task.name):
             return plan
         key_id = rotation_steps.key_id(self.backup.shared_files["sa.pub"])
@@ -165,11 +168,19 @@ class RestoreTasks(TaskFactory):
 
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         """Run preflight on new machines only, because no finding should keep a survivor from reconnecting."""
+        if task.name in self.rotated:
+            raise errors.Occupied(
+                f"{task.name} has a cluster CA from a rotation after the backup; nothing was changed",
+                hint="use a newer backup, or run `sudo kubeboot reset --force` there to let it join again",
+                reason=affiliation.OTHER_CLUSTER,
+            )
         if task.name in self.survivors:
             affiliation.require_connectable(task.machine.view(), task.name, self.known)
             return ()
         own = (dataclasses.replace(each, host=task.on) for each in self._find_obstacles(task))
         findings = (*super().run_preflight(task, cluster), *own)
+        if self._is_rotating("ca"):  # cluster-info then differs from ca.crt; `current.py` compares the CAs
+            findings = tuple(finding for finding in findings if finding.name != "ExternalEtcdData")
         return tuple(checks.with_level(finding, self.ignored | _FOR_LATER_BACKUPS) for finding in findings)
 
     def _find_obstacles(self, task: Task) -> Iterator[Finding]:
