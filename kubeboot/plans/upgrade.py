@@ -261,7 +261,9 @@ def plan_uncordon(host: str, node: str, version: str) -> Plan:
 def leftover_cordon_step(node: str, version: str) -> Step:
     """Return the step with which `up` notices the cordon of an interrupted kubelet replacement."""
     (step,) = plan_uncordon(node, node, version).steps
-    return dataclasses.replace(step, id="node/uncordon", requires=frozenset({"node/ready"}))
+    return dataclasses.replace(
+        step, id="node/uncordon", on=node, requires=frozenset({"node/ready", f"{PHASE}/"})
+    )
 
 
 def plan_record(host: str, record: Upgrade, catalogs: Iterable[Catalog] = ()) -> Plan:
