@@ -338,4 +338,4 @@ def test_the_preview_of_a_rotation_ends_where_the_rotation_would() -> None:
 @pytest.mark.parametrize("line", ["etcd recover", "etcd snapshot restore etcd.db"])
 def test_a_confirmation_names_the_cluster(line: str) -> None:
     assert "cluster shop (192.0.2.11:8443)" in prepared(UP).fork().run(line, on="cp-1").err
-    assert "the etcd cluster of e-1 (192.0.2." in prepared(ETCD).fork().run(line, on="e-1").err
+    assert "its etcd cluster (192.0.2." in prepared(ETCD).fork().run(line, on="e-1").err

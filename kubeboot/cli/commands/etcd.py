@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import datetime
 from collections.abc import Callable
@@ -10,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
 from kubeboot.cli import options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
@@ -213,31 +211,17 @@ def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) 
 
 def _confirm(ctx: click.Context, loss: str, show_plan: Callable[[Emit], object]) -> bool:
     """Ask to confirm a loss of data. `loss` has a placeholder for the cluster."""
-    consequence = loss.format(_describe_cluster())
+    from kubeboot.actions.removal import reset
+
+    consequence = loss.format(reset.describe_cluster())
     return prompt.confirm_data_loss(current_runtime(ctx), consequence, f"{consequence}; continue?", show_plan)
-
-
-def _describe_cluster() -> str:
-    """Name the cluster from this machine's files. They may be damaged, which must not prevent a repair."""
-    from kubeboot.actions.machine import affiliation
-    from kubeboot.components.cluster import cluster_description
-    from kubeboot.components.etcd import local_member
-    from kubeboot.host.local import LocalView
-
-    host = LocalView()
-    with contextlib.suppress(errors.KubebootError, ValueError):
-        if spec := cluster_description.read_description(host):
-            return affiliation.describe(spec)
-        if member := local_member.find_member(host):
-            return f"the etcd cluster of {member.name} ({member.address})"
-    return f"the cluster of {host.name}"
 
 
 # etcd members and snapshots as text and as JSON.
 
-_RESTORE_LOSES = "this restores all of {} from the snapshot: everything written since then is lost"
+_RESTORE_LOSES = "this machine restores {} from the snapshot: everything written since then is lost"
 _RECOVER_LOSES = (
-    "this keeps only this machine's data of {}: writes that reached only the lost machines are lost"
+    "this machine recovers {} from its own data: writes that reached only the lost machines are lost"
 )
 _JOIN_CONTROL_PLANE = (
     "to add or rejoin a control plane, run `sudo kubeboot reset --yes` on it if it was one before; then run",
