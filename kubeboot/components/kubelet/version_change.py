@@ -92,8 +92,5 @@ class KubeletReports(waits.NodeReady):
 
     def check_node(self, node: Object, view: View) -> str | None:
         is_current = placement.reports(node) and kubelet_version(node) == self.version
-        return None if is_current else "it has not reported its status"
-
-    def explain(self, view: View) -> str:
-        bypass = "to replace this kubelet without a drain, stop it first with `systemctl stop kubelet`"
-        return f"{super().explain(view)}\n{bypass}"
+        bypass = "to replace it without a drain, stop it first with `systemctl stop kubelet`"
+        return None if is_current else f"it has not reported its status; {bypass}"
