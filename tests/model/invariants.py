@@ -1,0 +1,198 @@
+"""The rules that every command must keep. They judge the simulated machines, not kubeboot's own records."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from kubeboot.engine.journal import STATE_DIR
+from tests.fakes.datacentre.api_server import ApiServer
+from tests.fakes.datacentre.centre import DataCentre, Disruption, Result
+from tests.fakes.datacentre.controllers import ControllerManager
+from tests.fakes.datacentre.etcd import Etcd, voters
+from tests.fakes.datacentre.kubelet import Kubelet
+from tests.fakes.datacentre.store import Store
+from tests.model.estate import OWN_FILES, Cluster, Estate
+
+_REFUSAL_CODES = (2, 3, 4, 7)
+_REFUSAL_REASONS = ("KB_OTHER_CLUSTER", "KB_DRILL", "KB_PREFLIGHT")
+_CREDENTIALS = (
+    "/etc/kubernetes/kubelet.conf",
+    "/etc/kubernetes/pki/etcd/peer.key",
+    "/etc/kubernetes/load-balancer.conf",
+)
+
+
+class Witness:
+    """Observes one run of a command for a cluster. Its methods yield the violations."""
+
+    def __init__(self, estate: Estate, cluster: Cluster, *, may_stop_etcd: bool) -> None:
+        centre = self.centre = estate.centre
+        self.estate = estate
+        others = {name for name, owner in estate.owners.items() if owner is not cluster}
+        self.foreign_machines = estate.unmanaged | {
+            name for name in others if centre[name].programs or any(map(centre[name].content, _CREDENTIALS))
+        }
+        self.foreign_stores = {each.store for each in centre.running(Etcd) if each.machine.name in others}
+        self.connections = {name: store for name in estate.owners if (store := centre.cluster_of(name))}
+        self.quorate = self.foreign_stores & _quorate(centre) if may_stop_etcd else _quorate(centre)
+        self.programs = {
+            (name, each) for name, machine in centre.machines.items() for each in machine.programs
+        }
+        self.programs |= {(name, "containerd") for name, _ in self.programs}
+        self.kubelets = {each.machine.name: _minor(each) for each in centre.running(Kubelet)}
+        self.earlier_skew = set(_skew(centre))
+        self.skew: set[str] = set()
+        self.seen: list[str] = []
+        self.undrained: list[Disruption] = []
+
+    def watch(self) -> None:
+        """Check what must hold at every moment."""
+        if any(len(voters(store)) > 2 for store in self.quorate - _quorate(self.centre)):
+            self.seen.append("etcd was without a quorum during the command")
+        self.skew |= set(_skew(self.centre))
+        for kubelet in self.centre.running(Kubelet):
+            name = kubelet.machine.name
+            if self.kubelets.get(name, _minor(kubelet)) != _minor(kubelet) and (server := kubelet.server()):
+                self.kubelets[name] = _minor(kubelet)
+                pods = server.store.list("pods")
+                if any(
+                    (pod["metadata"]["namespace"], pod["spec"].get("nodeName")) == ("default", name)
+                    for pod in pods
+                ):
+                    self.undrained.append(Disruption(name, "replace the undrained", "kubelet"))
+
+    def harm(self, result: Result) -> Iterator[str]:
+        """Yield what no command may do, however it ends."""
+        yield from self.seen
+        for where, op, subject in result.changes:
+            if where in self.foreign_stores or getattr(where, "name", "") in self.foreign_machines:
+                yield f"another cluster was changed: {getattr(where, 'name', 'its API')}: {op} {subject}"
+                break
+        for name in self.foreign_machines & self.connections.keys():
+            if self.centre.cluster_of(name) is not self.connections[name]:
+                yield f"{name} of another cluster has lost its API server"
+        for name in self.estate.installed:
+            yield from (
+                f"the operator's {path} on {name} was changed"
+                for path, data in OWN_FILES.items()
+                if self.centre[name].content(path) != data
+            )
+        for server in self.centre.running(ApiServer):
+            secrets = server.store.tables["secrets"] if server.store else {}
+            if lost := [name for name, entry in secrets.items() if entry.key not in (None, *server.keys)]:
+                yield f"the API server on {server.machine.name} cannot decrypt {lost[0]}"
+
+    def new_skew(self, *, only_at_end: bool) -> set[str]:
+        return (set(_skew(self.centre)) | (set() if only_at_end else self.skew)) - self.earlier_skew
+
+    def lost_quorum(self) -> Iterator[str]:
+        if self.quorate - _quorate(self.centre):
+            yield "etcd has lost its quorum"
+
+    def disconnected(self, names: list[str]) -> Iterator[str]:
+        return (
+            f"{name} no longer reaches an API server"
+            for name in names
+            if name in self.connections and not self.centre.cluster_of(name)
+        )
+
+    def surprises(self, preview: Result, result: Result) -> Iterator[str]:
+        """Yield the disruptions that the dry run did not show."""
+        for each in dict.fromkeys((*result.disruptions, *self.undrained)):
+            was_running = each.op != "stop" or (each.machine, each.subject) in self.programs
+            if was_running and not any(_shows(event, each) for event in preview.events):
+                yield f"the dry run did not show: {each.op} {each.subject} on {each.machine}"
+
+
+def changes_despite_refusal(result: Result) -> Iterator[str]:
+    """A command is refused as a whole, or for single machines."""
+    refused = {
+        each["host"]
+        for each in result.events
+        if each["kind"] == "HostFinished" and each["reason"] in _REFUSAL_REASONS
+    }
+    for where, op, subject in effective_changes(result):
+        if result.code in _REFUSAL_CODES or getattr(where, "name", "") in refused:
+            yield f"a refusal changed {getattr(where, 'name', 'the cluster')}: {op} {subject}"
+            return
+
+
+def effective_changes(result: Result) -> list[Any]:
+    return [
+        each for each in result.changes if not each.subject.startswith((f"{STATE_DIR}/journal", "leases/"))
+    ]
+
+
+def pending(preview: Result) -> list[str]:
+    """Return what a plan would change, or why it fails."""
+    return [
+        f"{each.get('host', '')} {each.get('step', '')}: {each['message']}"
+        for each in preview.events
+        if (
+            each["kind"] == "Error"
+            or each.get("state") in ("drift", "blocked", "failed", "unreachable", "skipped")
+        )
+        and each.get("message")
+    ]
+
+
+def _shows(event: Any, disruption: Disruption) -> bool:
+    machine, op, subject = disruption
+    if op == "replace the undrained":
+        return "PodsStay" in str(event)
+    if event["kind"] == "StepEvent":
+        is_here = event["host"] == machine or re.search(
+            rf"{machine}\b", f"{event.get('name')} {event.get('message')}"
+        )
+        impacts = ("drain",) if op != "stop" else ("drain", "restart", "api-gap")
+        removes_member = (
+            subject == "etcd" and event.get("change") == "remove" and "etcd" in event.get("name", "")
+        )
+        return (
+            bool(is_here)
+            and event["state"] in ("drift", "later")
+            and (event["impact"] in impacts or removes_member)
+        )
+    if event["kind"] == "HostFinished":
+        return event["host"] == machine and event["state"] == "drift" and "would be re" in event["message"]
+    if event["kind"] == "RotationPlan":
+        return (
+            op == "stop"
+            and machine in event["machines"]
+            and any(subject in stage["restarts"] for stage in event["stages"])
+        )
+    if event["kind"] == "DryRun":
+        return op == "stop" and any(machine in change for change in event["changes"])
+    if op == "evict":
+        return machine in event.get("drained", ())
+    return any(
+        machine in stage["machines"]
+        for stage in event.get("stages", ())
+        if not stage["title"].startswith("copy")
+    )
+
+
+def _quorate(centre: DataCentre) -> set[Store]:
+    return {each.store for each in centre.running(Etcd) if each.is_ready()}
+
+
+def _minor(program: Any) -> int:
+    return int(program.version.split(".")[1])
+
+
+def _skew(centre: DataCentre) -> Iterator[str]:
+    """Apply https://kubernetes.io/releases/version-skew-policy/ to the programs that run."""
+    servers = centre.running(ApiServer)
+    for kind, allowed in ((ApiServer, (-1, 0, 1)), (ControllerManager, (0, 1)), (Kubelet, (0, 1, 2, 3))):
+        for each in centre.running(kind):
+            outside = [
+                server for server in servers if _minor(server) - _minor(each) not in allowed and server.store
+            ]
+            reached = outside and (
+                each if kind is ApiServer else each.client and each.machine.reach_api(each.client)
+            )
+            for server in outside if reached else ():
+                if server.store is reached.store:
+                    yield f"{kind.__name__} {each.version} on {each.machine.name} has API {server.version}"
