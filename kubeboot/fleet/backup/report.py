@@ -10,6 +10,7 @@ from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import versions
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Impact
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.tasks import Task
@@ -37,12 +38,11 @@ def compare(factory: RestoreTasks, redirection: Task, *, drains: bool) -> Compar
         checked = execute.preview(task, answers).steps
     changes = {step.step: step for step in checked if step.state == "drift"}
     steps = [changes[step.id] for step in reconnection.steps if step.id in changes]
-    steps.append(
-        StepFinished("restore/reconnected", task.on, "Reconnect to the restored cluster", "later", 0.0, 0.0)
-    )
+    warnings = list(_describe_restarts(factory, task, changes))
+    title, impact = "Reconnect to the restored cluster", Impact.RESTART if warnings else Impact.NONE
+    steps.append(StepFinished("restore/reconnected", task.on, title, "later", 0.0, 0.0, impact=impact))
     planned = {step.id for plan in (redirection.plan, reconnection) for step in plan.steps}
     others = [step for step in changes.values() if step.step not in planned]
-    warnings = list(_describe_connection(factory, task, changes))
     own, target = factory.survivors[task.name].kubelet, factory.spec.kubernetes_version
     if factory.replaces_kubelet(task.name):
         how = "which restarts the kubelet"
@@ -53,7 +53,7 @@ def compare(factory: RestoreTasks, redirection: Task, *, drains: bool) -> Compar
                 steps += later(upgrade.plan_drain(task.on, task.on, 0.0), task.on)
             else:
                 others = [
-                    dataclasses.replace(each, impact="restart", outage=how) if each.outage else each
+                    dataclasses.replace(each, impact=Impact.RESTART, outage=how) if each.outage else each
                     for each in others
                 ]
         steps += others
@@ -70,7 +70,7 @@ def compare(factory: RestoreTasks, redirection: Task, *, drains: bool) -> Compar
     return Comparison(tuple(steps), tuple(warnings))
 
 
-def _describe_connection(factory: RestoreTasks, task: Task, changed: Iterable[str]) -> Iterator[str]:
+def _describe_restarts(factory: RestoreTasks, task: Task, changed: Iterable[str]) -> Iterator[str]:
     if task.machine.role != "worker":
         return
     if all(node.name != task.on for node in factory.backup.nodes):
