@@ -67,7 +67,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             else:
                 update = ClusterUpdate(run, run.cluster, locks)
                 with update.connecting_leaving_machines():
-                    update.remove_dead_and_demoted_machines()
+                    update.remove_first_machines()
                     update.join_replacing_load_balancers()
                     update.plan_machines()
                     with update.joining_new_workers() as (turns, answers):

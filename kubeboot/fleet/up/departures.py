@@ -76,12 +76,24 @@ def _with_state(run: FleetRun, cluster: Cluster, departure: Departure) -> Depart
         try:
             node = departure.find_node(cluster)
         except errors.KubebootError:  # The removal reports this, and changes nothing.
-            return departure
+            return dataclasses.replace(departure, is_working=is_working)
         own = {*node.addresses}
         serves = any(address in own for address, _ in cluster.facts.control_planes)
         is_working = is_working and serves and remove.is_ready(cluster, node)
     own.discard(endpoint.virtual_ip(cluster.facts.spec))
     return dataclasses.replace(departure, addresses=frozenset(own), is_working=is_working)
+
+
+def leaves_first(run: FleetRun, cluster: Cluster, departure: Departure) -> bool:
+    """Return whether the machine must leave before the others change.
+
+    This includes a control plane behind a new endpoint, for which its certificate would not be valid.
+    """
+    old, new = cluster.facts.spec.control_plane_endpoint, run.factory.spec.control_plane_endpoint
+    is_behind_new_endpoint = old != new and endpoint.runs_haproxy(run.factory.spec, "load_balancer")
+    if departure.role == "control_plane" and is_behind_new_endpoint:
+        return True
+    return departure.new_role is not None or not departure.is_working
 
 
 def replaces_load_balancer(departures: tuple[Departure, ...]) -> bool:

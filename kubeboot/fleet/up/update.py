@@ -42,6 +42,7 @@ class ClusterUpdate:
         self._run, self._cluster, self._locks = run, cluster, locks
         self._removed: tuple[Machine, ...] = ()
         self._departures: tuple[Departure, ...] = ()
+        self._late: list[Departure] = []
         self._endpoint_holder: Machine | None = None
         self._removed_servers = frozenset[str]()
         self._tasks: dict[str, Task] = {}
@@ -59,9 +60,10 @@ class ClusterUpdate:
             self._endpoint_holder = departures.move_endpoint(run, self._cluster, self._departures)
             yield
 
-    def remove_dead_and_demoted_machines(self) -> None:
-        """Remove machines that only count towards etcd's quorum, and those that join again in a new role."""
-        early = [each for each in self._departures if each.new_role or not each.is_working]
+    def remove_first_machines(self) -> None:
+        """Remove the machines that cannot wait until the others have changed."""
+        early = [d for d in self._departures if departures.leaves_first(self._run, self._cluster, d)]
+        self._late = [each for each in self._departures if each not in early]
         for departure in early:
             self._remove(departure)
         if early:
@@ -197,7 +199,7 @@ class ClusterUpdate:
     def remove_machines(self) -> None:
         """Drain and reset machines that left the inventory. A server stays if one of its peers has failed."""
         run = self._run
-        for departure in (each for each in self._departures if each.is_working and not each.new_role):
+        for departure in self._late:
             peers = run.options.inventory.with_role(departure.role) if departure.role != "worker" else ()
             if problem := _failure_of(run, peers):
                 self._report(HostFinished(departure.name, "skipped", message=problem, hint=TRY_AGAIN))

@@ -69,7 +69,10 @@ def machine(*, had_containerd: bool = False) -> FakeHost:
 
 def run_reset(host: FakeHost, events: list[Event] | None = None, *, dry_run: bool = False) -> ResetResult:
     with mock.patch.multiple(
-        reset, LocalView=lambda **_: host, LocalHost=lambda *_: host, plan_leaving=lambda _: LeavePlan()
+        reset,
+        LocalView=lambda **_: host,
+        LocalHost=lambda *_: host,
+        plan_leaving=lambda _, force: LeavePlan(),
     ):
         result = reset.reset(ResetOptions(dry_run, SCALE), ([] if events is None else events).append)
     assert result.failures == ()

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kubeboot.components.load_balancer import haproxy
-from tests.fakes.datacentre.centre import DataCentre, Result
+from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -145,3 +145,22 @@ def test_the_plan_shows_the_operations_of_a_removal() -> None:
     assert result.changes == [] and "reset w-1" not in result.text
     for text in ("remove/drain", "etcd member cp-1", "8443 stop working", "reset cp-1", "but not reset"):
         assert text in result.text
+
+
+@pytest.mark.parametrize("percent", [3, 8, 12, 16, 50, 97])
+def test_an_interrupted_replacement_is_finished_by_the_next_run(percent: int) -> None:
+    centre = created("cp-1 cp-2 w-1")
+    config = centre.config("cp-2 w-1")
+    line = f"up --yes --config {config}"
+    changes = len(centre.fork().run(line).changes)
+    assert centre.run(line, kill_after=changes * percent // 100).code == KILLED
+    finish(centre, "cp-2 w-1")
+
+
+def test_a_machine_that_now_serves_another_cluster_is_removed_but_not_reset() -> None:
+    centre = created("cp-1 w-1")
+    centre.run("reset --yes", on="w-1").require_success()
+    up(centre, "b-cp-1 w-1").require_success()
+    planned, result = centre.run(f"plan --config {centre.config('cp-1')}"), finish(centre, "cp-1")
+    assert all("belongs to another cluster" in each.text for each in (planned, result))
+    assert result.disruptions == [] and centre.cluster_of("cp-1").get("nodes", "w-1") is None
