@@ -209,6 +209,7 @@ class ClusterUpdate:
     def update_server_lists(self) -> None:
         """Update every haproxy if control planes have joined or left, instead of waiting for its timer."""
         known = {address for address, _ in self._cluster.facts.control_planes}
+        known &= {at for n in self._cluster.surroundings.peers if n.control_plane for at in n.addresses}
         planes = (t.node for t in (self._changes | self._new).values() if t.node and t.is_control_plane)
         if self._removed_servers or any(node.address not in known for node in planes):
             server_lists.update_all(self._run, self._locks, self._removed_servers)
