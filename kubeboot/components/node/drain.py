@@ -102,6 +102,8 @@ class Drain(Step):
     """The annotation of the cordon."""
     bypass: str = _FORCE
     """How the user can continue without draining."""
+    leaving: frozenset[str] = frozenset()
+    """Other Nodes that the same run removes."""
     impact: Impact = Impact.DRAIN
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
@@ -128,7 +130,7 @@ class Drain(Step):
 
     def _outage(self, api: ApiView, pods: Iterable[Object]) -> str:
         try:
-            nodes = placement.read_nodes(api)
+            nodes = [node for node in placement.read_nodes(api) if node.name not in self.leaving]
         except errors.KubebootError:  # a kubelet may read only its own Node
             return f"the other Nodes cannot be listed, so the pods of {self.node} may have nowhere to run"
         stranded = [full_name(pod) for pod in pods if placement.is_stranded(pod, nodes)]
