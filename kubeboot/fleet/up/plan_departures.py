@@ -7,9 +7,11 @@ import functools
 from collections.abc import Iterator
 
 from kubeboot import errors
+from kubeboot.components.node.drain import Drain
 from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.engine.events import HostFinished, StepFinished
 from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import leaving
 from kubeboot.fleet.up.departures import Clients
 from kubeboot.fleet.up.leaving import Departure
@@ -47,13 +49,21 @@ def _leave(clients: Clients, departure: Departure) -> Iterator[StepFinished]:
     dead = [d.name for d in clients.departures if d.role == departure.role and not d.is_working]
     for task in leaving.leave_tasks(clients.cluster, run.etcd, departure, checked):
         with ReadCache() as answers:
-            steps = execute.preview(task, answers).steps
+            steps = execute.preview(_with_other_departures(task, clients), answers).steps
         for step in steps:
             if step.reason == "KB_ETCD_QUORUM" and dead and departure.is_working:
                 summary = f"after the removal of {', '.join(dead)}"
                 yield dataclasses.replace(step, state="later", summary=summary, reason=None, hint=None)
             elif step.step != "remove/endpoint":
                 yield step
+
+
+def _with_other_departures(task: Task, clients: Clients) -> Task:
+    """Return the task with a drain that expects no pod to move to a Node that is removed too."""
+    reached = (each.reached for each in clients.departures if each.reached)
+    names = frozenset(node.name for each in reached if (node := clients.cluster.node_of(each.facts)))
+    steps = (dataclasses.replace(s, leaving=names) if isinstance(s, Drain) else s for s in task.plan.steps)
+    return dataclasses.replace(task, plan=dataclasses.replace(task.plan, steps=tuple(steps)))
 
 
 def _afterwards(clients: Clients, departure: Departure) -> Iterator[StepFinished]:

@@ -164,3 +164,11 @@ def test_a_machine_that_now_serves_another_cluster_is_removed_but_not_reset() ->
     planned, result = centre.run(f"plan --config {centre.config('cp-1')}"), finish(centre, "cp-1")
     assert all("belongs to another cluster" in each.text for each in (planned, result))
     assert result.disruptions == [] and centre.cluster_of("cp-1").get("nodes", "w-1") is None
+
+
+def test_the_plan_expects_no_pod_to_move_to_a_node_that_leaves_too() -> None:
+    centre = created("cp-1 w-1 w-2")
+    spec = {"nodeName": "w-1", "containers": [{"name": "web", "image": "web"}]}
+    centre.cluster_of("cp-1").ensure("v1", "Pod", {"name": "web", "namespace": "default"}, spec=spec)
+    for machines, is_down in (("cp-1 w-2", False), ("cp-1", True)):
+        assert ("no other Node" in centre.run(f"plan --config {centre.config(machines)}").text) == is_down
