@@ -16,6 +16,7 @@ from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import existing_settings, joined_control_plane, preflight
+from kubeboot.components.cluster import drill_machine
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -134,6 +135,8 @@ def _api(host: HostView, kubeconfig: str) -> Client:
         if data is not None:
             with kube_kubeconfig.errors_with_path(path):
                 return client.from_kubeconfig(data, read=kube_kubeconfig.relative_to(path, host.read))
+    if host.stat(drill_machine.KUBECONFIG):
+        raise drill_machine.refusal()
     raise errors.ConfigInvalid(
         f"there is neither {kubeconfig} nor {status.KUBELET_CONF} on this machine",
         hint="kubeboot doctor runs on machines of a cluster; on a new machine, use kubeboot preflight",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import functools
@@ -13,6 +14,7 @@ from kubeboot.actions.etcd import scheduled
 from kubeboot.actions.etcd.scheduled import SnapshotStatus
 from kubeboot.actions.health import missing_parts
 from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.components.cluster import drill_machine
 from kubeboot.components.credentials import renewal
 from kubeboot.components.etcd import data
 from kubeboot.components.etcd.data import MissingData
@@ -182,6 +184,9 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
     certificates = read_certificates(host, at)
     problem = api.readiness_problem()
     if problem is not None:
+        with contextlib.suppress(CommandFailed):  # the directory may be readable only by root
+            if host.stat(drill_machine.KUBECONFIG):
+                raise drill_machine.refusal()
         snapshot = scheduled.read_status(host, at)
         return Status(certificates=certificates, problem=problem, snapshot=snapshot)
     settings = _read_settings(api)
