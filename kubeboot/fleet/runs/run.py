@@ -299,7 +299,7 @@ class FleetRun:
     ) -> dict[str, Task]:
         """Return a task for each machine. `members` are the tasks of the dedicated etcd machines."""
         if self.etcd is not None:
-            joining = [task.node.address for task in members.values() if task.node and not task.is_member]
+            joining = [task.node.address for task in members.values() if task.node and task.joins_etcd]
             leaving = [machine.name for machine in removed]
             self.factory = self.factory.with_etcd_members(self.etcd, cluster.facts.spec, joining, leaving)
         machines = self.results.without_failed(self.selected)

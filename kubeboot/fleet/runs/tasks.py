@@ -71,6 +71,12 @@ class Task:
         return self.machine.name
 
     @property
+    def joins_etcd(self) -> bool:
+        """Whether this etcd machine has yet to become a voter, also after an interrupted join."""
+        voters = {address for address, _ in self.etcd_peers}
+        return not self.is_member or bool(voters and self.node and self.node.address not in voters)
+
+    @property
     def is_control_plane(self) -> bool:
         """Whether the machine is a control plane or will become one."""
         return self.node is not None and self.node.role == "control_plane"

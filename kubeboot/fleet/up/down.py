@@ -17,6 +17,7 @@ from kubeboot.fleet.runs.results import MachineResults, run_finished, run_starte
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import down_checks, hooks, leaving
 from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.plans import leave
 
 
 def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> str:
@@ -53,6 +54,8 @@ def down(
             return leaving.reset_task(machine, playbooks, scope)
 
         def reset(machine: ConnectedMachine) -> HostFinished:
+            if not leave.has_kubeboot_files(machine.host):  # such as the members of a user-managed etcd
+                return HostFinished(machine.name, "ok")
             with locks.locked(machine, "down"):
                 return runner.run(plan(machine), "resetting")
 

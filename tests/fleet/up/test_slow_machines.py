@@ -15,6 +15,7 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import apply, down, leaving, remove
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
+from kubeboot.plans import leave
 from tests.fakes.fleet import PLANES, WORKERS, Silent, World, done
 
 pytestmark = pytest.mark.sim
@@ -91,7 +92,8 @@ def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_
 ) -> None:
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
     monkeypatch.setattr(remove, "find_removed", lambda *_: (living, dead))
-    monkeypatch.setattr(leaving, "_leave_tasks", lambda cluster, etcd, machine, there: (leave_task(machine),))
+    monkeypatch.setattr(leaving, "leave_tasks", lambda cluster, etcd, going, _: (leave_task(going.machine),))
+    world.addresses["cp-9"] = "10.0.0.9"
     monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
 
     def leave_task(machine: Machine) -> Task:
@@ -130,6 +132,7 @@ def test_a_dead_machine_does_not_stop_down_or_delay_exec(
 ) -> None:
     world.dead.add("w-1")
     monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
+    monkeypatch.setattr(leave, "has_kubeboot_files", lambda host: True)
     options = world.options(("cp-1", "w-1", "w-2"), ())
     assert world.states(down.down(options, world.told.append, world._open))["w-2"] == "changed"
     world.slow["w-1"] = ("w-2", "command")
