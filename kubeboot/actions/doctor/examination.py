@@ -135,8 +135,7 @@ def _api(host: HostView, kubeconfig: str) -> Client:
         if data is not None:
             with kube_kubeconfig.errors_with_path(path):
                 return client.from_kubeconfig(data, read=kube_kubeconfig.relative_to(path, host.read))
-    if host.stat(drill_machine.KUBECONFIG):
-        raise drill_machine.refusal()
+    drill_machine.refuse_early(host)
     raise errors.ConfigInvalid(
         f"there is neither {kubeconfig} nor {status.KUBELET_CONF} on this machine",
         hint="kubeboot doctor runs on machines of a cluster; on a new machine, use kubeboot preflight",

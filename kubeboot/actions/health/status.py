@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import datetime
 import functools
@@ -184,9 +183,7 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
     certificates = read_certificates(host, at)
     problem = api.readiness_problem()
     if problem is not None:
-        with contextlib.suppress(CommandFailed):  # the directory may be readable only by root
-            if host.stat(drill_machine.KUBECONFIG):
-                raise drill_machine.refusal()
+        drill_machine.refuse_early(host)
         snapshot = scheduled.read_status(host, at)
         return Status(certificates=certificates, problem=problem, snapshot=snapshot)
     settings = _read_settings(api)

@@ -5,12 +5,13 @@ Its API server describes the machines of the original cluster, so no command may
 
 from __future__ import annotations
 
+import contextlib
 import os
 
 from kubeboot import errors
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
-from kubeboot.host.api import HostView
+from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.pki import profiles
 
 RUN = "drill"
@@ -35,6 +36,13 @@ def require_none(view: HostView, machine: str = "this machine") -> None:
     """Raise Occupied (KB_DRILL) if the machine runs a drill."""
     if is_drill(view):
         raise refusal(machine)
+
+
+def refuse_early(view: HostView) -> None:
+    """Raise Occupied if a drill is visible without root. Before a change, `require_none` must follow."""
+    with contextlib.suppress(CommandFailed):
+        if view.stat(KUBECONFIG):
+            raise refusal()
 
 
 def refusal(
