@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from kubeboot.components.rotation.rotation_steps import SUBJECTS
-from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Result
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, KillPoint, Result
 from tests.model.estate import CONTROL_PLANE, NEIGHBOURS, TOPOLOGIES, Cluster, Inventory, starting_state
 from tests.model.session import Command, Session
 
@@ -89,6 +89,11 @@ class Operator(RuleBasedStateMachine):
     def one_in(self, count: int) -> bool:
         return self.pick(range(count)) == count - 1
 
+    def kill_point(self, command: Command) -> KillPoint:
+        if self.one_in(3):
+            return Disruptions(1 + self.pick(range(self.pick((3, 16)))))
+        return 1 + self.pick(range(self.pick((10, *3 * [_LENGTHS.get(command.name, 40)]))))
+
     def running(self, names: Iterable[str]) -> list[str]:
         return [name for name in names if not self.centre[name].unreachable]
 
@@ -120,9 +125,8 @@ class Operator(RuleBasedStateMachine):
 
     def type(self, line: str, cluster: Cluster, **more: Any) -> Result:
         command = Command(line, cluster, **more)
-        if command.name in COVERED and self.one_in(4):
-            kill_after = 1 + self.pick(range(_LENGTHS.get(command.name, 40)))
-            return self.session.execute(command, kill_after, resumes=not self.one_in(3))
+        if command.name in COVERED and self.one_in(3):
+            return self.session.execute(command, self.kill_point(command), resumes=not self.one_in(3))
         return self.session.execute(command)
 
     def fleet(self, line: str, cluster: Cluster, **more: Any) -> Result:
@@ -262,12 +266,14 @@ class Operator(RuleBasedStateMachine):
         else:
             (name,) = self.estate.spares(1)
             self.local(line, cluster, [name], machines=cluster.machines | {name: role}, is_partial=True)
+            self.centre.run_timers()  # a local command cannot tell other machines of a new API server
         if self.one_in(2):
             self.local(f"token delete {token.events[-1]['token'][:6]}", cluster, is_mistake=True)
 
     @runs("node remove", "reset")
     def remove_node(self, cluster: Cluster) -> None:
-        name = self.pick(cluster.having(CONTROL_PLANE, "worker"))
+        nodes = cluster.having(CONTROL_PLANE, "worker")
+        name = self.pick([each for each in self.removable(cluster) if each in nodes] or nodes)
         others = [each for each in cluster.having(CONTROL_PLANE) if each != name] or [name]
         if self.local(
             f"node remove {name}", cluster, others, machines=cluster.without(name), is_partial=True
@@ -301,7 +307,7 @@ class Operator(RuleBasedStateMachine):
             Command(f"upgrade apply 1.37 {self.estate.config(cluster)}", cluster),
             cluster.is_sound,
         )
-        if self.session.execute(command, self.pick(range(30, 200)), resumes=False).code == KILLED:
+        if self.session.execute(command, self.kill_point(command), resumes=False).code == KILLED:
             self._back_up(cluster)
             if not self.one_in(3):
                 cluster.is_sound = was_sound

@@ -12,7 +12,7 @@ from pathlib import Path
 from kubeboot.cli.effects import EFFECTS
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import kubeadm
-from tests.fakes.datacentre.centre import KILLED, Result
+from tests.fakes.datacentre.centre import KILLED, KillPoint, Result
 from tests.model import invariants
 from tests.model.estate import CONTROL_PLANE, Cluster, Estate, Inventory
 
@@ -44,7 +44,9 @@ class Session:
     def __init__(self, estate: Estate, log: list[str], counts: collections.Counter[tuple[str, str]]) -> None:
         self.estate, self.centre, self.log, self.counts = estate, estate.centre, log, counts
 
-    def execute(self, command: Command, kill_after: int | None = None, *, resumes: bool = True) -> Result:
+    def execute(
+        self, command: Command, kill_after: KillPoint | None = None, *, resumes: bool = True
+    ) -> Result:
         """Run the command. If it is killed and `resumes`, run it again, which must complete the work."""
         cluster = command.cluster
         if cluster.balancer:
@@ -77,7 +79,7 @@ class Session:
         return self.centre.run(f"{command.line} --yes -o json", on=command.on, env={"KUBEBOOT_DRY_RUN": "1"})
 
     def _attempt(
-        self, command: Command, preview: Result, kill_after: int | None
+        self, command: Command, preview: Result, kill_after: KillPoint | None
     ) -> tuple[Result, invariants.Witness]:
         witness = invariants.Witness(
             self.estate, command.cluster, may_stop_etcd=command.destroys or command.name in _STOPS_ETCD
@@ -95,8 +97,12 @@ class Session:
         if preview.code and preview.code != result.code:
             self.log.append(f"    the dry run had failed: {invariants.pending(preview)[:1]}")
         self.require_none(witness.harm(result))
-        self.require_none(invariants.changes_despite_refusal(result))
-        self.require_none(witness.surprises(preview, result))
+        # A run first starts the API server that a killed run had paused. Until then, nothing can be checked.
+        is_resumed = "starting the API server that an earlier run stopped" in result.out
+        if not is_resumed:
+            self.require_none(invariants.changes_despite_refusal(result))
+        if not (is_resumed and preview.code):
+            self.require_none(witness.surprises(preview, result))
         # A restore starts an old API server for newer kubelets, because only then can it drain them.
         if command.name != "restore" or result.code == 0:
             self.require_none(witness.new_skew(only_at_end=command.name == "restore"))
@@ -115,7 +121,7 @@ class Session:
             where, op, subject = result.changes[-1]
             self.log[-1] += f", the last on {getattr(where, 'name', 'the cluster')}: {op} {subject}"
         elif result.code:
-            findings = re.findall(r"\[ERROR .*", result.err)
+            findings = [each["message"] for each in result.events if each.get("level") == "error"]
             self.log.extend(f"    {each}" for each in (*findings, *invariants.pending(result))[:3])
         owners, changed = self.estate.owners, {each.where for each in result.changes}
         for name, machine in self.centre.machines.items():

@@ -76,6 +76,15 @@ class Disruption(NamedTuple):
     subject: str
 
 
+class Disruptions(NamedTuple):
+    """The moment when this many programs have been stopped or pods evicted."""
+
+    count: int
+
+
+KillPoint = int | Disruptions
+
+
 @dataclasses.dataclass(frozen=True)
 class Result:
     code: int
@@ -125,7 +134,7 @@ class DataCentre:
         """The real working directory of all commands, which every machine can read."""
         weakref.finalize(self, shutil.rmtree, self.directory, ignore_errors=True)
 
-    def _begin(self, kill_after: int | None) -> None:
+    def _begin(self, kill_after: KillPoint | None) -> None:
         self._changes: list[Change] = []
         self._disruptions: list[Disruption] = []
         self.contacted: set[str] = set()
@@ -179,7 +188,7 @@ class DataCentre:
         line: str,
         *,
         on: str = "workstation",
-        kill_after: int | None = None,
+        kill_after: KillPoint | None = None,
         env: Mapping[str, str] | None = None,
     ) -> Result:
         """Run `kubeboot LINE`. With `kill_after`, it is killed after that many changes. A bug is raised."""
@@ -312,7 +321,12 @@ class DataCentre:
             if self.watch and not self._is_watched:
                 self._is_watched = True
                 self.watch()
-            if len(self._changes) == self._kill_after:
+            point = self._kill_after
+            if (
+                len(self._disruptions) >= point.count
+                if isinstance(point, Disruptions)
+                else len(self._changes) == point
+            ):
                 threads.is_killed = True
                 raise Killed
 
