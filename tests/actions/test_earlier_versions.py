@@ -86,6 +86,7 @@ CHANGED = {
     "defrag/timer-file": "create /etc/systemd/system/kubeboot-etcd-defrag.timer",
     "defrag/timer": "start kubeboot-etcd-defrag.timer",
     "snapshots/directory": "create /var/lib/etcd-snapshots/",
+    "snapshots/record": "create /var/lib/kubeboot/scheduled-snapshots",
     "snapshots/script": "create /usr/local/lib/kubeboot/etcd-snapshot",
     "snapshots/service": "create /etc/systemd/system/kubeboot-etcd-snapshot.service",
     "snapshots/timer-file": "create /etc/systemd/system/kubeboot-etcd-snapshot.timer",
@@ -128,7 +129,9 @@ def test_init_changes_what_is_new_and_nothing_else() -> None:
         *(
             change.split()[1].rstrip(",")
             for change in CHANGED.values()
-            if change.split()[1].startswith("/") and not change.endswith("/")
+            if change.split()[1].startswith("/")
+            and not change.endswith("/")
+            and journal.STATE_DIR not in change
         ),
     }
     assert type_init(world).changed == 0
