@@ -184,3 +184,11 @@ def test_an_etcd_outside_the_inventory_is_checked_before_reboots() -> None:
     refused = centre.run(line)
     assert refused.code and "EtcdUnhealthy" in refused.text and not refused.changes
     centre.run(f"{line} --ignore-preflight-errors EtcdUnhealthy").require_success()
+
+
+@pytest.mark.slow
+def test_no_machine_reboots_if_the_inventory_lists_a_removed_member() -> None:
+    centre = created("e-1 e-2 e-3 cp-1").fork()
+    centre.run("etcd remove e-3", on="e-1", env={"KUBEBOOT_YES": "1"}).require_success()
+    refused = centre.run(f"os reboot --config {centre.config('e-1 e-2 e-3 cp-1')}")
+    assert refused.code and "e-3 is not a member" in refused.text and not refused.changes

@@ -157,7 +157,9 @@ def _find_node(run: FleetRun, machine: ConnectedMachine) -> NodeSettings:
     node, address = require_cluster(run).node_of(machine.facts), machine_state.address_of(machine)
     if node and machine.role == ("control_plane" if node.control_plane else "worker"):
         return NodeSettings(node.name, next(iter(node.addresses), address), machine.role)
-    if machine.role == "etcd" and (etcd := local_member.find_member(machine.host)):
+    etcd = local_member.find_member(machine.host) if machine.role == "etcd" else None
+    members = run.etcd.access.etcd.members() if etcd and run.etcd else ()
+    if etcd and local_member.identify(machine.host, etcd.name).find_member(members):
         return NodeSettings(etcd.name, address, machine.role)
     member = membership.find(machine.host)
     if member and member.role == machine.role == "load_balancer":

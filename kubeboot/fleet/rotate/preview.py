@@ -112,7 +112,7 @@ _RESTARTS = {
     rotation_steps.ENCRYPTION: "kube-apiserver",
     rotation_steps.FRONT_PROXY: "",
     rotation_steps.CA: "kube-apiserver, kube-controller-manager",
-    rotation_steps.ETCD: "etcd, kube-apiserver",
+    rotation_steps.ETCD: "kubelet, etcd, kube-apiserver",
 }
 _NOTES = {
     rotation_steps.SA: (
