@@ -94,7 +94,8 @@ class PodRuns:
         for container in status.get("containerStatuses") or ():
             state = container.get("state") or {}
             if stopped := state.get("waiting") or state.get("terminated"):
-                return str(stopped.get("message") or stopped.get("reason"))
+                events = f"see `kubectl -n {KUBE_SYSTEM} describe pod {pod['metadata']['name']}`"
+                return str(stopped.get("message") or f"{stopped.get('reason')}; {events}")
         return None if status.get("phase") == "Running" else "its pod is Pending"
 
     def explain(self, view: View) -> str:
