@@ -10,6 +10,7 @@ import re
 from typing import Any
 
 from kubeboot import errors, render
+from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
@@ -18,6 +19,8 @@ from kubeboot.steps import pod_logs
 
 MANIFEST_DIR = "/etc/kubernetes/manifests"
 API_SERVER = f"{MANIFEST_DIR}/kube-apiserver.yaml"
+PAUSED_API_SERVER = f"{STATE_DIR}/kube-apiserver.yaml"
+"""The manifest during a pause. A reset removes it with the journal's directory."""
 INPUTS_ANNOTATION = "kubeboot.io/inputs"
 """The annotation with the digest of the inputs that a static pod's process was started with."""
 
@@ -35,6 +38,11 @@ _ERROR = re.compile(r'^[EF]\d{4} .*\berr="((?:[^"\\]|\\.)*)"|^Error: (.+)')
 def has_api_server(host: HostView) -> bool:
     """Return whether the machine has a static pod manifest for an API server."""
     return host.stat(API_SERVER) is not None
+
+
+def read_api_server(host: HostView) -> bytes | None:
+    """Return the API server's manifest, even if an interrupted run has left the server paused."""
+    return host.read(API_SERVER) or host.read(PAUSED_API_SERVER)
 
 
 def start_time(host: HostView, unit: str) -> float | None:

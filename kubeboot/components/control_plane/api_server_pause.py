@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence, Set
 from typing import Protocol
 
 from kubeboot.components.control_plane.static_pod import RUNS
-from kubeboot.engine import journal
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
@@ -22,8 +21,7 @@ from kubeboot.host.api import HostTarget, HostView
 from kubeboot.steps import files, restarts, units
 
 MANIFEST = restarts.API_SERVER
-PARKED = f"{journal.STATE_DIR}/kube-apiserver.yaml"
-"""The manifest during the pause. A reset removes it with the journal's directory."""
+PARKED = restarts.PAUSED_API_SERVER
 NAME = "kube-apiserver"
 ETCD = frozenset({"etcd"})
 OTHERS = ETCD | {"kube-controller-manager", "kube-scheduler"}

@@ -19,7 +19,7 @@ from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses, sealed
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files as file_steps
-from kubeboot.steps.restarts import API_SERVER
+from kubeboot.steps.restarts import API_SERVER, read_api_server
 
 _MOUNTED = (PKI, "/etc/ssl/certs", "/etc/pki/ca-trust", "/etc/pki/tls/certs")
 """The directories that the API server's container mounts anyway."""
@@ -105,7 +105,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> 
 
 def read_manifest(view: HostView) -> ExternalEtcd | None:
     """Return the external etcd in this machine's API server manifest, or None if etcd is stacked."""
-    flags = local_member.manifest_flags(view.read(API_SERVER))
+    flags = local_member.manifest_flags(read_api_server(view))
     if not flags:
         return None
     servers = tuple(flags.get("etcd-servers", "").split(","))

@@ -14,7 +14,7 @@ from kubeboot.kube.etcd import etcd_log
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.steps.restarts import MANIFEST_DIR, read_api_server
 
 REPAIR_DIR = f"{journal.STATE_DIR}/etcd-repair"
 """Exists while a restore or a recovery is unfinished."""
@@ -89,9 +89,11 @@ def parked_path(name: str) -> str:
 
 
 def read_manifest(view: HostView, name: str) -> bytes | None:
-    """Return the manifest as it was before any unfinished repair."""
+    """Return the manifest as it was before any unfinished repair or pause."""
     original = view.read(parked_path(name))
-    return view.read(manifest_path(name)) if original is None else original
+    if original is not None:
+        return original
+    return read_api_server(view) if name == "kube-apiserver" else view.read(manifest_path(name))
 
 
 _MEMBER_FLAGS = {"name", "data-dir", "advertise-client-urls", "initial-advertise-peer-urls"}
