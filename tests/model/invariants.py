@@ -141,7 +141,7 @@ def pending(preview: Result) -> list[str]:
 def _shows(event: Any, disruption: Disruption) -> bool:
     machine, op, subject = disruption
     if op == "replace the undrained":
-        return "PodsStay" in str(event)
+        return "PodsStay" in str(event) or (machine in str(event) and "may restart in place" in str(event))
     if event["kind"] == "StepEvent":
         is_here = event["host"] == machine or re.search(
             rf"{machine}\b", f"{event.get('name')} {event.get('message')}"

@@ -292,8 +292,9 @@ class Operator(RuleBasedStateMachine):
                 is_partial=True,
             )
         others = [name for name in cluster.having("etcd") if name != old]
-        if len(others) > 1 or self.up(cluster, cluster.machines):
-            self.local(f"etcd remove {old}", cluster, others, machines=cluster.without(old), is_partial=True)
+        is_spare = len(others) > 1 or self.up(cluster, cluster.machines)
+        if is_spare and self.local(f"etcd remove {old}", cluster, others, machines=cluster.without(old), is_partial=True):
+            self.local("reset", cluster, [old], is_partial=True)
 
     # --- staged changes ---
 
