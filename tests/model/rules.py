@@ -220,8 +220,7 @@ class Operator(RuleBasedStateMachine):
     def up_with_wrong_inventory(self, cluster: Cluster) -> None:
         machines = self.wrong_inventory(cluster)
         own = {
-            name: role for name, role in machines.items() if self.estate.owners.get(name, cluster) is cluster
-        }
+            name: role for name, role in machines.items() if name not in self.strangers(cluster)}
         self.type(f"up {self.estate.config(cluster, machines)}", cluster, machines=own, is_mistake=True)
 
     @runs("down", when=bool)

@@ -5,8 +5,10 @@ In such a cluster, the group lists the machines that run etcd.service. kubeboot 
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from concurrent.futures import as_completed
+from urllib.parse import urlsplit
 
 from kubeboot import errors
 from kubeboot.components.cluster import foreign_cluster
@@ -16,29 +18,52 @@ from kubeboot.config.spec import ExternalEtcd
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.host import batch_reads
-from kubeboot.inventory.model import Inventory
-from kubeboot.steps.restarts import API_SERVER
+from kubeboot.host.model import machine_addresses
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.steps.restarts import read_api_server
 
 RECORD = f"{journal.STATE_DIR}/user-managed-etcd"
 """Marks a restored control plane of such a cluster, which has no other trace of the adoption."""
 
 
 def is_in_inventory(inventory: Inventory, connector: Connector) -> bool:
-    """Return whether the inventory's etcd machines are user-managed, according to a control plane."""
+    """Return whether the inventory's etcd machines are user-managed."""
     planes = inventory.with_role("control_plane") if inventory.with_role("etcd") else ()
-    for reading in as_completed(
-        [connector.connect_and_read(plane, _uses_user_managed_etcd) for plane in planes]
-    ):
+    readings = {connector.connect_and_read(plane, _uses_user_managed_etcd): plane for plane in planes}
+    for reading in as_completed(readings):
         if not isinstance(reading.exception(), errors.KubebootError) and reading.result() is not None:
-            return bool(reading.result())
+            return reading.result() or _has_foreign_members(inventory, connector, readings[reading])
     return False
+
+
+def _has_foreign_members(inventory: Inventory, connector: Connector, plane: Machine) -> bool:
+    """Ask the etcd machines, because a control plane that joined after the adoption has no trace of it."""
+
+    def is_foreign(machine: ConnectedMachine) -> bool | None:
+        host = machine.host
+        if host.stat(journal.STATE_DIR):
+            return False
+        external = external_etcd.read_manifest(connector.connect(plane).host)
+        names = (machine.name, machine.entry.access.host, *machine_addresses(machine.facts))
+        urls = map(urlsplit, external.endpoints if external else ())
+        ports = {url.port for url in urls if url.hostname in names}
+        return True if ports and any(each.port in ports for each in host.listeners()) else None
+
+    found = False
+    members = inventory.with_role("etcd")
+    for reading in as_completed([connector.connect_and_read(each, is_foreign) for each in members]):
+        with contextlib.suppress(errors.KubebootError):
+            if reading.result() is False:
+                return False
+            found = found or bool(reading.result())
+    return found
 
 
 def _uses_user_managed_etcd(machine: ConnectedMachine) -> bool | None:
     """Return None without an API server. With kubeboot's etcd machines, certificates have default paths."""
     view = machine.view()
     manifest, external, recorded = batch_reads.fetch_and_read(
-        view, lambda: (view.read(API_SERVER), external_etcd.read_manifest(view), view.stat(RECORD))
+        view, lambda: (read_api_server(view), external_etcd.read_manifest(view), view.stat(RECORD))
     )
     if manifest is None:
         return None
