@@ -71,6 +71,7 @@ class Pause:
             requires=frozenset(step.id for step in requires),
             replaced=replaced,
             names=names,
+            marks_pause=self.node.role == "etcd",
             operation=availability.StopMember(self.node.name),
         )
 
@@ -135,4 +136,4 @@ def plan_resumption(host: str, command: str) -> Plan:
     api_server = api_server_pause.ResumeApiServer(
         id="resume/api-server", title="Start the API server again", on=host, after=frozenset({kubelet.id})
     )
-    return Plan(command, f"{host}: start its API server", (kubelet, api_server), {host: "control_plane"})
+    return Plan(command, f"{host}: end its pause", (kubelet, api_server), {host: "control_plane"})

@@ -219,8 +219,7 @@ class Operator(RuleBasedStateMachine):
     @runs("up")
     def up_with_wrong_inventory(self, cluster: Cluster) -> None:
         machines = self.wrong_inventory(cluster)
-        own = {
-            name: role for name, role in machines.items() if name not in self.strangers(cluster)}
+        own = {name: role for name, role in machines.items() if name not in self.strangers(cluster)}
         self.type(f"up {self.estate.config(cluster, machines)}", cluster, machines=own, is_mistake=True)
 
     @runs("down", when=bool)
@@ -292,7 +291,9 @@ class Operator(RuleBasedStateMachine):
             )
         others = [name for name in cluster.having("etcd") if name != old]
         is_spare = len(others) > 1 or self.up(cluster, cluster.machines)
-        if is_spare and self.local(f"etcd remove {old}", cluster, others, machines=cluster.without(old), is_partial=True):
+        if is_spare and self.local(
+            f"etcd remove {old}", cluster, others, machines=cluster.without(old), is_partial=True
+        ):
             self.local("reset", cluster, [old], is_partial=True)
 
     # --- staged changes ---
@@ -381,11 +382,12 @@ class Operator(RuleBasedStateMachine):
 
     @runs("etcd recover", "etcd snapshot restore")
     def repair_etcd(self, cluster: Cluster) -> None:
-        if not (members := self.members(cluster)):
+        members = self.members(cluster)
+        if not self.running(members):
             return
         if not cluster.snapshots:
             self._save_snapshot(cluster)
-        survivor = self.pick(members)
+        survivor = self.pick(self.running(members))
         lost = [name for name in members if name != survivor]
         self.lose(cluster, lost)
         snapshots = [file for each in self.estate.clusters for file in each.snapshots]
@@ -394,6 +396,8 @@ class Operator(RuleBasedStateMachine):
             if not snapshots or self.one_in(2 if lost else 8)
             else f"etcd snapshot restore {self.pick(snapshots)}"
         )
+        if "cannot check that the API servers" in self.centre.run(f"{line} --dry-run", on=survivor).text:
+            return  # the operator heeds the warning about a retired encryption key
         self.local(line, cluster, [survivor], machines=cluster.without(*lost), is_partial=True, destroys=True)
 
     @runs("restore", when=lambda cluster: cluster.backups)

@@ -97,8 +97,8 @@ class Session:
         if preview.code and preview.code != result.code:
             self.log.append(f"    the dry run had failed: {invariants.pending(preview)[:1]}")
         self.require_none(witness.harm(result))
-        # A run first starts the API server that a killed run had paused. Until then, nothing can be checked.
-        is_resumed = "starting the API server that an earlier run stopped" in result.out
+        # A run first starts the server that a killed run had paused. Until then, nothing can be checked.
+        is_resumed = "that an earlier run stopped" in result.out
         if not is_resumed:
             self.require_none(invariants.changes_despite_refusal(result))
         if not (is_resumed and preview.code):

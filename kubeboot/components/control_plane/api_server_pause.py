@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence, Set
 from typing import Protocol
 
 from kubeboot.components.control_plane.static_pod import RUNS
+from kubeboot.engine import journal
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
@@ -22,6 +23,8 @@ from kubeboot.steps import files, restarts, units
 
 MANIFEST = restarts.API_SERVER
 PARKED = restarts.PAUSED_API_SERVER
+KUBELET_PAUSED = f"{journal.STATE_DIR}/kubelet-paused"
+"""Marks the pause on a dedicated etcd machine, which has no API server manifest to do so."""
 NAME = "kube-apiserver"
 ETCD = frozenset({"etcd"})
 OTHERS = ETCD | {"kube-controller-manager", "kube-scheduler"}
@@ -145,6 +148,7 @@ class EndStaticPods(Step):
 
     replaced: Replaced
     names: frozenset[str] = OTHERS
+    marks_pause: bool = False
     impact: Impact = Impact.RESTART
     configures: ConfiguredUnit | None = RUNS
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
@@ -158,6 +162,8 @@ class EndStaticPods(Step):
         return units.undo_unit(view, restarts.KUBELET_UNIT)
 
     def apply(self, target: Target, values: Values) -> None:
+        if self.marks_pause:
+            target.host.write(KUBELET_PAUSED, b"", 0o600)
         self._end(target.host, self.names)
 
     def before_restore(self, target: Target) -> None:
@@ -177,13 +183,17 @@ class StartKubelet(Step):
 
     def check(self, view: View, values: Values) -> Check:
         is_active = view.host.unit(restarts.KUBELET_UNIT).active == "active"
-        return Ok() if is_active else Drift("start the kubelet", "create")
+        return (
+            Ok() if is_active and not view.host.stat(KUBELET_PAUSED) else Drift("start the kubelet", "create")
+        )
 
     def undo(self, view: View) -> Sequence[Undo]:
         return units.undo_unit(view, restarts.KUBELET_UNIT)
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.start(restarts.KUBELET_UNIT)
+        if target.host.stat(KUBELET_PAUSED):
+            target.host.remove(KUBELET_PAUSED)
 
 
 def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:

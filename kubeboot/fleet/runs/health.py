@@ -10,8 +10,9 @@ from concurrent.futures import Future
 from types import MappingProxyType
 
 from kubeboot import errors
+from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import run_plan
-from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.network import other_pod_network
 from kubeboot.engine.events import Notice
@@ -20,6 +21,7 @@ from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.discovery.discover import Cluster, ReadForeign, first_ready_api, require_signing_keys
 from kubeboot.fleet.discovery.machine_state import read_control_plane
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.purpose import UPGRADE
 from kubeboot.fleet.runs.run import FleetRun, Request
 from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import NoApi
@@ -114,23 +116,39 @@ def resume_api_servers(
     command: str,
     read_foreign: ReadForeign | None = None,
 ) -> None:
-    """Start the API servers that an interrupted run left stopped, since a cluster may have no other.
+    """Start the API servers and etcd members that an interrupted run left stopped; there may be no others.
 
     If a cluster has only one API server, always wait for it, because a reboot or a killed run may have
     started it a moment ago.
     """
     planes = request.options.inventory.with_role("control_plane")
     read = functools.partial(_read_api_server, adopting=read_foreign is not None)
-    reading = {plane.name: connector.connect_and_read(plane, read) for plane in planes}
+    members = request.options.inventory.with_role("etcd") if command == UPGRADE.name else ()
+    reading = {each.name: connector.connect_and_read(each, read) for each in (*planes, *members)}
     answers, _ = connect.map_parallel(reading, Future.result)
-    stopped = [found.machine for found in answers.values() if found.is_stopped]
+    known = [found.machine for found in answers.values() if found.is_stopped or found.exists]
+    servers = [machine for machine in known if machine.role == "control_plane"]
+    stopped = [
+        each
+        for each in known
+        if answers[each.name].is_stopped and servers and not _is_foreign(each, servers[0])
+    ]
     for machine in stopped:
-        runner.emit(Notice("info", "starting the API server that an earlier run stopped", machine.name))
+        what = "etcd member" if machine.role == "etcd" else "API server"
+        runner.emit(Notice("info", f"starting the {what} that an earlier run stopped", machine.name))
         plan = pause.plan_resumption(machine.name, command)
         run_plan(plan, machine.host, NoApi(), runner.emit, timeout_scale=runner.timeout_scale)
-    awaited = stopped or [found.machine for found in answers.values() if found.exists and len(planes) == 1]
-    if awaited:
-        wait_for_api(awaited, runner, read_foreign)
+    if servers and (stopped or len(planes) == 1):
+        wait_for_api([each for each in stopped if each in servers] or servers, runner, read_foreign)
+
+
+def _is_foreign(machine: ConnectedMachine, first: ConnectedMachine) -> bool:
+    """Compare a machine with the first control plane, which a killed run may have left without an ID."""
+    if machine is first:
+        return False
+    cluster = affiliation.read_known(first.view())
+    cluster = dataclasses.replace(cluster, id=identity.read(first.host) or identity.read(machine.host))
+    return affiliation.classify(machine.view(), cluster) is affiliation.Affiliation.FOREIGN
 
 
 def wait_for_api(
@@ -156,7 +174,7 @@ def _api_responds(planes: Iterable[ConnectedMachine], read_foreign: ReadForeign 
 
 @dataclasses.dataclass(frozen=True)
 class _ApiServer:
-    """An API server. `is_stopped`: its manifest was moved aside. `exists`: the manifest is in place."""
+    """An API server. `is_stopped`: a run has paused its machine. `exists`: the manifest is in place."""
 
     machine: ConnectedMachine
     is_stopped: bool
@@ -165,10 +183,11 @@ class _ApiServer:
 
 def _read_api_server(machine: ConnectedMachine, *, adopting: bool) -> _ApiServer:
     view = machine.view()
+    marker = api_server_pause.KUBELET_PAUSED if machine.role == "etcd" else api_server_pause.PARKED
     parked, manifest = batch_reads.fetch_and_read(
         view,
         lambda: batch_reads.read_together(
-            (lambda: view.stat(api_server_pause.PARKED), lambda: view.stat(api_server_pause.MANIFEST))
+            (lambda: view.stat(marker), lambda: view.stat(api_server_pause.MANIFEST))
         ),
     )
     if manifest is not None and not adopting:

@@ -1,0 +1,84 @@
+"""Faults that random sequences have found. A seed gives another sequence whenever the rules change."""
+
+from __future__ import annotations
+
+import collections
+
+import pytest
+
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
+from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
+from tests.model.session import Command, Session
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+
+class Script(Session):
+    """Runs chosen commands for the first cluster, with all invariants."""
+
+    def __init__(self, topology: str) -> None:
+        super().__init__(starting_state(topology, "small", True).fork(), [], collections.Counter())
+        self.cluster = self.estate.clusters[0]
+
+    def fleet(self, line: str, machines: Inventory | None = None, kill: Disruptions | None = None) -> Result:
+        command = Command(
+            f"{line} {self.estate.config(self.cluster, machines)}", self.cluster, machines=machines
+        )
+        return self.execute(command, kill, resumes=False)
+
+    def local(self, on: str, line: str) -> Result:
+        return self.execute(Command(line, self.cluster, on, is_partial=True))
+
+
+def test_a_backup_finds_the_external_etcd_of_a_paused_api_server() -> None:
+    script = Script("small dedicated")
+    assert script.fleet("upgrade apply 1.37", kill=Disruptions(1)).code == KILLED
+    assert "kube-apiserver" not in script.centre["a-cp-1"].programs
+    script.fleet(f"backup create paused.backup {PASSPHRASE}").require_success()
+
+
+def test_the_owners_etcd_is_left_alone_after_the_adopted_control_plane_is_replaced() -> None:
+    script = Script("adopted external etcd")
+    script.fleet("up", script.cluster.machines | {"new": CONTROL_PLANE}).require_success()
+    script.fleet("up", script.cluster.without("a-cp-1")).require_success()
+
+
+def test_an_old_snapshot_on_a_dedicated_etcd_does_not_downgrade_the_control_plane() -> None:
+    script = Script("small dedicated")
+    script.local("a-e-1", "etcd snapshot save ./old.db").require_success()
+    script.fleet("upgrade apply 1.37").require_success()
+    script.local("a-e-1", "etcd snapshot restore ./old.db").require_success()
+    for line in ("certs rotate-ca sa", "up"):
+        assert "kubeboot upgrade apply v1.37" in script.fleet(line).err
+    script.local("a-cp-1", "init")
+    assert script.centre["a-cp-1"].programs["kube-apiserver"].version.startswith("v1.37")
+    script.fleet("upgrade apply 1.37").require_success()
+    script.fleet("up").require_success()
+
+
+def test_a_dedicated_etcd_warns_about_a_snapshot_with_a_retired_encryption_key() -> None:
+    script, preview = Script("small dedicated"), "etcd snapshot restore ./old.db --dry-run"
+    script.local("a-e-1", "etcd snapshot save ./old.db").require_success()
+    assert "encryption key" not in script.centre.run(preview, on="a-e-1").require_success().text
+    script.fleet("certs rotate-ca encryption").require_success()
+    assert "cannot check that the API servers have it" in script.centre.run(preview, on="a-e-1").text
+
+
+@pytest.mark.parametrize("topology", ["small dedicated", "dedicated"])
+@pytest.mark.parametrize("line", ["upgrade apply 1.37", "upgrade abort"])
+def test_an_upgrade_starts_the_etcd_member_that_a_killed_run_stopped(topology: str, line: str) -> None:
+    stops = [each.subject for each in Script(topology).fleet("upgrade apply 1.37").disruptions]
+    script = Script(topology)
+    assert script.fleet("upgrade apply 1.37", kill=Disruptions(stops.index("etcd") + 1)).code == KILLED
+    assert not all(script.centre[name].programs for name in script.cluster.having("etcd"))
+    script.fleet(line).require_success()
+
+
+def test_the_paused_api_server_of_another_cluster_is_not_started() -> None:
+    script = Script("small")
+    assert script.fleet("upgrade apply 1.37", kill=Disruptions(1)).code == KILLED
+    script.cluster = script.estate.clusters[1]
+    assert (
+        "another cluster"
+        in script.fleet("os reboot", script.cluster.machines | {"a-cp-1": CONTROL_PLANE}).err
+    )
