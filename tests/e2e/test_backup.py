@@ -1,4 +1,4 @@
-"""One control plane and one worker: the control plane is destroyed and restored on another machine."""
+"""One control plane and one worker: the backup is tested, and restored after the control plane is lost."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import restoring
-from tests.e2e.harness import Lab, await_health
+from tests.e2e import drilling, restoring
+from tests.e2e.drilling import DRILL_KUBECTL
+from tests.e2e.harness import Lab, await_health, difference, snapshot
 from tests.e2e.restoring import PASSPHRASE, destroy, write_inventory
 from tests.e2e.test_ha import kubectl
 from tests.e2e.test_up import kubeboot
@@ -42,6 +43,85 @@ def test_restore_is_refused_while_the_original_control_plane_is_running(lab: Lab
     done = kubeboot(lab, "restore", f"{place}/prod.backup", inventory=inventory, code=1, **PASSPHRASE)
     assert "FormerControlPlane" in done.err
     lab["cp-2"].run("test", "!", "-e", "/var/lib/kubeboot")
+
+
+def test_a_drill_reads_everything_and_contacts_nothing(lab: Lab, place: Path) -> None:
+    original, spare, file = lab["cp-1"], lab["cp-3"], f"{place}/extended.backup"
+    inventory, before = write_inventory(lab, place / "spare.json", "cp-3"), snapshot(spare)
+    with drilling.extensions(original):
+        kubeboot(lab, "backup", "create", file, inventory=place / "old.json", before=3, **PASSPHRASE)
+    secrets = len(kubectl(original, "get", "secrets", "-A", "-o", "name").split())
+    with drilling.losing_no_request(original), drilling.sending_nothing(spare):
+        done = kubeboot(lab, "restore", file, "--drill", "-o", "json", inventory=inventory, **PASSPHRASE)
+        report = json.loads(done.out.splitlines()[-1])
+        assert report["passed"] and report["secrets"]["decrypted"] == secrets
+        assert {"Node": 2, "Widget.example.org": 1}.items() <= report["objects"]["counts"].items()
+        assert list(report["objects"]["unchecked"]) == ["metrics.example.org/v1"]
+        spare.run(*DRILL_KUBECTL, "create", "configmap", "admitted")
+        for request in (("logs", "web-worker-1"), ("get", "widgets.v2.example.org")):
+            assert "drill-has-no-network-access" in spare.run(*DRILL_KUBECTL, *request, check=False).err
+        listening = [line for line in spare.run("ss", "-Hltnp").out.splitlines() if "sshd" not in line]
+        assert all(line.split()[3].startswith("127.") for line in listening), listening
+        assert "restore drill" in kubeboot(lab, "up", "--yes", inventory=inventory, code=7).err
+        refused = drilling.down_from(lab, "cp-3", place, code=7)
+        assert "restore drill" in refused.err
+        kubeboot(lab, "down", "--yes", inventory=inventory)
+    assert difference(before, snapshot(spare)) == []
+
+
+def test_a_local_drill_resumes_names_a_damaged_secret_and_is_reset(lab: Lab, place: Path) -> None:
+    spare, command = lab["cp-3"], ("env", *map("=".join, PASSPHRASE.items()), "kubeboot")
+    spare.put("/root/prod.backup", (place / "prod.backup").read_bytes())
+    drill, before = (*command, "restore", "/root/prod.backup", "--drill"), snapshot(spare)
+    join = lab["cp-1"].run("kubeboot", "token", "create", "--print-join-command").out.split("kubeboot ")[-1]
+    with drilling.losing_no_request(lab["cp-1"]), drilling.sending_nothing(spare):
+        assert "restore/data" in spare.run(*drill, "--dry-run").out
+        assert spare.run(
+            "env", "KUBEBOOT_FAIL=restore/data:after-3:kill", *drill, check=False
+        ).code not in range(8)
+        done = spare.run(*drill)
+        print(done.err, done.out)
+        assert "the drill passed in" in done.out
+        assert "kubernetes-drill" in spare.run("kubeboot", "kubeconfig").out
+        for line in (
+            "init",
+            join,
+            "backup create /root/x",
+            "restore /root/prod.backup",
+            "token create",
+            "status",
+        ):
+            refused = spare.run(*command, *line.split(), check=False)
+            assert refused.code == 7 and "restore drill" in refused.err, (line, refused)
+        drilling.damage_secret(spare, "default/db")
+        spare.run("kill", "-KILL", spare.run("pidof", "kube-apiserver").out.strip())
+        done = spare.run(*drill, check=False)
+        print(done.err, done.out)
+        assert done.code == 1 and "cannot be decrypted: default/db" in done.err
+        spare.run("kubeboot", "reset", "--yes")
+    assert difference(before, snapshot(spare)) == []
+
+
+def test_up_and_down_for_a_restored_copy_leave_the_original_alone(lab: Lab, place: Path) -> None:
+    original, spare, before = lab["cp-1"], lab["cp-3"], restoring.web_servers(lab["worker-1"])
+    inventory, user = (
+        write_inventory(lab, place / "spare.json", "cp-3"),
+        {"KUBECONFIG": f"{place}/kubeconfig"},
+    )
+    spare.put("/root/prod.backup", (place / "prod.backup").read_bytes())
+    restore = ("restore", "/root/prod.backup", "--ignore-preflight-errors=FormerControlPlane")
+    kubeboot(lab, "kubeconfig", "--merge", inventory=place / "old.json", **user)
+    with drilling.losing_no_request(original):
+        print(spare.run("env", *map("=".join, PASSPHRASE.items()), "kubeboot", *restore).err)
+        assert (
+            "restored copy" in kubeboot(lab, "kubeconfig", "--merge", inventory=inventory, code=4, **user).err
+        )
+        print(kubeboot(lab, "up", "--yes", inventory=inventory).err)
+        print(drilling.down_from(lab, "cp-3", place).err)
+    spare.run("test", "!", "-e", "/var/lib/kubeboot")
+    kubeboot(lab, "plan", inventory=place / "old.json")
+    restoring.check_cluster(original, "cp-1", "worker-1")
+    assert restoring.web_servers(lab["worker-1"]) == before
 
 
 def test_a_new_control_plane_takes_over_while_pods_keep_running(lab: Lab, place: Path) -> None:
