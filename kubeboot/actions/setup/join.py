@@ -15,7 +15,7 @@ from kubeboot.actions.setup import existing_settings, moved_machine, packages, p
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
-from kubeboot.components.cluster import identity
+from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint, own_address
 from kubeboot.config.node import NodeSettings
@@ -44,6 +44,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     Nothing is changed until the cluster CA is verified and the machine has passed preflight. The exceptions
     are opening firewalls that block access to the cluster, and installing packages that preflight needs.
     """
+    drill_machine.refuse_early(LocalView())
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
         open_firewalls_if_blocked(

@@ -26,6 +26,15 @@ RESTORED = f"{journal.STATE_DIR}/restore-started"
 RECORD, PUBLISH = "identity/record", "identity/publish"
 _SETTINGS = "cluster/kubeboot-config"
 _AUTHORITIES = frozenset({"pki/ca", "pki/ca-certificate", "pki/etcd-ca"})
+_AFTER_RECORD = frozenset(
+    {
+        cluster_description.STEP_ID,
+        "pki/apiserver",
+        "kubeconfig/kubelet",
+        "kubeconfig/load-balancer",
+        "etcd/description",
+    }
+)
 
 
 def read(host: HostView) -> str:
@@ -96,15 +105,13 @@ def publish_step(cluster_id: str, requires: Iterable[StepRef] = ()) -> Step:
 def add_to(plan: Plan, host: str, cluster_id: str) -> Plan:
     """Make a machine's plan record the ID, and publish it if the plan stores the cluster's settings.
 
-    The ID is recorded after the CA is installed, and before a control plane's first static pod.
+    The ID is recorded after the CA is installed, and before the files that give the machine a role.
     """
     if not cluster_id:
         return plan
     ids = {step.id for step in plan.steps}
     steps = [
-        dataclasses.replace(step, requires=step.requires | {RECORD})
-        if step.id == cluster_description.STEP_ID
-        else step
+        dataclasses.replace(step, requires=step.requires | {RECORD}) if step.id in _AFTER_RECORD else step
         for step in plan.steps
     ]
     steps.append(record_step(host, cluster_id, ids & _AUTHORITIES))
