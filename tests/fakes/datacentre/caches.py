@@ -31,6 +31,7 @@ REPLACEMENTS = tuple(
         (render, "load_all", _parser),
         (render, "dump", _writer),
         (render, "check_size", _cache),
+        (render._environment(), "get_template", _cache),
         (render, "read", _cache),
         (pem, "certificates", _cache),
         (inspect, "is_signed_by", _cache),
