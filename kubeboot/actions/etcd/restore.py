@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable
 
 from kubeboot import errors
-from kubeboot.actions.etcd import local, scheduled
+from kubeboot.actions.etcd import local, remote_control_planes, scheduled
 from kubeboot.actions.etcd import snapshot as etcd_snapshot
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
@@ -78,6 +78,8 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
         publish = identity.publish_step(cluster_id, {f"{host.name}:restore/finished"})
         plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
+    for warning in () if member.control_plane else remote_control_planes.warnings(stored, etcd):
+        emit(Notice("warning", warning))
     access = ClusterAccess(api, etcd)
     if options.dry_run:
         dry_run(plan, host.name, host, api or NoApi(), emit, cluster=access)

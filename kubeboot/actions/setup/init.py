@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership
+from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership, stored_version
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
 from kubeboot.actions.setup import (
@@ -117,6 +117,7 @@ def _resolve_settings(
     if existing:
         for api in _ready(apis):
             unfinished_changes.require_allowed("init", unfinished_changes.read(api))
+            stored_version.require_current(host, existing)
         nodes = _nodes(apis)
         former = existing_settings.former_addresses(host, facts, nodes)
         if member is not None and member.node:

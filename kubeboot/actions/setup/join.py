@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership
+from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership, stored_version
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
@@ -140,6 +140,8 @@ def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, em
     membership.require_joinable(member, options.role)
     command = "join --control-plane" if options.role == "control_plane" else "join"
     unfinished_changes.require_allowed(command, cluster.changes)
+    if member is not None:
+        stored_version.require_current(host, cluster.spec)
     request = settings.Request(options.spec, changes_cluster=False)
     spec = settings.resolve_cluster(request, settings.ExistingCluster(cluster.spec))
     spec = own_address.generalize(spec, (address for address, _ in cluster.control_planes))

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kubeboot import errors
-from kubeboot.actions.machine import affiliation
+from kubeboot.actions.machine import affiliation, stored_version
 from kubeboot.actions.setup import existing_settings, kubelet_verification, packages, preflight
 from kubeboot.artifacts import sources
 from kubeboot.components.load_balancer import haproxy
@@ -93,6 +93,8 @@ def discover_cluster(
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
     if found.cluster is not None:
         unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
+        if not (purpose.changes_version or purpose.read_foreign):
+            stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
     remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
     spec = _resolve_settings(request, found, runner.emit, adds_ipv6=purpose.changes_settings)
     options = dataclasses.replace(options, spec=spec)
