@@ -294,7 +294,7 @@ class Operator(RuleBasedStateMachine):
         if is_spare and self.local(
             f"etcd remove {old}", cluster, others, machines=cluster.without(old), is_partial=True
         ):
-            self.local("reset --force", cluster, [old], is_partial=True)
+            self.log.append(f"{self.estate.install(old)} is reinstalled")
 
     # --- staged changes ---
 

@@ -82,3 +82,19 @@ def test_the_paused_api_server_of_another_cluster_is_not_started() -> None:
         "another cluster"
         in script.fleet("os reboot", script.cluster.machines | {"a-cp-1": CONTROL_PLANE}).err
     )
+
+
+def test_a_machine_of_another_cluster_is_not_stored_in_the_inventory() -> None:
+    script = Script("small")
+    wrong = script.estate.config(script.cluster, script.cluster.machines | {"b-w-1": "worker"})
+    assert "another cluster" in script.centre.run(f"up {wrong}").err
+    script.centre.run(f"plan {script.estate.config(script.cluster)}").require_success()
+
+
+def test_an_upgrade_is_refused_during_an_unfinished_etcd_repair() -> None:
+    script = Script("dedicated")
+    for name in ("a-e-2", "a-e-3"):
+        script.centre[name].power_off()
+    script.centre.run("etcd recover --yes", on="a-e-1", kill_after=Disruptions(2))
+    refusal = script.fleet("upgrade apply 1.37", script.cluster.without("a-e-2", "a-e-3"))
+    assert "KB_ETCD_REPAIR" in refusal.err and not refusal.changes

@@ -155,7 +155,7 @@ def has_leader(etcd: Client, member: LocalMember) -> bool | None:
         return None
 
 
-def unfinished_repair(host: HostView, verb: str, source: str) -> Note | None:
+def unfinished_repair(host: HostView, verb: str = "", source: str = "") -> Note | None:
     """Return the record of an unfinished run of this repair. Raise Occupied if another one is unfinished."""
     note = local_member.read_note(host)
     if note is None or (note.verb, note.source) == (verb, source):
@@ -165,6 +165,7 @@ def unfinished_repair(host: HostView, verb: str, source: str) -> Note | None:
         f"`kubeboot etcd {command}` was started on this machine and did not finish",
         hint=f"finish it with `sudo kubeboot etcd {command} --yes`",
         reason="KB_ETCD_REPAIR",
+        host=host.name,
     )
 
 

@@ -459,9 +459,15 @@ class FleetRun:
             self.runner.emit(Notice("warning", message))
 
     def _record_task(self, cluster: Cluster, leaving: tuple[Machine, ...] = ()) -> Task:
-        return record.record_task(
-            cluster, self.options.inventory, self.factory, self.connector.verified_keys(), leaving
-        )
+        """Leave out a machine of another cluster that the inventory has listed by mistake."""
+        inventory = self.options.inventory
+        if strangers := {
+            each.host for each in self.final_results() if each.reason == affiliation.OTHER_CLUSTER
+        }:
+            strangers -= {machine.name for machine in record.read_machines(cluster.api)}
+            own = tuple(machine for machine in inventory.machines if machine.name not in strangers)
+            inventory = dataclasses.replace(inventory, machines=own)
+        return record.record_task(cluster, inventory, self.factory, self.connector.verified_keys(), leaving)
 
 
 # Before there is a cluster, duplicates can only be found among the new machines themselves.

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from kubeboot import errors
+from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.upgrade import upgrade_steps
@@ -301,6 +302,8 @@ def node_of(task: Task) -> NodeSettings:
 def plan_tasks(run: FleetRun, reason: str) -> dict[str, Task]:
     """Return each machine's whole plan, for stages to run in parts. Raise ConfigInvalid for a new one."""
     cluster = require_cluster(run)
+    for machine in run.discovered.machines:
+        etcd_local.unfinished_repair(machine.host)  # it would put back the manifests that it has saved
     tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster))
     newcomers = [task.name for task in tasks.values() if not task.is_member]
     if newcomers:

@@ -38,7 +38,11 @@ def create(centre: DataCentre, machines: Mapping[str, str], version: str, balanc
         balance(centre, balancer, [each.name for each in planes])
     endpoint = f"{(centre[balancer] if balancer else planes[0]).address}:6443"
     config = centre.config(
-        machines, profile="kubeadm", controlPlaneEndpoint=endpoint, loadBalancer={"mode": "external"}
+        machines,
+        profile="kubeadm",
+        apiServer={"encryptSecrets": False},
+        controlPlaneEndpoint=endpoint,
+        loadBalancer={"mode": "external"},
     )
     donor = centre.fork()
     donor.run(f"up --config {config}").require_success()
