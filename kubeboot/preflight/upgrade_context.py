@@ -87,8 +87,15 @@ class UpgradeContext:
 
     @functools.cached_property
     def nodes(self) -> tuple[NodeState, ...]:
-        """All Nodes."""
-        return placement.read_nodes(self.api)
+        """All Nodes. Workers that an interrupted upgrade has cordoned return to service before the others."""
+        return tuple(
+            dataclasses.replace(
+                node, is_schedulable=True, taints=node.taints - {"node.kubernetes.io/unschedulable"}
+            )
+            if node.is_upgrading and node.name in self.machines and not node.is_control_plane
+            else node
+            for node in placement.read_nodes(self.api)
+        )
 
     @functools.cached_property
     def drained(self) -> frozenset[str]:

@@ -98,3 +98,12 @@ def test_an_upgrade_is_refused_during_an_unfinished_etcd_repair() -> None:
     script.centre.run("etcd recover --yes", on="a-e-1", kill_after=Disruptions(2))
     refusal = script.fleet("upgrade apply 1.37", script.cluster.without("a-e-2", "a-e-3"))
     assert "KB_ETCD_REPAIR" in refusal.err and not refusal.changes
+
+
+@pytest.mark.parametrize(("cordoned", "other"), [("a-w-1", "a-w-2"), ("a-w-2", "a-w-1")])
+def test_a_resumed_upgrade_drains_onto_the_worker_that_it_had_cordoned(cordoned: str, other: str) -> None:
+    script = Script("adopted")
+    script.local("a-cp-1", "upgrade apply 1.37").require_success()
+    assert script.centre.run("upgrade node", on=cordoned, kill_after=Disruptions(1)).code == KILLED
+    result = script.fleet("upgrade apply 1.37").require_success()
+    assert (other, "evict") in [each[:2] for each in result.disruptions]

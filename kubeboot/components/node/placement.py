@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
+from kubeboot.kube.records.upgrade_record import CORDONED
 from kubeboot.steps import waits
 
 _SOFT = "PreferNoSchedule"
@@ -26,6 +27,8 @@ class NodeState:
     labels: Mapping[str, str]
     reports: bool
     """Whether the kubelet reports its status. Otherwise it cannot terminate evicted pods."""
+    is_upgrading: bool = False
+    """Whether an upgrade has cordoned the Node."""
 
     def can_take_pods_of(self, other: NodeState) -> bool:
         """Return whether the other Node's pods can run here, which requires no additional taints here."""
@@ -77,4 +80,5 @@ def _read_node(node: Object) -> NodeState:
         frozenset(taint["key"] for taint in spec.get("taints") or () if taint["effect"] != _SOFT),
         labels,
         reports(node),
+        CORDONED in (node["metadata"].get("annotations") or {}),
     )

@@ -190,7 +190,9 @@ class ClusterUpgrade(StagedRun):
         """
         self._announce("replacing kubelets and containerd, draining Nodes first where needed")
         self.reconnect_workers()
-        workers = self._with_role("worker")
+        # Workers that an interrupted run has cordoned come first, so that they can take the others' pods.
+        cordoned = {node.name for node in placement.read_nodes(self._cluster.api) if node.is_upgrading}
+        workers = sorted(self._with_role("worker"), key=lambda task: task.on not in cordoned)
         balancers = ([task] for task in self._with_role("load_balancer"))
         for batch in (*balancers, *worker_batches(workers, self._options.batch_size(len(workers)))):
             self._replace_together(batch)

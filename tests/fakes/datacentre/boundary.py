@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import functools
 import importlib
 import inspect
@@ -12,6 +13,7 @@ import platform
 import socket
 import subprocess
 import time
+import types
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -156,6 +158,12 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (sources, "select_source", releases.select),
         (user_files, "read", lambda path, *more, **options: read(real_path(path), *more, **options)),
         (etcd_snapshot, "Path", real_path),
+        # The name of a repair's directory has the time in seconds.
+        (
+            etcd_local,
+            "datetime",
+            types.SimpleNamespace(now=lambda zone: datetime.datetime.fromtimestamp(centre.now, zone)),
+        ),
         (etcd_local, "Path", real_path),
         (log, "default_directory", lambda *_: None),
         (age, "KDF_ROUNDS", 1),
