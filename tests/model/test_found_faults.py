@@ -107,3 +107,9 @@ def test_a_resumed_upgrade_drains_onto_the_worker_that_it_had_cordoned(cordoned:
     assert script.centre.run("upgrade node", on=cordoned, kill_after=Disruptions(1)).code == KILLED
     result = script.fleet("upgrade apply 1.37").require_success()
     assert (other, "evict") in [each[:2] for each in result.disruptions]
+
+
+def test_a_dedicated_etcd_refuses_the_snapshot_of_another_cluster() -> None:
+    script = Script("small dedicated")
+    script.local("b-cp-1", "etcd snapshot save ./other.db").require_success()
+    assert "KB_OTHER_CLUSTER" in script.local("a-e-1", "etcd snapshot restore ./other.db").err

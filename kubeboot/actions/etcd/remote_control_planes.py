@@ -1,4 +1,4 @@
-"""What a snapshot restore on a dedicated etcd machine cannot check, because it is on the control planes."""
+"""Checks for a snapshot restore on a dedicated etcd machine, which lacks the control planes' files."""
 
 from __future__ import annotations
 
@@ -7,21 +7,41 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot import errors
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC
 from kubeboot.kube.etcd.etcd_api import EtcdView
-from kubeboot.kube.etcd.stored_objects import StoredCluster
+from kubeboot.kube.etcd.stored_objects import NAMESPACE, StoredCluster, read_cluster
+from kubeboot.pki import pem
 
 
-def warnings(snapshot: StoredCluster, etcd: EtcdView) -> Iterator[str]:
-    """Warn about each encryption key of the snapshot that the current data does not show to be in use."""
+def check(snapshot: StoredCluster, current: StoredCluster, etcd: EtcdView) -> Iterator[str]:
+    """Refuse another cluster's snapshot, and warn about each encryption key that is not in use now."""
+    is_same = snapshot.uid == current.uid
+    if current.uid and not is_same:
+        _require_same_authority(snapshot, etcd)
     unproven = _key_names(snapshot.encrypted)
     with contextlib.suppress(errors.KubebootError):
-        unproven -= _key_names(etcd.value_heads(f"{snapshot.prefix}secrets/").values() if unproven else ())
+        unproven -= _key_names(
+            etcd.value_heads(f"{snapshot.prefix}secrets/").values() if unproven and is_same else ()
+        )
     for name in sorted(unproven):
         yield (
             f"the snapshot's Secrets need the encryption key {name}, and this machine cannot check that the "
             f"API servers have it; if {ENCRYPTION_CONFIG} on the control planes lacks it, append it from "
             "encryption-*.yaml in the same directory, and restart the API servers"
         )
+
+
+def _require_same_authority(snapshot: StoredCluster, etcd: EtcdView) -> None:
+    """Compare the CAs in the data, because this machine does not have the cluster's CA."""
+    keys = (f"{snapshot.prefix}{key}" for key in (NAMESPACE, f"configmaps/{KUBE_PUBLIC}/"))
+    with contextlib.suppress(errors.Unreachable, ValueError):
+        live = read_cluster(value for key in keys for value in etcd.read_values(key).items())
+        if set(pem.certificates(live.authorities)).isdisjoint(pem.certificates(snapshot.authorities)):
+            raise errors.KubebootError(
+                "the snapshot is from another cluster than the one that uses this etcd; nothing was changed",
+                hint="choose a snapshot of this cluster, or restore this one on a new etcd machine",
+                reason="KB_OTHER_CLUSTER",
+            )
 
 
 def _key_names(values: Iterable[bytes]) -> set[str]:

@@ -78,7 +78,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
         publish = identity.publish_step(cluster_id, {f"{host.name}:restore/finished"})
         plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
-    for warning in () if member.control_plane else remote_control_planes.warnings(stored, etcd):
+    for warning in () if member.control_plane else remote_control_planes.check(stored, current, etcd):
         emit(Notice("warning", warning))
     access = ClusterAccess(api, etcd)
     if options.dry_run:
