@@ -6,6 +6,7 @@ import collections
 
 import pytest
 
+from kubeboot.actions.machine import affiliation
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
 from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
 from tests.model.session import Command, Session
@@ -28,6 +29,13 @@ class Script(Session):
 
     def local(self, on: str, line: str) -> Result:
         return self.execute(Command(line, self.cluster, on, is_partial=True))
+
+
+def test_the_invariants_notice_a_broken_guard(monkeypatch: pytest.MonkeyPatch) -> None:
+    script = Script("small")
+    monkeypatch.setattr(affiliation, "classify", lambda *_: affiliation.Affiliation.MEMBER)
+    with pytest.raises(AssertionError, match="another cluster was changed"):
+        script.fleet("down", script.cluster.machines | {"b-w-1": "worker"})
 
 
 def test_a_backup_finds_the_external_etcd_of_a_paused_api_server() -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import collections
 import os
 import random
+import re
 from collections.abc import Callable
 
 import hypothesis
@@ -45,6 +46,22 @@ def run_sequence(seed: int, counts: collections.Counter[tuple[str, str]]) -> lis
 
 def test_every_changing_command_has_a_rule() -> None:
     assert {name for name, effect in EFFECTS.items() if effect is Effect.CLUSTER} == COVERED
+
+
+def test_a_few_sequences_keep_the_invariants() -> None:
+    counts: collections.Counter[tuple[str, str]] = collections.Counter()
+    for seed in (169, 180, 248):
+        run_sequence(seed, counts)
+    assert {outcome for _, outcome in counts} >= {"succeeded", "refused", "interrupted"}
+
+
+@pytest.mark.slow
+def test_a_sequence_depends_only_on_its_seed() -> None:
+    first, second = (
+        re.findall(r"\S+ kubeboot \w+|\w+ after \d+", str(run_sequence(180, collections.Counter())))
+        for _ in range(2)
+    )
+    assert first and first == second
 
 
 @pytest.mark.chaos
