@@ -9,7 +9,18 @@ import kubeboot
 from kubeboot.config import phases
 from kubeboot.plans import parts
 
-OF_OTHER_COMMANDS = {"adopt", "moved", "recover", "renew", "restore", "resume", "sweep", "undo", "preflight"}
+OF_OTHER_COMMANDS = {
+    "adopt",
+    "drill",
+    "moved",
+    "recover",
+    "renew",
+    "restore",
+    "resume",
+    "sweep",
+    "undo",
+    "preflight",
+}
 
 
 def test_every_group_of_steps_has_a_part() -> None:

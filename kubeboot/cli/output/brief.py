@@ -25,7 +25,7 @@ class Phase:
 PHASES = (
     Phase(
         "Machine and container runtime",
-        ("trees", "kernel", "packet-rules", "artifacts", "runtime", "images", "cleanup"),
+        ("trees", "kernel", "packet-rules", "artifacts", "runtime", "images", "cleanup", "identity"),
         "kubelet/service",
     ),
     Phase(

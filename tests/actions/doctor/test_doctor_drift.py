@@ -22,6 +22,7 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import joined_control_plane
 from kubeboot.components.cluster import addons
+from kubeboot.components.etcd.own_snapshots import SCHEDULED
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.edits import fingerprints
@@ -40,8 +41,8 @@ pytestmark = pytest.mark.sim
 NOW = datetime.datetime(2026, 11, 20, tzinfo=datetime.UTC)
 ROUNDS = 3
 IRREPLACEABLE = {f"{profiles.PKI_DIRECTORY}/{name}" for name in sealed.shared_files(False)}
-NOT_BY_INIT = {*IRREPLACEABLE, "/var/lib/etcd/kubeboot-marker", "/etc/kubernetes/super-admin.conf"}
-"""Keys and etcd's data come from a backup, and super-admin.conf is optional."""
+NOT_BY_INIT = {*IRREPLACEABLE, "/var/lib/etcd/kubeboot-marker", "/etc/kubernetes/super-admin.conf", SCHEDULED}
+"""Keys and etcd's data come from a backup, super-admin.conf is optional, and the timer keeps its record."""
 
 
 @contextlib.contextmanager

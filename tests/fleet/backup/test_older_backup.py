@@ -277,7 +277,7 @@ def test_three_control_planes_and_a_worker_that_is_newer_than_the_backup_need_no
     check_complete(centre, machines, OLD)
 
 
-@pytest.mark.parametrize("step", ["upgrade/drain", "kubelet/service", "upgrade/uncordon", "restore/complete"])
+@pytest.mark.parametrize("step", ["upgrade/drain", "kubelet/service", "node/uncordon", "restore/complete"])
 def test_a_rerun_finishes_the_replacement_of_a_kubelet(step: str) -> None:
     centre, machines = lose(running(WORKERS, UPGRADE)), f"cp-2 {WORKERS}"
     for failing in ("upgrade/cordon:journal", f"{step}:journal"):
